@@ -29,7 +29,7 @@ from quorate.gateway.submitting import submit_groups
 from quorate.gateway.submitting.submit_groups import Outcome
 from quorate.protocol.wire import frames
 from quorate.protocol.wire.encoding import Format, serialize
-from quorate.protocol.wire.frames import FRAME_BYTES_MAX, Called, Cancelled, ClientFrame
+from quorate.protocol.wire.frames import FRAME_BYTES_MAX, CallFrame, CancelFrame, ClientFrame
 from quorate.protocol.wire.offload import INLINE_BYTES_MAX, free_gradually, run_on_thread
 from quorate.protocol.wire.send_buffer import SendBuffer
 from quorate.tracing.active import attached
@@ -51,7 +51,7 @@ _GROUPED = {
 }
 
 # A lone call: its connection, its frame, and the future that represents it in `_in_flight`.
-_Lone = tuple["CallsInFlight", Called, asyncio.Future[None]]
+_Lone = tuple["CallsInFlight", CallFrame, asyncio.Future[None]]
 
 _log = logging.getLogger(__name__)
 
@@ -129,10 +129,10 @@ class CallsInFlight:
             self._begin(await run_on_thread(frames.read_call, frame), is_large=True)
 
     def _begin(self, called: ClientFrame, *, is_large: bool = False) -> None:
-        if isinstance(called, Called):
+        if isinstance(called, CallFrame):
             if self._admit(called.number):
                 self._start(called, is_large=is_large)
-        elif isinstance(called, Cancelled):
+        elif isinstance(called, CancelFrame):
             self._cancel(called.number)
         else:
             self._reply_problem(called.number, Problem("undecodable", called.reason))
@@ -151,22 +151,22 @@ class CallsInFlight:
         return True
 
     def _start(
-        self, called: Called, handler: Handler | None = None, *, is_large: bool = False
+        self, called: CallFrame, handler: Handler | None = None, *, is_large: bool = False
     ) -> None:
         answering = self._run_call(called, handler, is_large=is_large)
         self._in_flight[called.number] = asyncio.Task(answering, loop=self._loop, name="call")
 
     def _begin_group(self, name: str, calls: Iterable[ClientFrame]) -> None:
         """Start several calls of the operation *name* in one asyncio task."""
-        admitted: list[Called] = []
+        admitted: list[CallFrame] = []
         task = asyncio.Task(self._run_group(name, admitted), loop=self._loop, name="calls")
         self._groups.add(task)
         for called in calls:
-            if isinstance(called, Called) and self._admit(called.number):
+            if isinstance(called, CallFrame) and self._admit(called.number):
                 admitted.append(called)
                 self._in_flight[called.number] = task
 
-    async def _run_group(self, name: str, calls: list[Called]) -> None:
+    async def _run_group(self, name: str, calls: list[CallFrame]) -> None:
         started = self._service.now()
         outcomes = await self._commit(name, calls)
         seconds = self._service.now() - started
@@ -176,7 +176,7 @@ class CallsInFlight:
             if self._in_flight.get(called.number) is task:  # Otherwise it was cancelled.
                 self._finish(called, outcome, seconds)
 
-    def _gather(self, called: Called, size: int) -> None:
+    def _gather(self, called: CallFrame, size: int) -> None:
         """Let a lone submission join those of other connections with the same token."""
         if self._admit(called.number):
             replied = self._in_flight[called.number] = self._loop.create_future()
@@ -196,7 +196,7 @@ class CallsInFlight:
                 replied.set_result(None)
                 owner._context.run(owner._finish, called, outcome, seconds)
 
-    def _commit(self, name: str, calls: list[Called]) -> Awaitable[list[Outcome]]:
+    def _commit(self, name: str, calls: list[CallFrame]) -> Awaitable[list[Outcome]]:
         _fits, run = _GROUPED[name]
         if self._permit is not None:
             try:
@@ -205,7 +205,7 @@ class CallsInFlight:
                 set_permit(self._permit)
         return run(self._service, calls, CALLS[name].roles)
 
-    def _finish(self, called: Called, outcome: Outcome, seconds: float) -> None:
+    def _finish(self, called: CallFrame, outcome: Outcome, seconds: float) -> None:
         """Send the reply to a call of a group, or run the call on its own."""
         if outcome is None or callable(outcome):
             self._start(called, outcome)
@@ -225,7 +225,9 @@ class CallsInFlight:
             self._cancelled.add(task)
             task.add_done_callback(self._cancelled.discard)
 
-    async def _run_call(self, called: Called, handler: Handler | None, *, is_large: bool) -> None:
+    async def _run_call(
+        self, called: CallFrame, handler: Handler | None, *, is_large: bool
+    ) -> None:
         """Run *handler*, or else that of the call's route, and send its reply or problem."""
         service, buffer, number = self._service, self._buffer, called.number
         task = self._in_flight[number]
@@ -251,7 +253,7 @@ class CallsInFlight:
             with attached(called.extras):  # Adds the trace ids to the log line.
                 problem = problems.of_failure(error, f"call {called.name[:64]!r}", _log)
             if is_large:
-                await run_on_thread(free_gradually, called.members)
+                await run_on_thread(free_gradually, called.fields)
             self._reply_problem(number, problem)
         finally:
             # If this call was cancelled, a new call may already use its number.
@@ -296,7 +298,7 @@ def _parts(split: list[bytes]) -> Iterator[list[bytes]]:
 
 def _group_of(frame: ClientFrame) -> str | None:
     """The name of the call, if it can run in a group."""
-    if type(frame) is not Called or frame.name not in _GROUPED:
+    if type(frame) is not CallFrame or frame.name not in _GROUPED:
         return None
     fits, _run = _GROUPED[frame.name]
     return frame.name if fits(frame) else None

@@ -6,7 +6,7 @@ import asyncio
 from typing import Any
 
 from quorate.client.connection import Connection
-from quorate.protocol.wire.frames import Pushed
+from quorate.protocol.wire.frames import PushFrame
 
 WAIT_SECONDS = 10.0
 
@@ -16,7 +16,7 @@ class Peer:
 
     def __init__(self, url: str) -> None:
         self.url = url
-        self.told: asyncio.Queue[Pushed] = asyncio.Queue()
+        self.told: asyncio.Queue[PushFrame] = asyncio.Queue()
         self.connection: Connection
         self.worker_id = ""
 

@@ -84,7 +84,7 @@ class Driver:
     def tidy_at_times(self) -> None:
         """Collect garbage as often as a real node does, counting the interval in processor time."""
         if self._untidied_ns >= self._tidier.seconds * 1e9:
-            self.timed("tidy", self._tidier.look)
+            self.timed("tidy", self._tidier.poll)
             self._untidied_ns = 0
 
     def timed(self, step: str, work: Callable[[], T]) -> T:

@@ -163,7 +163,7 @@ class Playground:
         async def outcome() -> str | None:
             if child.announcements.get(announced):
                 return f"{name} was started"
-            if not child.is_running and child.is_heard_out:
+            if not child.is_running and child.is_drained:
                 return f"{name} did not start: {self._last_lines.get(name, 'it wrote no output')}"
             return None
 

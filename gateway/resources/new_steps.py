@@ -85,7 +85,7 @@ def _read_child(value: object) -> _Child:
         raise Invalid(*((f".{name}", "cannot be given for a child task") for name in names))
     forwards = submission.pop(FORWARD_OUTPUT.name, False)
     path = f".{FORWARD_OUTPUT.name}"
-    return _Child(submission, field_types.each(path, FORWARD_OUTPUT.check, forwards))
+    return _Child(submission, field_types.check_part(path, FORWARD_OUTPUT.check, forwards))
 
 
 def _read_true(value: object) -> bool:

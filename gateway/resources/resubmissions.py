@@ -150,7 +150,7 @@ def _check_options(spec: TaskSpec, extras: Extras) -> None:
     spec_as_submitted(spec)  # It raises if `submitted` is too short.
     for option in STORED:
         if (stored := option.stored_in(spec, extras)) != option.unset:
-            field_types.each(f".{option.name}", option.check, option.show(stored))
+            field_types.check_part(f".{option.name}", option.check, option.show(stored))
 
 
 def _check_step(step: SavedStep) -> None:

@@ -35,7 +35,7 @@ from quorate.gateway.server.service import Service
 from quorate.gateway.submitting.submit_groups import Outcome
 from quorate.protocol.validation.field_types import Invalid
 from quorate.protocol.wire.encoding import Format, pack
-from quorate.protocol.wire.frames import Called, packed_reply
+from quorate.protocol.wire.frames import CallFrame, packed_reply
 
 _MSGPACK = str(Format.MSGPACK)
 _FIRST_ATTEMPT = NewAttempt()
@@ -59,9 +59,9 @@ class _SaveRequest(msgspec.Struct, forbid_unknown_fields=True):
     replay: int = FIRST_REPLAY
 
 
-def fits(call: Called) -> bool:
+def fits(call: CallFrame) -> bool:
     """Whether this `add_steps` call has no options, and saves just one result or beginning."""
-    steps = call.members.get("steps")
+    steps = call.fields.get("steps")
     if call.extras or type(steps) is not list or len(steps) != 1:
         return False
     step = steps[0]
@@ -70,7 +70,7 @@ def fits(call: Called) -> bool:
     return ("attempt" not in step) if "result" in step else (step.get("attempt") == {})
 
 
-async def save(service: Service, calls: Sequence[Called], roles: Roles) -> list[Outcome]:
+async def save(service: Service, calls: Sequence[CallFrame], roles: Roles) -> list[Outcome]:
     """Save the steps of *calls*, and return the outcome of each."""
     outcomes: dict[int, Outcome] = dict.fromkeys([call.number for call in calls])
     try:
@@ -92,10 +92,10 @@ async def save(service: Service, calls: Sequence[Called], roles: Roles) -> list[
     return list(outcomes.values())
 
 
-def _command(call: Called) -> AddSteps | None:
+def _command(call: CallFrame) -> AddSteps | None:
     """Return None if the call is invalid. No result is too large: only small frames are grouped."""
     try:
-        saving = msgspec.convert(call.members, _SaveRequest)
+        saving = msgspec.convert(call.fields, _SaveRequest)
         (step,) = saving.steps
         inputs = None if step.inputs is msgspec.UNSET else INPUTS.check.read(step.inputs)
         result = pack(step.result) if step.attempt is None else None

@@ -29,7 +29,7 @@ from quorate.gateway.server.uploads import RequestUpload
 from quorate.protocol.validation.fields import Shape
 from quorate.protocol.validation.tickets import UPLOAD
 from quorate.protocol.wire.encoding import Format, Undecodable, decode, json_bytes_min, serialize
-from quorate.protocol.wire.frames import HEADERS, NEWEST_PROTOCOL, PROTOCOLS_WITH_STEPS, Called
+from quorate.protocol.wire.frames import HEADERS, NEWEST_PROTOCOL, PROTOCOLS_WITH_STEPS, CallFrame
 from quorate.protocol.wire.headers import HEADER_CHARACTERS_MAX, listed
 from quorate.protocol.wire.ids import normalized
 from quorate.protocol.wire.offload import INLINE_BYTES_MAX, free_gradually, run_on_thread
@@ -338,7 +338,7 @@ class FrameCall(Call):
         self,
         service: Service,
         route: Route,
-        called: Called,
+        called: CallFrame,
         buffer: SendBuffer,
         is_large: bool,
         protocol: str | None = NEWEST_PROTOCOL,
@@ -350,7 +350,7 @@ class FrameCall(Call):
         Raises:
             Problem: 422 naming each path or query parameter that is missing or has a wrong type.
         """
-        fields = called.members
+        fields = called.fields
         has_body = route.body is not None
         count = len(called.extras) + (0 if has_body else len(fields))
         if count > PARAMETERS_MAX:

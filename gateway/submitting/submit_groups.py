@@ -28,7 +28,7 @@ from quorate.gateway.submitting.routes import with_receipt
 from quorate.protocol.validation.task_options import ALL_OPTIONS_FROM, rules_needed
 from quorate.protocol.wire import trace_context
 from quorate.protocol.wire.encoding import Format, pack
-from quorate.protocol.wire.frames import HEADERS, Called, packed_reply
+from quorate.protocol.wire.frames import HEADERS, CallFrame, packed_reply
 from quorate.protocol.wire.preferences import MINIMAL
 from quorate.tracing.active import active
 
@@ -55,14 +55,14 @@ class Grouped(Struct):
     task: NewTask | None = None  # What the body describes, if it is valid.
 
 
-def fits(call: Called) -> bool:
+def fits(call: CallFrame) -> bool:
     """Whether this `submit` call has no options but `prefer: return=minimal` and its trace."""
     return call.extras.get("prefer") == MINIMAL and HEADERS.issuperset(call.extras)
 
 
-async def submit(service: Service, calls: Sequence[Called], roles: Roles) -> list[Outcome]:
+async def submit(service: Service, calls: Sequence[CallFrame], roles: Roles) -> list[Outcome]:
     """Submit the tasks of *calls*, and return the outcome of each."""
-    group = [Grouped(call.members, _headers_of(call.extras), _MSGPACK) for call in calls]
+    group = [Grouped(call.fields, _headers_of(call.extras), _MSGPACK) for call in calls]
     index = int((await commit(service, group, roles)).get(INDEX, 0))
     outcomes: list[Outcome] = []
     for call, item in zip(calls, group, strict=True):

@@ -317,7 +317,7 @@ class LocalCluster:
     def _raise_if_dead(self, names: Iterable[str]) -> None:
         for name in self._expected(names):
             child = self.children[name]
-            if child.is_running or not child.is_heard_out:
+            if child.is_running or not child.is_drained:
                 continue
             reason = child.announcements.get("damaged")
             if reason is None or not self._can_go_on_without(name):

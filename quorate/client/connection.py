@@ -39,8 +39,8 @@ from quorate.protocol.wire.frames import (
     PROTOCOLS,
     PROTOCOLS_WITH_STEPS,
     Misframed,
-    Pushed,
-    Replied,
+    PushFrame,
+    ReplyFrame,
 )
 from quorate.protocol.wire.headers import CLUSTER_ID
 from quorate.protocol.wire.send_buffer import SendBuffer
@@ -62,7 +62,7 @@ CLOSE_SECONDS = 2.0
 READ_BYTES_MAX = 64 << 10
 
 
-OnPushed = Callable[[Pushed], None]
+OnPushed = Callable[[PushFrame], None]
 
 
 class Oversized(ValueError):
@@ -452,8 +452,8 @@ class Connection:
                 return str(error)
 
     def _receive(self, message: bytes) -> None:
-        for received in frames.read_told(message):
-            if isinstance(received, Replied):
+        for received in frames.read_server_frames(message):
+            if isinstance(received, ReplyFrame):
                 response = self._calls.pop(received.number, None)
                 if response is not None and not response.done():
                     response.set_result(Reply(received.status, received.value, received.index))

@@ -74,7 +74,7 @@ class Declaration:
 
     def _checked(self, name: str, field: str, check: Callable[[Any], Any], value: Any) -> Any:
         try:
-            return field_types.each(field, check, value)
+            return field_types.check_part(field, check, value)
         except field_types.Invalid as error:
             path, message = error.errors[0]
             raise ValueError(f"{type(self).__name__} {name!r:.64}: {path} {message}") from None
@@ -208,11 +208,11 @@ def _check_rate(rate: object) -> dict[str, Any]:
             "must be a text such as '10/minute', or a mapping with count, seconds and optionally "
             f"burst, not {field_types.format_value(rate)}"
         )
-    period_ms = field_types.each(".seconds", _check_period, in_seconds(fields["seconds"]))
+    period_ms = field_types.check_part(".seconds", _check_period, in_seconds(fields["seconds"]))
     return {
-        "count": field_types.each(".count", _check_count, fields["count"]),
+        "count": field_types.check_part(".count", _check_count, fields["count"]),
         "seconds": field_types.number(period_ms),
-        "burst": field_types.each(".burst", _check_count, fields.get("burst", 1)),
+        "burst": field_types.check_part(".burst", _check_count, fields.get("burst", 1)),
     }
 
 

@@ -12,7 +12,7 @@ from quorate.client.credentials import Credentials
 from quorate.client.known_cluster import known_cluster
 from quorate.client.repeatable_calls import is_repeatable
 from quorate.client.rotation import Rotation
-from quorate.protocol.wire.frames import Pushed
+from quorate.protocol.wire.frames import PushFrame
 
 _Key = tuple[str, int]  # A node's URL, and a lane.
 
@@ -116,7 +116,7 @@ class Connections:
         if self.get(connection.url, lane) is connection:
             self._retire((connection.url, lane))
 
-    def _on_pushed(self, url: str, lane: int, pushed: Pushed) -> None:
+    def _on_pushed(self, url: str, lane: int, pushed: PushFrame) -> None:
         opening = self._opened.get((url, lane))
         if pushed.kind != "leaving" or opening is None or not opening.done():
             # A connection that is still opening can ignore the notice, because the stopping node

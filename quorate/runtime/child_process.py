@@ -28,7 +28,7 @@ ANNOUNCE_VARIABLE = "QUORATE_ANNOUNCE"  # The pipe's file descriptor. Set by `Ch
 _announce_to: int | None = None  # The pipe's file descriptor, or None if no parent listens.
 
 
-def hold_on_to_parent() -> None:
+def attach_to_parent() -> None:
     """Take over the pipe for `announce`, and end with the parent, if the parent requested that.
 
     The child does this itself because a `preexec_fn` is unsafe in a parent with threads.
@@ -59,7 +59,7 @@ QUORATE = ("quorate",)
 PROGRAM = (*PYTHON, *QUORATE)
 # How long to read output after a process has ended. A limit is needed, because the process's own
 # children may keep the pipe open.
-REST_SECONDS = 1.0
+DRAIN_SECONDS = 1.0
 _CHUNK_BYTES = 64 * 1024
 _LINE_BYTES_MAX = 1024 * 1024  # Longer lines are split, to limit the memory that they need.
 
@@ -82,7 +82,7 @@ class Announcements:
         """The handle that the child inherits."""
         return files.handle_of(self._write_end)
 
-    def keep_read_end(self) -> None:
+    def close_write_end(self) -> None:
         """Close the write end in this process, after the child has inherited it."""
         os.close(self._write_end)
 
@@ -193,7 +193,7 @@ class Child:
         return self._process.returncode
 
     @property
-    def is_heard_out(self) -> bool:
+    def is_drained(self) -> bool:
         """Whether the process has ended and all its output has been read."""
         return self._reader.done()
 
@@ -247,16 +247,19 @@ async def _spawn(
     output: int | None = None,
 ) -> Process:
     """Start a Python that knows its parent's id and the pipe for `announce`."""
-    own = {PARENT_VARIABLE: str(os.getpid()), ANNOUNCE_VARIABLE: str(announcements.write_end)}
+    of_parent = {PARENT_VARIABLE: str(os.getpid()), ANNOUNCE_VARIABLE: str(announcements.write_end)}
     try:
         return await start_python(
-            arguments, variables=own | variables, handles=(announcements.write_end,), output=output
+            arguments,
+            variables=of_parent | variables,
+            handles=(announcements.write_end,),
+            output=output,
         )
     except BaseException:
         announcements.close()
         raise
     finally:
-        announcements.keep_read_end()
+        announcements.close_write_end()
 
 
 async def _follow(
@@ -271,7 +274,7 @@ async def _follow(
     end_stream = await pipes.follow(output, stream)
     reading = asyncio.create_task(_read(name, stream, log, on_line))
     status = await process.wait()
-    await asyncio.wait([reading], timeout=REST_SECONDS)
+    await asyncio.wait([reading], timeout=DRAIN_SECONDS)
     end_stream()
     await reading
     on_exit(name, status)

@@ -63,11 +63,11 @@ BUSY_TIDY_SECONDS = 0.025  # The interval while there are many new objects.
 YOUNG_MANY = 10_000  # With at least this many new objects, the shorter interval applies.
 YOUNG_MIN = 1_000  # With fewer new objects than this, the collection is skipped.
 # With fewer than `YOUNG_MANY` new objects, collect only once in this many intervals.
-LOOKS_MAX = 10
+POLLS_MAX = 10
 # This many new objects at once come from a large body. They are usually freed with their
 # request, so the collection waits for up to this many intervals.
 YOUNG_HUGE = 100_000
-HUGE_LOOKS_MAX = 100
+HUGE_POLLS_MAX = 100
 OLD_MAX = 10_000  # If more objects than this survive, they are frozen, which takes about 20 ms.
 
 
@@ -77,24 +77,24 @@ class Tidier:
     def __init__(self) -> None:
         self.seconds = TIDY_SECONDS
         self._old = 0  # About how many objects have survived a collection, and are not frozen.
-        self._looks = 0  # How many polls in a row have found enough new objects to collect.
+        self._polls = 0  # How many polls in a row have found enough new objects to collect.
         gc.disable()
         gc.collect()
         gc.freeze()
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Collect the new objects, and freeze the survivors once there are more than `OLD_MAX`."""
         young = gc.get_count()[0]  # Objects created since the last collection, minus freed ones.
         self.seconds = TIDY_SECONDS if young < YOUNG_MANY else BUSY_TIDY_SECONDS
         if young < YOUNG_MIN:
-            self._looks = 0
+            self._polls = 0
             return
-        self._looks += 1
-        if young < YOUNG_MANY and self._looks < LOOKS_MAX:
+        self._polls += 1
+        if young < YOUNG_MANY and self._polls < POLLS_MAX:
             return  # Wait for more objects, so that a busy node visits each object only once.
-        if young >= YOUNG_HUGE and self._looks < HUGE_LOOKS_MAX:
+        if young >= YOUNG_HUGE and self._polls < HUGE_POLLS_MAX:
             return
-        self._looks = 0
+        self._polls = 0
         # If objects may be frozen now, run a full collection first, so that reference cycles among
         # the survivors of earlier collections are freed too.
         is_full = self._old + young > OLD_MAX
@@ -113,7 +113,7 @@ def tidied() -> Iterator[None]:
     def poll() -> None:
         nonlocal timer
         try:
-            tidier.look()
+            tidier.poll()
         finally:
             timer = loop.call_later(tidier.seconds, poll)
 

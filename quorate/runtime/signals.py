@@ -18,13 +18,13 @@ def stop_signals() -> tuple[asyncio.Event, asyncio.Event]:
 
     The signals only set these events and never end the process, so the process can always clean up.
     """
-    asked, asked_again = asyncio.Event(), asyncio.Event()
+    stop, stop_again = asyncio.Event(), asyncio.Event()
 
-    def ask() -> None:
-        (asked_again if asked.is_set() else asked).set()
+    def on_signal() -> None:
+        (stop_again if stop.is_set() else stop).set()
 
-    _handle(ask, asked)
-    return asked, asked_again
+    _handle(on_signal, stop)
+    return stop, stop_again
 
 
 def stop_signal(on_first: Callable[[], None] = lambda: None) -> asyncio.Event:
@@ -33,24 +33,24 @@ def stop_signal(on_first: Callable[[], None] = lambda: None) -> asyncio.Event:
     *on_first* may install other handlers for the second signal.
     """
     loop = asyncio.get_running_loop()
-    asked = asyncio.Event()
+    stop = asyncio.Event()
 
-    def ask() -> None:
-        asked.set()
+    def on_signal() -> None:
+        stop.set()
         for number in STOP_SIGNALS:
             signals.restore(loop, number)
         on_first()
 
-    _handle(ask, asked)
-    return asked
+    _handle(on_signal, stop)
+    return stop
 
 
 def restart_signal() -> asyncio.Event:
     """Return an event that each `signals.user_request` sets. The caller clears it."""
-    asked = asyncio.Event()
+    restart = asyncio.Event()
     if threading.current_thread() is threading.main_thread():
-        signals.handle_user_request(asyncio.get_running_loop(), asked.set)
-    return asked
+        signals.handle_user_request(asyncio.get_running_loop(), restart.set)
+    return restart
 
 
 def forward_user_signals(send: Callable[[int], None]) -> None:
@@ -70,18 +70,18 @@ def ignore_sigterm() -> None:
     keep_from_forks()
 
 
-def _handle(ask: Callable[[], None], asked: asyncio.Event) -> None:
+def _handle(on_signal: Callable[[], None], stop: asyncio.Event) -> None:
     if threading.current_thread() is not threading.main_thread():
         return  # Only the main thread receives signals.
     loop = asyncio.get_running_loop()
     for number in STOP_SIGNALS:
-        signals.handle(loop, number, ask)
+        signals.handle(loop, number, on_signal)
 
     def hang_up() -> None:
         leave_terminal()
         # The kernel and the shell may both send SIGHUP. Treat that as a single request to stop.
-        if not asked.is_set():
-            ask()
+        if not stop.is_set():
+            on_signal()
 
     signals.handle_hang_up(loop, hang_up)
     keep_from_forks()

@@ -14,7 +14,7 @@ import watchfiles
 
 from quorate.cluster.errors import ConfigurationError
 
-_LOOK_MS = 100  # How soon watchfiles first reports, which shows that it is watching.
+_FIRST_REPORT_MS = 100  # How soon watchfiles first reports, which shows that it is watching.
 _INSTALLED = "site-packages"
 
 
@@ -24,9 +24,9 @@ class SourceChanges:
     def __init__(self, directories: Iterable[Path]) -> None:
         self.directories = tuple(directories)
         self._changed: set[str] = set()
-        self._news = asyncio.Event()
+        self._wakeup = asyncio.Event()
         self._watching = asyncio.create_task(self._watch())
-        self._watching.add_done_callback(lambda _task: self._news.set())
+        self._watching.add_done_callback(lambda _task: self._wakeup.set())
 
     async def next(self) -> str:
         """Wait for a change since the last call, and return the files' names for a message.
@@ -49,8 +49,8 @@ class SourceChanges:
         if self._watching.done():
             names = ", ".join(map(str, self.directories))
             raise ConfigurationError(f"--reload cannot watch {names}: {self._watching.exception()}")
-        await self._news.wait()
-        self._news.clear()
+        await self._wakeup.wait()
+        self._wakeup.clear()
 
     async def _watch(self) -> None:
         logging.getLogger("watchfiles").setLevel(logging.WARNING)
@@ -58,7 +58,7 @@ class SourceChanges:
         async for changes in watchfiles.awatch(
             *self.directories,
             watch_filter=watchfiles.PythonFilter(),
-            rust_timeout=_LOOK_MS,
+            rust_timeout=_FIRST_REPORT_MS,
             yield_on_timeout=True,
             ignore_permission_denied=True,
         ):
@@ -66,7 +66,7 @@ class SourceChanges:
                 _forget_bytecode(path)
                 self._changed.add(path)
             if changes or is_first:
-                self._news.set()
+                self._wakeup.set()
             is_first = False
 
 
@@ -86,16 +86,16 @@ async def watched(modules: Iterable[str]) -> AsyncIterator[SourceChanges]:
 
 
 def _directories(modules: Iterable[str]) -> list[Path]:
-    found = [Path.cwd()]
+    directories = [Path.cwd()]
     for package in filter(None, (module.partition(".")[0] for module in modules)):
         spec = importlib.util.find_spec(package)
         if spec is None:
             continue
         beside = [Path(spec.origin).parent] if spec.origin and spec.has_location else []
         for place in map(Path, spec.submodule_search_locations or beside):
-            if _INSTALLED not in place.parts and not any(map(place.is_relative_to, found)):
-                found.append(place)
-    return found
+            if _INSTALLED not in place.parts and not any(map(place.is_relative_to, directories)):
+                directories.append(place)
+    return directories
 
 
 def _forget_bytecode(path: str) -> None:

@@ -44,7 +44,7 @@ def json_line(value: object, *, default: Callable[[Any], object] | None = None) 
 
 def echo(*lines: object, err: bool = False) -> None:
     """Print each argument as exactly one line, on standard output or, with *err*, error."""
-    echo_text("\n".join(escaped_line(str(each)) for each in lines), err=err)
+    echo_text("\n".join(escaped_line(str(line)) for line in lines), err=err)
 
 
 def echo_text(text: object, *, err: bool = False, end: str = "\n") -> None:
@@ -72,8 +72,8 @@ def _write(stream: TextIO | None, text: str) -> None:
         outputs.write(stream, text)
 
 
-def _escape(found: re.Match[str]) -> str:
-    character = found[0]
+def _escape(match: re.Match[str]) -> str:
+    character = match[0]
     return repr(character)[1:-1] if character < " " else f"\\u{ord(character):04x}"
 
 

@@ -41,30 +41,30 @@ def is_configured(variables: Mapping[str, str] = os.environ) -> bool:
     return any(variables.get(name, "").strip() for name in _CONFIGURING)
 
 
-class Choice:
+class ProviderChoice:
     """Chooses this process's tracer provider: either the application's or Quorate's own."""
 
-    def __init__(self, own: Spans | None = None) -> None:
+    def __init__(self, default: Spans | None = None) -> None:
         """Use *default* unless the application has set a tracer provider.
 
         If *default* is None, the `OTEL_*` environment variables determine whether to create one.
         """
         self._lock = threading.Lock()
-        self._of_program: Spans | None = None
-        self._own = own
-        self._is_decided = own is not None  # Whether the `OTEL_*` variables have been read.
+        self._of_application: Spans | None = None
+        self._default = default
+        self._is_decided = default is not None  # Whether the `OTEL_*` variables have been read.
         self.is_off = False  # Whether tracing is off according to the `OTEL_*` variables.
 
     def spans(self) -> Spans | None:
         """Return the span recorder, or None if tracing is off."""
         provider = _provider_of_program()
         if provider is not None:
-            if self._of_program is None or self._of_program.provider is not provider:
-                self._of_program = _load("spans").Spans(provider)
-            return self._of_program
+            if self._of_application is None or self._of_application.provider is not provider:
+                self._of_application = _load("spans").Spans(provider)
+            return self._of_application
         if not self._is_decided:
             self.decide(None, None)
-        return self._own
+        return self._default
 
     def decide(self, service: str | None, instance: str | None) -> None:
         """Create a provider if `OTEL_*` variables enable tracing. Later calls do nothing."""
@@ -72,19 +72,19 @@ class Choice:
             if self._is_decided:
                 return
             if is_configured():
-                self._own = _created(service, instance)
-            self.is_off = self._own is None
+                self._default = _create_spans(service, instance)
+            self.is_off = self._default is None
             self._is_decided = True
 
     def finish(self) -> None:
         """Shut down Quorate's own tracer provider, if there is one."""
-        if self._own is not None:
-            # `_created` always uses the SDK's provider class, which has a `shutdown` method.
-            provider: Any = self._own.provider
+        if self._default is not None:
+            # `_create_spans` always uses the SDK's provider class, which has a `shutdown` method.
+            provider: Any = self._default.provider
             provider.shutdown()
 
 
-_choice = Choice()
+_choice = ProviderChoice()
 
 
 def active() -> Spans | None:
@@ -124,8 +124,8 @@ def attached(carrier: Mapping[str, object]) -> AbstractContextManager[object]:
     spans = active() if "traceparent" in carrier else None
     if spans is None:
         return nullcontext()
-    found = {name: carrier.get(name) for name in ("traceparent", "tracestate", "baggage")}
-    return spans.attached({name: text for name, text in found.items() if isinstance(text, str)})
+    headers = {name: carrier.get(name) for name in ("traceparent", "tracestate", "baggage")}
+    return spans.attached({name: text for name, text in headers.items() if isinstance(text, str)})
 
 
 def carried() -> dict[str, str]:
@@ -157,7 +157,7 @@ def _provider_of_program() -> Any:
     return None if type(provider) is api.ProxyTracerProvider else provider
 
 
-def _created(service: str | None, instance: str | None) -> Spans | None:
+def _create_spans(service: str | None, instance: str | None) -> Spans | None:
     try:
         spans: Spans = _load("provider").create(service, instance)
     except ImportError as error:

@@ -67,14 +67,14 @@ def commit(node_id: str) -> Attributes:
     return _QUORATE | {OPERATION: "commit", NODE: node_id}
 
 
-def committed(answer: Mapping[str, Any], index: str | None) -> Attributes:
+def committed(response: Mapping[str, Any], index: str | None) -> Attributes:
     """Further attributes of a commit, from the response and the log index in its headers."""
     attributes: Attributes = {} if index is None else {LOG_INDEX: int(index)}
-    if "task_id" in answer:
-        attributes[MESSAGE_ID] = answer["task_id"]
-    if "count" in answer:
-        attributes[BATCH_COUNT] = answer["count"]
-    return attributes | ({DUPLICATE: 1} if "duplicate" in answer else {})
+    if "task_id" in response:
+        attributes[MESSAGE_ID] = response["task_id"]
+    if "count" in response:
+        attributes[BATCH_COUNT] = response["count"]
+    return attributes | ({DUPLICATE: 1} if "duplicate" in response else {})
 
 
 def attempt(run: RunContext, operation: str) -> Attributes:

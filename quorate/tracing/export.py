@@ -188,24 +188,24 @@ class _Signal:
 class _Silence(logging.Filter):
     """Passes the log messages of this thread to a function, not to the log."""
 
-    def __init__(self, tell: Callable[[str], None]) -> None:
+    def __init__(self, on_warning: Callable[[str], None]) -> None:
         super().__init__()
-        self._tell = tell
+        self._on_warning = on_warning
         self._thread = threading.get_ident()
 
     def filter(self, record: logging.LogRecord) -> bool:
         if record.thread != self._thread:
             return True
         if record.levelno >= logging.WARNING:
-            self._tell(record.getMessage())
+            self._on_warning(record.getMessage())
         return False
 
 
 @contextmanager
-def _silenced(exporter: type[SpanExporter], tell: Callable[[str], None]) -> Iterator[None]:
+def _silenced(exporter: type[SpanExporter], on_warning: Callable[[str], None]) -> Iterator[None]:
     """Redirect the exporter's warnings on this thread from the log to *on_warning*."""
-    loggers = [logging.getLogger(each.__module__) for each in exporter.__mro__]
-    silence = _Silence(tell)
+    loggers = [logging.getLogger(cls.__module__) for cls in exporter.__mro__]
+    silence = _Silence(on_warning)
     for logger in loggers:
         logger.addFilter(silence)
     try:

@@ -48,14 +48,14 @@ def create(service: str | None, instance: str | None) -> Spans:
 
 
 def _resource(service: str | None, instance: str | None) -> Resource:
-    standard = {SERVICE_NAME: service, SERVICE_INSTANCE_ID: instance}
-    given = Resource.create()
-    is_named = not str(given.attributes[SERVICE_NAME]).startswith("unknown_service")
+    defaults = {SERVICE_NAME: service, SERVICE_INSTANCE_ID: instance}
+    resource = Resource.create()
+    is_named = not str(resource.attributes[SERVICE_NAME]).startswith("unknown_service")
     named = {SERVICE_NAME} if is_named else set()
     if SERVICE_INSTANCE_ID in os.environ.get("OTEL_RESOURCE_ATTRIBUTES", ""):
         named.add(SERVICE_INSTANCE_ID)
-    return given.merge(
-        Resource({name: text for name, text in standard.items() if text and name not in named})
+    return resource.merge(
+        Resource({name: text for name, text in defaults.items() if text and name not in named})
     )
 
 
@@ -67,9 +67,9 @@ def _exporters() -> list[Callable[[], SpanExporter]]:
 def _exporter(name: str) -> Callable[[], SpanExporter]:
     if name == "otlp":
         name = _otlp_exporter()
-    for found in entry_points(group="opentelemetry_traces_exporter"):
-        if found.name.lower() == name:
-            exporter: Callable[[], SpanExporter] = found.load()
+    for entry_point in entry_points(group="opentelemetry_traces_exporter"):
+        if entry_point.name.lower() == name:
+            exporter: Callable[[], SpanExporter] = entry_point.load()
             return exporter
     advice = _ADVICE.get(name, "install its package, or correct OTEL_TRACES_EXPORTER")
     raise ValueError(f"the exporter {name!r} is not installed; {advice}")
@@ -90,10 +90,10 @@ def _choice(variable: str) -> str:
     return os.environ.get(variable, "").strip().lower()
 
 
-def _number(variable: str, standard: int, *, least: int = 1) -> int:
+def _number(variable: str, default: int, *, least: int = 1) -> int:
     text = os.environ.get(variable, "").strip()
     if not text:
-        return standard
+        return default
     if not text.isdecimal() or int(text) < least:
         raise ValueError(f"{variable} must be a number from {least} up, not {text!r}")
     return int(text)

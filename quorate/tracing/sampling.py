@@ -74,4 +74,4 @@ class Sampling:
 
 
 def _is_of_sdk(*parts: object) -> bool:
-    return all(type(each).__module__.startswith(_SDK) for each in parts)
+    return all(type(part).__module__.startswith(_SDK) for part in parts)

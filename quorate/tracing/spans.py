@@ -89,20 +89,22 @@ class Spans:
         headers.update(_headers(trace.set_span_in_context(span)))
         return RequestSpan(span)
 
-    def begin_commit(self, given: str | None, node_id: str) -> tuple[str | None, Commit | None]:
+    def begin_commit(self, received: str | None, node_id: str) -> tuple[str | None, Commit | None]:
         """Begin the span in which this node commits a submission with the *received* context.
 
         Returns the context to store, which is new if none was received, and the span unless it is
         dropped.
         """
-        if given is None:
+        if received is None:
             drawn, is_dropped = self._sampling.new_trace()
         else:
-            drawn, is_dropped = None, self._sampling.drops_child_of(given)
-        stored = given or drawn
+            drawn, is_dropped = None, self._sampling.drops_child_of(received)
+        stored = received or drawn
         if is_dropped:
             return stored, None
-        parent = _EMPTY if given is None else _W3C.extract(trace_context.carrier(given), _EMPTY)
+        parent = (
+            _EMPTY if received is None else _W3C.extract(trace_context.carrier(received), _EMPTY)
+        )
         tracer = self._sampling.tracer_for(drawn)
         span = tracer.start_span("commit", parent, attributes=conventions.commit(node_id))
         if stored is None:
@@ -172,9 +174,9 @@ class Commit(RequestSpan):
         with _current(trace.set_span_in_context(self._span, _EMPTY)), self:
             yield
 
-    def describe(self, answer: Mapping[str, Any], index: str | None) -> None:
+    def describe(self, response: Mapping[str, Any], index: str | None) -> None:
         """Set the span's attributes from the submission's response."""
-        self._span.set_attributes(conventions.committed(answer, index))
+        self._span.set_attributes(conventions.committed(response, index))
 
 
 class RunSpan:
@@ -220,15 +222,15 @@ class _DroppedSpan(NonRecordingSpan):
 
 
 @contextmanager
-def _current(own: Context) -> Iterator[None]:
-    token = context.attach(own)
+def _current(new: Context) -> Iterator[None]:
+    token = context.attach(new)
     try:
         yield
     finally:
         context.detach(token)
 
 
-def _headers(own: Context) -> dict[str, str]:
+def _headers(source: Context) -> dict[str, str]:
     headers: dict[str, str] = {}
-    _W3C.inject(headers, own)
+    _W3C.inject(headers, source)
     return headers

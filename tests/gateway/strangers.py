@@ -45,7 +45,7 @@ class stranger:  # noqa: N801 - A context manager that is called like a function
         value = frames.packed(self._problem.body())
         async for message in socket:
             for called in frames.read_calls(message.data):
-                self._seen.append(called.members)
+                self._seen.append(called.fields)
                 reply = frames.packed_reply(called.number, self._problem.status, value, 0)
                 leaving = [frames.packed_push("leaving")] if self._says_leaving else []
                 await socket.send_bytes(frames.message_of([*leaving, reply]))

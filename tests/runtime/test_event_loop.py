@@ -84,10 +84,10 @@ def test_the_values_of_a_huge_body_are_collected_only_if_they_stay() -> None:
     try:
         body = [[] for _ in range(200_000)]
 
-        tidier.look()
+        tidier.poll()
         at_first = gc.get_count()[0]
         for _ in range(200):
-            tidier.look()
+            tidier.poll()
         later = gc.get_count()[0]
     finally:
         gc.unfreeze()

@@ -27,5 +27,5 @@ def recorded(provider: TracerProvider, monkeypatch: pytest.MonkeyPatch) -> InMem
     """The spans that have ended in this process: client, node and worker record theirs here."""
     exporter = InMemorySpanExporter()
     provider.add_span_processor(SimpleSpanProcessor(exporter))
-    monkeypatch.setattr(active, "_choice", active.Choice(Spans(provider)))
+    monkeypatch.setattr(active, "_choice", active.ProviderChoice(Spans(provider)))
     return exporter

@@ -82,7 +82,7 @@ async def test_traces_are_whole_although_the_leader_is_killed(
     with collecting(tmp_path) as collector:
         monkeypatch.setenv("OTEL_EXPORTER_OTLP_ENDPOINT", collector.url)
         monkeypatch.setenv("OTEL_BSP_SCHEDULE_DELAY", "200")
-        monkeypatch.setattr(active, "_choice", active.Choice())
+        monkeypatch.setattr(active, "_choice", active.ProviderChoice())
         cluster = await start_cluster(nodes=3, workers=2)
         leader = await cluster.wait_ready()
         leaders_url = cluster.places[leader].url

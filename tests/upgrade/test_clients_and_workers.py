@@ -190,7 +190,7 @@ async def test_a_released_node_serves_a_worker_that_has_stalled(
 async def test_a_released_node_stores_the_trace_of_a_new_client(
     start_cluster: StartCluster, released_root: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(active, "_choice", active.Choice(Spans(TracerProvider())))
+    monkeypatch.setattr(active, "_choice", active.ProviderChoice(Spans(TracerProvider())))
     trace = "0af7651916cd43dd8448eb211c80319c"
     caller = {
         "traceparent": f"00-{trace}-b7ad6b7169203331-01",

@@ -21,7 +21,7 @@ T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
 Schema = Mapping[str, object]
 
-_SHOWN_CHARACTERS_MAX = 64
+_QUOTED_CHARACTERS_MAX = 64
 _DECIMAL = re.compile(r"\d{1,12}(?:\.\d{1,9})?", re.ASCII)
 _WHOLE = re.compile(r"\d{1,19}", re.ASCII)
 
@@ -60,17 +60,17 @@ def refused(message: str) -> Invalid:
 
 def format_value(value: object) -> str:
     """The beginning of `repr(value)`, for an error message. It is quick even for a huge value."""
-    written = ""
+    formatted = ""
     for piece in _pieces(value):
-        written += piece
-        if len(written) >= _SHOWN_CHARACTERS_MAX:
+        formatted += piece
+        if len(formatted) >= _QUOTED_CHARACTERS_MAX:
             break
-    return written[:_SHOWN_CHARACTERS_MAX]
+    return formatted[:_QUOTED_CHARACTERS_MAX]
 
 
 def _pieces(value: object) -> Iterator[str]:
     if not isinstance(value, list | dict):
-        yield repr(value[:_SHOWN_CHARACTERS_MAX] if isinstance(value, str | bytes) else value)
+        yield repr(value[:_QUOTED_CHARACTERS_MAX] if isinstance(value, str | bytes) else value)
         return
     yield "[" if isinstance(value, list) else "{"
     for place, item in enumerate(value):
@@ -99,8 +99,8 @@ def text(*, characters_max: int, characters_min: int = 1) -> Check[str]:
 
 def name() -> Check[str]:
     """A name that is safe in a URL path: a letter or digit, then letters, digits and . _ : -"""
-    written = "[A-Za-z0-9][A-Za-z0-9._:-]{0,127}"
-    pattern = re.compile(written)
+    regex = "[A-Za-z0-9][A-Za-z0-9._:-]{0,127}"
+    pattern = re.compile(regex)
 
     def read(value: object) -> str:
         if isinstance(value, str) and pattern.fullmatch(value):
@@ -110,7 +110,7 @@ def name() -> Check[str]:
             f"and begin with a letter or digit, not {format_value(value)}"
         )
 
-    return Check(read, {"type": "string", "pattern": f"^{written}$"})
+    return Check(read, {"type": "string", "pattern": f"^{regex}$"})
 
 
 def integer(least: int, most: int) -> Check[int]:
@@ -174,7 +174,7 @@ def list_of(check: Check[T], *, items_max: int, items_min: int = 0) -> Check[tup
             raise refused(f"must have {items_min} to {items_max} items, has {len(value)}")
         if check.read is _anything:
             return tuple(value)
-        return tuple(each(f"[{place}]", check, item) for place, item in enumerate(value))
+        return tuple(check_part(f"[{place}]", check, item) for place, item in enumerate(value))
 
     limits = {"minItems": items_min, "maxItems": items_max}
     return Check(read, {"type": "array", "items": check.schema, **limits})
@@ -195,12 +195,12 @@ def string_map(
         if len(value) > entries_max:
             raise refused(f"must have at most {entries_max} members, has {len(value)}")
         pairs = sorted(value.items())
-        for member, content in pairs:
-            is_text = type(member) is str and type(content) is str
+        for key, content in pairs:
+            is_text = type(key) is str and type(content) is str
             # The checks are slower than these conditions, but their errors say what is wrong.
-            if not is_text or len(member) > name_characters_max or len(content) > characters_max:
-                each("", check_name, member)
-                each(f".{member[:64]}", check_text, content)
+            if not is_text or len(key) > name_characters_max or len(content) > characters_max:
+                check_part("", check_name, key)
+                check_part(f".{key[:64]}", check_text, content)
         return tuple(pairs)
 
     names = {"propertyNames": check_name.schema, "maxProperties": entries_max}
@@ -208,9 +208,9 @@ def string_map(
 
 
 def object_of(
-    check_name: Check[str], check_member: Check[T], *, entries_max: int
+    check_name: Check[str], check_value: Check[T], *, entries_max: int
 ) -> Check[Mapping[str, T]]:
-    """An object whose names pass *check_name* and whose values pass *check_member*."""
+    """An object whose names pass *check_name* and whose values pass *check_value*."""
 
     def read(value: object) -> Mapping[str, T]:
         if not isinstance(value, dict):
@@ -220,15 +220,15 @@ def object_of(
         if len(value) > entries_max:
             raise refused(f"must have at most {entries_max:,} members, has {len(value):,}")
         return {
-            each("", check_name, name): each(f".{name[:64]}", check_member, member)
-            for name, member in value.items()
+            check_part("", check_name, name): check_part(f".{name[:64]}", check_value, item)
+            for name, item in value.items()
         }
 
     names = {"propertyNames": check_name.schema, "maxProperties": entries_max}
-    return Check(read, {"type": "object", "additionalProperties": check_member.schema, **names})
+    return Check(read, {"type": "object", "additionalProperties": check_value.schema, **names})
 
 
-def each(suffix: str, check: Callable[[object], T], value: object) -> T:
+def check_part(suffix: str, check: Callable[[object], T], value: object) -> T:
     """Apply *check* to a part of a value. *suffix* is the path of that part, for error messages."""
     try:
         return check(value)
@@ -299,9 +299,9 @@ def _instant(value: object, unit_us: int = 1_000) -> int:
     units = timestamps.parse(value, unit_us) if isinstance(value, str) else None
     if units is not None:
         return units
-    said = f"must be an RFC 3339 time like 2030-01-31T12:00:00Z, not {format_value(value)}"
+    message = f"must be an RFC 3339 time like 2030-01-31T12:00:00Z, not {format_value(value)}"
     missing = timestamps.missing_part(value) if isinstance(value, str) else None
-    raise refused(f"{said}: there is no {missing}" if missing else said)
+    raise refused(f"{message}: there is no {missing}" if missing else message)
 
 
 anything = Check(_anything, {})

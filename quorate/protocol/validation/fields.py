@@ -21,7 +21,7 @@ T_co = TypeVar("T_co", covariant=True)
 D = TypeVar("D")
 
 ERRORS_MAX = 50  # Maximum number of invalid fields that a response reports.
-_NAME_SHOWN_MAX = 64  # Error messages truncate unknown field names to this length.
+_NAME_CHARACTERS_MAX = 64  # Error messages truncate unknown field names to this length.
 
 
 class Field(Generic[T_co]):
@@ -131,63 +131,63 @@ class Shape:
     def without_nulls(self, value: Mapping[str, object]) -> dict[str, Any]:
         """*value* without the fields that count as omitted, because they are null."""
         return {
-            name: member
-            for name, member in value.items()
-            if member is not None or name not in self._omitted_if_null
+            name: item
+            for name, item in value.items()
+            if item is not None or name not in self._omitted_if_null
         }
 
     def read(self, value: object) -> FieldValues:
         """Read *value*. Errors are not raised, but listed in the result."""
         if type(value) is not dict and not isinstance(value, Mapping):  # `isinstance` is slow.
-            return self._read_other(value)
-        members = FieldValues()
-        for name, member in value.items():
-            if len(members.errors) >= ERRORS_MAX:  # Further errors are not reported.
-                return members
+            return self._read_non_object(value)
+        fields = FieldValues()
+        for name, item in value.items():
+            if len(fields.errors) >= ERRORS_MAX:  # Further errors are not reported.
+                return fields
             field = self._by_name.get(name)
             if field is None:
-                members.refuse(name[:_NAME_SHOWN_MAX], self._misplaced.get(name, UNKNOWN_FIELD))
+                fields.refuse(name[:_NAME_CHARACTERS_MAX], self._misplaced.get(name, UNKNOWN_FIELD))
                 continue
-            if member is None and name in self._omitted_if_null:
+            if item is None and name in self._omitted_if_null:
                 return self.read(self.without_nulls(value))
             try:
-                members.values[name] = field.check.read(member)
+                fields.values[name] = field.check.read(item)
             except Invalid as error:
                 for path, message in error.errors:
-                    members.refuse(name + path, message)
+                    fields.refuse(name + path, message)
         for name in self._required:
             if name not in value:
-                members.refuse(name, "is required")
+                fields.refuse(name, "is required")
         if self._never_together or self._only_with:
-            self._check_combinations(value, members)
+            self._check_combinations(value, fields)
         if self._check is not None:
-            self._check(value, members)
-        return members
+            self._check(value, fields)
+        return fields
 
     def nested(self) -> Check[FieldValues]:
         """The check for a field that contains this object."""
 
         def read(value: object) -> FieldValues:
-            members = self.read(value)
-            members.end()
-            return members
+            fields = self.read(value)
+            fields.end()
+            return fields
 
         return Check(read, self.schema)
 
-    def _read_other(self, value: object) -> FieldValues:
+    def _read_non_object(self, value: object) -> FieldValues:
         if value == []:  # PHP's empty object.
             return self.read({})
-        members = FieldValues()
-        members.refuse("", f"{self.what} must be an object")
-        return members
+        fields = FieldValues()
+        fields.refuse("", f"{self.what} must be an object")
+        return fields
 
-    def _check_combinations(self, value: Mapping[str, object], members: FieldValues) -> None:
-        given = [field.name for field in self._never_together if field.name in value]
-        for name in given[1:]:
-            members.refuse(name, f"cannot be combined with {given[0]}")
+    def _check_combinations(self, value: Mapping[str, object], fields: FieldValues) -> None:
+        present = [field.name for field in self._never_together if field.name in value]
+        for name in present[1:]:
+            fields.refuse(name, f"cannot be combined with {present[0]}")
         for name, other in self._only_with.items():
             if name in value and other not in value:
-                members.refuse(name, f"can only be given together with {other}")
+                fields.refuse(name, f"can only be given together with {other}")
 
 
 class FieldValues:
@@ -232,7 +232,7 @@ class FieldValues:
             Invalid: there are errors; each has its path within this object.
         """
         if self.errors:
-            raise Invalid(*((f".{name}" if name else "", said) for name, said in self.errors))
+            raise Invalid(*((f".{name}" if name else "", text) for name, text in self.errors))
 
 
 def _takes_null(check: Check[Any]) -> bool:

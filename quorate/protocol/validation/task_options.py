@@ -178,8 +178,8 @@ def _check_backoff() -> Check[dict[str, int]]:
     nested = Shape("Backoff", *_BACKOFF_FIELDS.values(), what="backoff").nested()
 
     def read(value: object) -> dict[str, int]:
-        members = nested(value)
-        return {key: members[field] for key, field in _BACKOFF_FIELDS.items() if members.has(field)}
+        fields = nested(value)
+        return {key: fields[field] for key, field in _BACKOFF_FIELDS.items() if fields.has(field)}
 
     return Check(read, nested.schema)
 
@@ -197,8 +197,8 @@ def _check_priority() -> Check[int]:
         try:
             return level(value)
         except Invalid:
-            known = f"must be one of {words}, or an integer from 0 to {PRIORITY_MAX}"
-            raise field_types.refused(known) from None
+            message = f"must be one of {words}, or an integer from 0 to {PRIORITY_MAX}"
+            raise field_types.refused(message) from None
 
     return Check(read, {"anyOf": [{"type": "string", "enum": list(PRIORITIES)}, level.schema]})
 
@@ -212,7 +212,7 @@ def _check_limits() -> Check[tuple[tuple[str, int], ...]]:
 
 def _check_unique() -> Check[tuple[UniqueAmong, int]]:
     """Read `unique`: which earlier tasks to compare, and how old they may be, in milliseconds."""
-    words = {each.value: each for each in (UniqueAmong.WAITING, UniqueAmong.UNFINISHED)}
+    words = {among.value: among for among in (UniqueAmong.WAITING, UniqueAmong.UNFINISHED)}
     seconds = thousandths(1, SECONDS_MAX)
 
     def read(value: object) -> tuple[UniqueAmong, int]:
@@ -221,14 +221,16 @@ def _check_unique() -> Check[tuple[UniqueAmong, int]]:
         try:
             return UniqueAmong.RECENT, seconds(value)
         except Invalid:
-            known = f"must be {', '.join(words)}, or a number of seconds from 1 to {SECONDS_MAX:,}"
-            raise field_types.refused(f"{known}, not {field_types.format_value(value)}") from None
+            message = (
+                f"must be {', '.join(words)}, or a number of seconds from 1 to {SECONDS_MAX:,}"
+            )
+            raise field_types.refused(f"{message}, not {field_types.format_value(value)}") from None
 
     return Check(read, {"anyOf": [{"type": "string", "enum": list(words)}, seconds.schema]})
 
 
 def _check_notify() -> Check[Notify]:
-    ending = field_types.one_of({each: each for each in ENDINGS})
+    ending = field_types.one_of({status: status for status in ENDINGS})
     type_ = Field("type", check_type, "Type of the task to submit.", is_required=True)
     on = Field(
         "on",
@@ -240,9 +242,9 @@ def _check_notify() -> Check[Notify]:
     nested = Shape("Notify", type_, on, queue, what="notify").nested()
 
     def read(value: object) -> Notify:
-        members = nested(value)
-        endings = tuple(each for each in ENDINGS if each in members[on])
-        return Notify(members[type_], endings, members.get(queue, None))
+        fields = nested(value)
+        endings = tuple(status for status in ENDINGS if status in fields[on])
+        return Notify(fields[type_], endings, fields.get(queue, None))
 
     return Check(read, nested.schema)
 
@@ -255,8 +257,8 @@ def _check_batching() -> Check[Batching]:
     nested = Shape("Batching", size, wait, per_tenant, what="batch").nested()
 
     def read(value: object) -> Batching:
-        members = nested(value)
-        return Batching(members[size], members[wait], members[per_tenant])
+        fields = nested(value)
+        return Batching(fields[size], fields[wait], fields[per_tenant])
 
     return Check(read, nested.schema)
 
@@ -271,18 +273,18 @@ def _check_implicit() -> Check[tuple[str, ...]]:
     return Check(read, names.schema)
 
 
-def _show_notify(notify: Notify | None) -> dict[str, object] | None:
+def _serialize_notify(notify: Notify | None) -> dict[str, object] | None:
     if notify is None:
         return None
     queue = {"queue": notify.queue} if notify.queue else {}
     return {"type": notify.type, "on": list(notify.on), **queue}
 
 
-def _show_backoff(backoff: Backoff) -> dict[str, object]:
+def _serialize_backoff(backoff: Backoff) -> dict[str, object]:
     return {field.name: number(getattr(backoff, key)) for key, field in _BACKOFF_FIELDS.items()}
 
 
-def _show_unique(unique: Unique | None) -> str | float | None:
+def _serialize_unique(unique: Unique | None) -> str | float | None:
     if unique is None:
         return None
     return number(unique.period_ms) if unique.among is UniqueAmong.RECENT else unique.among.value
@@ -304,7 +306,7 @@ _TABLE: tuple[Option[Any], ...] = (
     Option("max_attempts", integer(1, ATTEMPTS_MAX), "spec.policy.max_attempts",
         description="Number of attempts before the task fails; 4 by default. If the node's "
         "environment sets `MAX_RETRIES`, the default is that value plus 1."),
-    Option("backoff", check_backoff, "spec.policy.backoff", show=_show_backoff,
+    Option("backoff", check_backoff, "spec.policy.backoff", show=_serialize_backoff,
         description="Exponential backoff between attempts. By default, the `initial` delay is "
         "5 s, the `multiplier` 2, the `max` 3,600 s and the `jitter` 0.1."),
     Option("timeout", _check_some_seconds, "spec.policy.timeout_ms", show=number,
@@ -340,7 +342,7 @@ _TABLE: tuple[Option[Any], ...] = (
     Option("limits", _check_limits(), "spec.limits", default={}, since=3, show=dict,
         description="Maps the name of each limit that applies to the task to the number of units "
         "that the task uses while it runs."),
-    Option("unique", _check_unique(), "extras.unique", since=3, show=_show_unique,
+    Option("unique", _check_unique(), "extras.unique", since=3, show=_serialize_unique,
         description="Skip the submission if an equal task exists. The value says which tasks "
         "count: `waiting` ones, `unfinished` ones, or those submitted within the given number of "
         "seconds. If the submission is skipped, the response shows the existing task. Tasks are "
@@ -379,7 +381,7 @@ _TABLE: tuple[Option[Any], ...] = (
         since=STEPS_FROM, needs="depends_on", show=lambda runs: "run" if runs else "cancel",
         description="What happens if a task in `depends_on` does not complete. With `cancel`, this "
         "task is cancelled. With `run`, it runs when all of them have ended."),
-    Option("notify", _check_notify(), "spec.notify", since=STEPS_FROM, show=_show_notify,
+    Option("notify", _check_notify(), "spec.notify", since=STEPS_FROM, show=_serialize_notify,
         description="Each time the task ends, the cluster submits a task of the given type, whose "
         "data describes the outcome."),
     Option("implicit", _check_implicit(), "spec.implicit", since=IMPLICIT_OPTIONS_FROM, show=list,
@@ -427,17 +429,17 @@ _NOT_WITH_DEBOUNCE = {
 }
 
 
-def _check_debounce(given: Mapping[str, object], members: FieldValues) -> None:
-    if "debounce" not in given:
-        if "unique_key" in given and "unique" not in given:
-            members.refuse("unique_key", "can only be given together with unique or debounce")
+def _check_debounce(body: Mapping[str, object], fields: FieldValues) -> None:
+    if "debounce" not in body:
+        if "unique_key" in body and "unique" not in body:
+            fields.refuse("unique_key", "can only be given together with unique or debounce")
         return
     for name, why in _NOT_WITH_DEBOUNCE.items():
-        if name in given:
-            members.refuse(name, f"cannot be combined with debounce, {why}")
-    if is_wait_too_short(members.values):
-        said = f"must be at least debounce ({given['debounce']}), not {given['debounce_max']}"
-        members.refuse("debounce_max", said)
+        if name in body:
+            fields.refuse(name, f"cannot be combined with debounce, {why}")
+    if is_wait_too_short(fields.values):
+        message = f"must be at least debounce ({body['debounce']}), not {body['debounce_max']}"
+        fields.refuse("debounce_max", message)
 
 
 def is_wait_too_short(values: Mapping[str, Any]) -> bool:

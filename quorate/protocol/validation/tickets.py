@@ -22,8 +22,8 @@ def format_ticket(upload_id: str, digest: bytes) -> str:
 def _read(value: object) -> bytes:
     if isinstance(value, str) and (parts := re.fullmatch(_PATTERN, value)):
         return payloads.ticket(parts[1], bytes.fromhex(parts[2]))
-    given = field_types.format_value(value)
-    raise field_types.refused(f"must be the `upload` that add_chunk has returned, not {given}")
+    formatted = field_types.format_value(value)
+    raise field_types.refused(f"must be the `upload` that add_chunk has returned, not {formatted}")
 
 
 UPLOAD = Field(
@@ -33,6 +33,6 @@ UPLOAD = Field(
 )
 
 
-def replacing(member: str) -> field_types.Schema:
-    """The rule that the field *member* is null in a body with `upload`. The route must check it."""
-    return {"dependentSchemas": {UPLOAD.name: {"properties": {member: {"type": "null"}}}}}
+def replacing(name: str) -> field_types.Schema:
+    """The rule that the field *name* is null in a body with `upload`. The route must check it."""
+    return {"dependentSchemas": {UPLOAD.name: {"properties": {name: {"type": "null"}}}}}

@@ -201,12 +201,12 @@ def _shallow_values() -> Any:
     """The type of the values that msgspec can check: without bytes, and not deeply nested."""
     finite: Any = Annotated[float, msgspec.Meta(ge=-sys.float_info.max, le=sys.float_info.max)]
     named: Any = NewType  # With a name for each level, the decoder is built five times as fast.
-    members = scalars = finite | bool | int | str | None
+    inner = scalars = finite | bool | int | str | None
     for _ in range(_TYPED_LEVELS):
-        members = named("Level", scalars | list[members] | dict[str, members])  # type: ignore[valid-type]
-    outer = members
+        inner = named("Level", scalars | list[inner] | dict[str, inner])  # type: ignore[valid-type]
+    outer = inner
     for _ in range(_OUTER_LEVELS):
-        outer = scalars | list[outer] | dict[str, members]  # type: ignore[valid-type]
+        outer = scalars | list[outer] | dict[str, inner]  # type: ignore[valid-type]
     return outer
 
 

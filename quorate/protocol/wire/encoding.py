@@ -53,9 +53,7 @@ class Undecodable(ValueError):
     """The bytes are not valid in their format, or break one of our rules."""
 
 
-def decode(
-    body: bytes, written_in: Format, *, around: int = 0, stored: str | None = None
-) -> object:
+def decode(body: bytes, format_: Format, *, around: int = 0, stored: str | None = None) -> object:
     """Decode an untrusted *body*.
 
     *around* is how many nesting levels to allow in addition to those of a body, for example 1 for
@@ -68,7 +66,7 @@ def decode(
     """
     levels = DEPTH_MAX + around
     try:
-        if written_in is _JSON:
+        if format_ is _JSON:
             return _from_json(body, levels, stored)
         if len(body) <= pieces.WHOLE_BYTES_MAX:
             return _from_msgpack(body, levels)
@@ -77,9 +75,9 @@ def decode(
         raise Undecodable(TOO_DEEP.message(f"{min(levels, DEPTH_MAX)} levels")) from None
 
 
-def encode(value: object, written_in: Format) -> bytes:
+def encode(value: object, format_: Format) -> bytes:
     """Encode *value* compactly in the given format."""
-    if written_in is _MSGPACK:
+    if format_ is _MSGPACK:
         return pack(value)
     if type(value) is Encoded:
         return value.payload
@@ -127,8 +125,8 @@ async def serialize(value: object, format_: Format) -> bytes:
     write = msgspec.msgpack.encode if format_ is _MSGPACK else msgspec.json.encode
     stored: list[Stored] = []
     write(value, enc_hook=stored.append)
-    size = sum(len(each.payload) for each in stored if each.content_type != format_)
-    converting = (msgspec.Raw(each.serialize(format_)) for each in stored)
+    size = sum(len(item.payload) for item in stored if item.content_type != format_)
+    converting = (msgspec.Raw(item.serialize(format_)) for item in stored)
     is_small = size <= INLINE_BYTES_MAX
     payloads = converting if is_small else iter(await run_on_thread(list, converting))
     return write(value, enc_hook=lambda _stored: next(payloads))
@@ -207,7 +205,7 @@ def _from_msgpack(body: bytes, levels: int) -> Any:
 def _from_any_msgpack(body: bytes, levels: int) -> object:
     with _reading_msgpack():
         value = msgpack.unpackb(
-            body, object_pairs_hook=_pure_members, strict_map_key=False, ext_hook=_extension
+            body, object_pairs_hook=_unique_fields, strict_map_key=False, ext_hook=_refuse_extension
         )
     return _checked(value, levels)
 
@@ -221,7 +219,7 @@ def _from_msgpack_pieces(body: bytes, levels: int) -> object:
             elif isinstance(part, pieces.Closed):
                 items = opened.pop()
                 pairs = zip(*[iter(items)] * 2, strict=True)
-                opened[-1].append(_pure_members(pairs) if part.is_map else items)
+                opened[-1].append(_unique_fields(pairs) if part.is_map else items)
             else:
                 depth = len(opened) - 1
                 opened[-1] += _from_msgpack(part, levels - depth + 1)  # A piece is an array itself.
@@ -238,35 +236,35 @@ def _reading_msgpack() -> Iterator[None]:
         raise Undecodable(f"not msgpack: {str(error) or type(error).__name__}") from None
 
 
-def _members(pairs: list[tuple[str, object]]) -> object:
-    return _untagged(_pure_members(pairs))
+def _json_object(pairs: list[tuple[str, object]]) -> object:
+    return _untagged(_unique_fields(pairs))
 
 
-def _pure_members(pairs: Iterable[tuple[object, object]]) -> dict[str, object]:
-    members: dict[str, object] = {}
+def _unique_fields(pairs: Iterable[tuple[object, object]]) -> dict[str, object]:
+    fields: dict[str, object] = {}
     for name, value in pairs:
         if type(name) is not str:
             raise Undecodable(f"map keys must be strings, not {type(name).__name__}")
-        if name in members:
+        if name in fields:
             raise Undecodable(f"duplicate member {name[:64]!r} in one object")
-        members[name] = value
-    return members
+        fields[name] = value
+    return fields
 
 
-def _untagged(members: dict[str, object]) -> object:
+def _untagged(fields: dict[str, object]) -> object:
     """The bytes that *fields* represent, or *fields* itself if it is a normal object."""
-    if len(members) != 1:
-        return members
-    text = members.get(BYTES_MEMBER)
+    if len(fields) != 1:
+        return fields
+    text = fields.get(BYTES_MEMBER)
     if type(text) is not str:
-        return members
+        return fields
     try:
         content = base64.b64decode(text, validate=True)
     except (binascii.Error, ValueError):
-        return members
+        return fields
     # Convert to bytes only if the base64 is canonical. Any other string would come out differently
     # when the bytes are encoded again.
-    return content if base64.b64encode(content).decode() == text else members
+    return content if base64.b64encode(content).decode() == text else fields
 
 
 def _copied(format_: Format, item: object) -> msgspec.Raw:
@@ -283,11 +281,11 @@ def _tagged(value: object) -> dict[str, str]:
     raise TypeError(f"{type(value).__name__} cannot be encoded")
 
 
-def _constant(name: str) -> object:
+def _refuse_constant(name: str) -> object:
     raise Undecodable(f"{name} is not JSON")
 
 
-def _extension(code: int, _content: bytes) -> object:
+def _refuse_extension(code: int, _content: bytes) -> object:
     raise Undecodable(f"msgpack extension type {code} is not supported")
 
 
@@ -360,7 +358,9 @@ _compact = json.JSONEncoder(
 )
 _sorted = json.JSONEncoder(sort_keys=True, default=_tagged)
 _lenient = json.JSONEncoder(ensure_ascii=False, default=_tagged)
-_json_value = json.JSONDecoder(object_pairs_hook=_members, parse_constant=_constant).decode
+_json_value = json.JSONDecoder(
+    object_pairs_hook=_json_object, parse_constant=_refuse_constant
+).decode
 _json_value_in_pieces = pieces.JsonDecoder(
-    object_pairs_hook=_members, parse_constant=_constant
+    object_pairs_hook=_json_object, parse_constant=_refuse_constant
 ).decode

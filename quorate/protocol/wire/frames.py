@@ -60,12 +60,12 @@ class Misframed(Exception):
         self.reason = reason.encode("utf-8", "replace")[:_REASON_BYTES_MAX]
 
 
-class Called(Struct):
+class CallFrame(Struct):
     """A call's frame."""
 
     number: int  # Chosen by the caller; the reply has the same number.
     name: str
-    members: dict[str, object]  # The parameters for body, path and query together.
+    fields: dict[str, object]  # The parameters for body, path and query together.
     extras: Mapping[str, object]
 
 
@@ -76,13 +76,13 @@ class Unreadable(Struct):
     reason: str
 
 
-class Cancelled(Struct):
+class CancelFrame(Struct):
     """A frame that cancels a call. The server sends no reply to the cancelled call."""
 
     number: int
 
 
-class Replied(Struct):
+class ReplyFrame(Struct):
     """A reply's frame. Status and value are the same as over HTTP."""
 
     number: int
@@ -91,7 +91,7 @@ class Replied(Struct):
     index: int  # Log index of the state that the reply reflects, or 0.
 
 
-class Pushed(NamedTuple):
+class PushFrame(NamedTuple):
     """A frame that the server sends without a call."""
 
     kind: str
@@ -151,7 +151,7 @@ def split(message: bytes) -> list[bytes]:
     return frames
 
 
-ClientFrame = Called | Unreadable | Cancelled  # What a client sends.
+ClientFrame = CallFrame | Unreadable | CancelFrame  # What a client sends.
 
 
 def read_call(frame: bytes) -> ClientFrame:
@@ -200,8 +200,8 @@ def call_number(frame: bytes) -> int:
     return _client_frame([*head, {}]).number
 
 
-def read_told(message: bytes) -> Iterator[Replied | Pushed]:
-    """Decode the frames of a message from a server. Frames of unknown kinds become `Pushed`.
+def read_server_frames(message: bytes) -> Iterator[ReplyFrame | PushFrame]:
+    """Decode the frames of a message from a server. Frames of unknown kinds become `PushFrame`.
 
     Raises:
         Misframed: the message breaks the protocol.
@@ -264,23 +264,23 @@ def _frames(message: object) -> list[Any]:
 
 def _check_count(count: int) -> None:
     if count > MESSAGE_FRAMES_MAX:
-        said = f"a message may have {MESSAGE_FRAMES_MAX:,} frames at most, this one has {count:,}"
-        raise Misframed(_TOO_BIG, said)
+        reason = f"a message may have {MESSAGE_FRAMES_MAX:,} frames at most, this one has {count:,}"
+        raise Misframed(_TOO_BIG, reason)
 
 
-def _server_frame(frame: Any) -> Replied | Pushed:
+def _server_frame(frame: Any) -> ReplyFrame | PushFrame:
     if type(frame) is not list or not frame or type(frame[0]) is not str:
         raise _without_kind()
     if frame[0] != "reply":
-        return Pushed(frame[0], frame[1] if len(frame) > 1 else None)
+        return PushFrame(frame[0], frame[1] if len(frame) > 1 else None)
     if len(frame) == 5:
         _, number, status, value, index = frame
         if type(number) is type(status) is type(index) is int:
-            return Replied(number, status, value, index)
+            return ReplyFrame(number, status, value, index)
     raise Misframed(_PROTOCOL_ERROR, 'a reply must be ["reply", number, status, value, index]')
 
 
-def _client_frame(frame: Any) -> Called | Cancelled:
+def _client_frame(frame: Any) -> CallFrame | CancelFrame:
     if type(frame) is not list or not frame or type(frame[0]) is not str:
         raise _without_kind()
     kind, size = frame[0], len(frame)
@@ -296,12 +296,12 @@ def _client_frame(frame: Any) -> Called | Cancelled:
     if type(number) is not int or not 0 < number <= NUMBER_MAX:
         raise Misframed(_PROTOCOL_ERROR, "a call's number must be a positive integer")
     if kind == "cancel":
-        return Cancelled(number)
+        return CancelFrame(number)
     extras = frame[4] if size == 5 else {}
     if type(extras) is not dict or not EXTRAS.issuperset(extras):
         known = ", ".join(sorted(EXTRAS))
         raise Misframed(_PROTOCOL_ERROR, f"a call's extras must be a map of {known}")
-    return Called(number, frame[2], frame[3], extras)
+    return CallFrame(number, frame[2], frame[3], extras)
 
 
 def _without_kind() -> Misframed:

@@ -59,24 +59,24 @@ def of_msgpack(body: bytes, *, levels_max: int) -> Iterator[Part]:
 
 def _items(body: bytes, start: int, count: int, levels: int) -> Generator[Part, None, int]:
     """Yield the pieces of *count* items, and return the offset of their end."""
-    tried = 1  # How many items to put into the next piece. It adapts to their size.
+    batch = 1  # How many items to put into the next piece. It adapts to their size.
     array_header = msgpack.Packer().pack_array_header
     while count:
-        tried = min(tried, count)
-        header = array_header(tried)
+        batch = min(batch, count)
+        header = array_header(batch)
         try:
             window = header + body[start : start + PIECE_BYTES_MAX]
             size = _size_of_value(window, 0)
         except msgpack.OutOfData:
-            if tried == 1:
+            if batch == 1:
                 start = yield from _large_item(body, start, levels)
                 count -= 1
-            tried = max(tried // 2, 1)
+            batch = max(batch // 2, 1)
         else:
             yield window[:size]
-            start, count = start + size - len(header), count - tried
+            start, count = start + size - len(header), count - batch
             if 2 * size <= PIECE_BYTES_MAX:
-                tried *= 2
+                batch *= 2
     return start
 
 
@@ -132,7 +132,7 @@ class JsonDecoder(json.JSONDecoder):
         Pieces are half as long on each level, so that all failed attempts together read a character
         only a few times.
         """
-        scan_whole, members = self._scan_whole, self.object_pairs_hook
+        scan_whole, pairs_hook = self._scan_whole, self.object_pairs_hook
 
         def scan(text: str, start: int) -> Any:
             first = text[start : start + 1]
@@ -143,7 +143,7 @@ class JsonDecoder(json.JSONDecoder):
                 return value, start + size
             if first == "[":
                 return _decoder.JSONArray((text, start + 1), inner, *_NO_ARRAY_HOOK)
-            return _decoder.JSONObject((text, start + 1), True, inner, None, members)
+            return _decoder.JSONObject((text, start + 1), True, inner, None, pairs_hook)
 
         inner = self._scanner(characters_max // 2) if characters_max > 2 else scan
         return scan

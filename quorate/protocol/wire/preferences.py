@@ -27,5 +27,5 @@ def preferred_wait(preferences: str) -> float | None:
 
     Fractions are accepted, although RFC 7240 allows only integers.
     """
-    found = _WAIT.search(preferences)
-    return None if found is None else float(found[1])
+    match = _WAIT.search(preferences)
+    return None if match is None else float(match[1])

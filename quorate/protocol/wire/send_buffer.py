@@ -13,7 +13,7 @@ from contextlib import suppress
 from quorate.protocol.wire.frames import MESSAGE_FRAMES_MAX, message_of
 
 QUEUED_BYTES_MAX = 8 << 20  # Above this size, `wait_writable` blocks.
-MESSAGE_BYTES_AIMED = 256 << 10  # Target size of a message; a longer frame is sent alone.
+MESSAGE_BYTES_TARGET = 256 << 10  # Target size of a message; a longer frame is sent alone.
 AT_ONCE_BYTES_MAX = 8 << 10  # The largest frame with which `send` may bypass the buffer.
 
 Send = Callable[[bytes], Awaitable[None]]
@@ -81,7 +81,7 @@ class SendBuffer:
         """The frames of the next message, and their size."""
         frames = self._frames[:MESSAGE_FRAMES_MAX]
         size = sum(map(len, frames))
-        while size > MESSAGE_BYTES_AIMED and len(frames) > 1:
+        while size > MESSAGE_BYTES_TARGET and len(frames) > 1:
             size -= len(frames.pop())
         del self._frames[: len(frames)]
         return frames, size

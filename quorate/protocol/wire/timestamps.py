@@ -19,33 +19,33 @@ _PATTERN = re.compile(
 _CALENDAR_END_MS = 253_402_300_799_999  # The end of the year 9999. RFC 3339 has no later times.
 
 
-def parse(written: str, unit_us: int = 1_000) -> int | None:
+def parse(text: str, unit_us: int = 1_000) -> int | None:
     """The time in Unix milliseconds or another unit, or None if *text* is not a valid time.
 
     Leap seconds (:60) are not valid here.
     """
-    if not _PATTERN.fullmatch(written):
+    if not _PATTERN.fullmatch(text):
         return None
     try:
-        return (datetime.fromisoformat(written.upper()) - _EPOCH) // timedelta(microseconds=unit_us)
+        return (datetime.fromisoformat(text.upper()) - _EPOCH) // timedelta(microseconds=unit_us)
     except (ValueError, OverflowError):
         return None
 
 
-def parse_day(written: str) -> int | None:
+def parse_day(text: str) -> int | None:
     """The start of a day such as 2030-01-31 in UTC, or None if *text* is not a day."""
-    return parse(f"{written}T00:00:00Z")
+    return parse(f"{text}T00:00:00Z")
 
 
-def missing_part(written: str) -> str | None:
+def missing_part(text: str) -> str | None:
     """Return the date or time in *text* that is well-formed but impossible, or None.
 
     An example is 2030-02-30.
     """
-    day, clock = written[:10], written[11:]
+    day, clock = text[:10], text[11:]
     if _PATTERN.fullmatch(f"{day}T00:00:00Z") and parse_day(day) is None:
         return day
-    return clock if _PATTERN.fullmatch(written) and parse(written) is None else None
+    return clock if _PATTERN.fullmatch(text) and parse(text) is None else None
 
 
 @overload
@@ -58,12 +58,12 @@ def format_ms(unix_ms: int | None) -> str | None:
     Times after the year 9999 are capped at the end of that year, because RFC 3339 cannot express
     them.
     """
-    return None if unix_ms is None else _written(unix_ms)
+    return None if unix_ms is None else _format_cached(unix_ms)
 
 
 # Caching helps because all changes made by one log entry share a timestamp.
 @lru_cache(maxsize=1024)
-def _written(unix_ms: int) -> str:
+def _format_cached(unix_ms: int) -> str:
     moment = _EPOCH + timedelta(milliseconds=min(unix_ms, _CALENDAR_END_MS))
     return moment.replace(tzinfo=None).isoformat(timespec="milliseconds") + "Z"
 
@@ -73,9 +73,9 @@ def format_us(unix_us: int) -> str:
     return (_EPOCH + timedelta(microseconds=unix_us)).isoformat()
 
 
-def as_datetime(written: str | None) -> datetime | None:
+def as_datetime(text: str | None) -> datetime | None:
     """Parse a time that a node or `datetime.isoformat` has written."""
-    return None if written is None else datetime.fromisoformat(written)
+    return None if text is None else datetime.fromisoformat(text)
 
 
 def of_caller(moment: PointInTime) -> str:

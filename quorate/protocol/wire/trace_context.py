@@ -16,11 +16,11 @@ TRACESTATE_FROM = 3
 BAGGAGE_FROM = 8  # The same for `baggage`.
 # The W3C standard says that at least 512 characters should be propagated (§3.3.1.5).
 _TRACESTATE_CHARACTERS_MAX = 512
-_TRACESTATE_MEMBERS_MAX = 32
+_TRACESTATE_ITEMS_MAX = 32
 _BAGGAGE_CHARACTERS_MAX = 1_024  # The nodes keep it in memory for each waiting task.
-_BAGGAGE_MEMBERS_MAX = 64
-_LONG_MEMBER_CHARACTERS = 128  # Longer members are the first to be dropped.
-_MEMBER = re.compile(r"[!-<>-~]+=[ -~]+")
+_BAGGAGE_ITEMS_MAX = 64
+_LONG_ITEM_CHARACTERS = 128  # Longer members are the first to be dropped.
+_ITEM = re.compile(r"[!-<>-~]+=[ -~]+")
 _NO_TRACE, _NO_SPAN = "0" * 32, "0" * 16
 _SHAPE = f"00-{_NO_TRACE}-{_NO_SPAN}-00".encode()
 _DIGITS_TO_ZERO = bytes.maketrans(b"123456789abcdef", b"0" * 15)
@@ -43,11 +43,11 @@ def read(headers: Mapping[str, str], rules: int) -> str | None:
     stored = parent
     if "tracestate" in headers and rules >= TRACESTATE_FROM:
         header = listed(headers, "tracestate")
-        if state := _fitting(header, _TRACESTATE_MEMBERS_MAX, _TRACESTATE_CHARACTERS_MAX):
+        if state := _fitting(header, _TRACESTATE_ITEMS_MAX, _TRACESTATE_CHARACTERS_MAX):
             stored += f" {state}"
     if "baggage" in headers and rules >= BAGGAGE_FROM:
         header = listed(headers, "baggage")
-        if baggage := _fitting(header, _BAGGAGE_MEMBERS_MAX, _BAGGAGE_CHARACTERS_MAX):
+        if baggage := _fitting(header, _BAGGAGE_ITEMS_MAX, _BAGGAGE_CHARACTERS_MAX):
             stored += f"\n{baggage}"
     return stored
 
@@ -69,11 +69,11 @@ def baggage_of(stored: str) -> str:
     return stored.partition("\n")[2]
 
 
-def _fitting(header: str, members_max: int, characters_max: int) -> str:
+def _fitting(header: str, items_max: int, characters_max: int) -> str:
     """Return the valid members of a header, as many as fit (§3.3.1.5)."""
-    stripped = (each.strip(" \t") for each in header.split(","))
-    members = [each for each in stripped if _MEMBER.fullmatch(each)][:members_max]
-    while len(state := ",".join(members)) > characters_max:
-        long = [n for n, each in enumerate(members) if len(each) > _LONG_MEMBER_CHARACTERS]
-        del members[long[-1] if long else -1]
+    stripped = (item.strip(" \t") for item in header.split(","))
+    items = [item for item in stripped if _ITEM.fullmatch(item)][:items_max]
+    while len(state := ",".join(items)) > characters_max:
+        long = [n for n, item in enumerate(items) if len(item) > _LONG_ITEM_CHARACTERS]
+        del items[long[-1] if long else -1]
     return state

@@ -29,7 +29,7 @@ from quorate.client.rotation import Rotation
 from quorate.client.urls import without_password
 from quorate.cluster.errors import QuorateError
 from quorate.logs import Rarely
-from quorate.protocol.wire.frames import EXPIRING, Pushed
+from quorate.protocol.wire.frames import EXPIRING, PushFrame
 from quorate.worker.session.actions import Ask, Object, OnReply
 from quorate.worker.session.held_leases import FAILURES_MAX
 
@@ -51,7 +51,7 @@ class ConnectionListener(Protocol):
     def on_closed(self) -> None:
         """The connection was closed. `WorkerConnection` opens another one."""
 
-    def on_pushed(self, pushed: Pushed) -> None:
+    def on_pushed(self, pushed: PushFrame) -> None:
         """The node pushed a message."""
 
     def on_reply(self, ask: Ask, status: int, value: Mapping[str, Any]) -> None:

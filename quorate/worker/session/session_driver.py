@@ -15,7 +15,7 @@ from typing import Any
 from quorate.client.credentials import Credentials
 from quorate.client.errors import refusal
 from quorate.cluster.system.clocks import uptime_seconds
-from quorate.protocol.wire.frames import Pushed
+from quorate.protocol.wire.frames import PushFrame
 from quorate.protocol.wire.ids import new_id
 from quorate.runtime.child_process import announce
 from quorate.worker.outcomes import Outcome
@@ -146,7 +146,7 @@ class SessionDriver(ABC):
         with self._lock:
             self._session.disconnected()
 
-    def on_pushed(self, pushed: Pushed) -> None:
+    def on_pushed(self, pushed: PushFrame) -> None:
         with self._lock:
             self._session.pushed(pushed.kind, pushed.content)
             if self._overdue is None and self._session.leases.waiting:

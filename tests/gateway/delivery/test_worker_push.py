@@ -18,7 +18,7 @@ from quorate.gateway.delivery.notifier import Notifier
 from quorate.gateway.delivery.worker_push import UNSENT_BYTES_MAX, Pusher
 from quorate.gateway.schema.outcomes import accepted
 from quorate.protocol.wire import frames
-from quorate.protocol.wire.frames import Pushed
+from quorate.protocol.wire.frames import PushFrame
 from quorate.protocol.wire.ids import new_id
 from quorate.protocol.wire.send_buffer import SendBuffer
 
@@ -34,7 +34,7 @@ class Receiver:
         self.replica = replica
         self.worker_id = worker_id
         self._buffer = SendBuffer()
-        self._messages: asyncio.Queue[Pushed] = asyncio.Queue()
+        self._messages: asyncio.Queue[PushFrame] = asyncio.Queue()
         self.pusher = Pusher(replica, worker_id, self._buffer)
         self.tasks = [
             asyncio.create_task(self.pusher.run(Notifier())),
@@ -47,8 +47,8 @@ class Receiver:
             return tuple(await self._messages.get())
 
     async def _send(self, message: bytes) -> None:
-        for pushed in frames.read_told(message):
-            assert isinstance(pushed, Pushed)
+        for pushed in frames.read_server_frames(message):
+            assert isinstance(pushed, PushFrame)
             self._messages.put_nowait(pushed)
 
     async def tokens(self) -> dict[str, int]:

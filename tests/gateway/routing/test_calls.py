@@ -9,7 +9,7 @@ from aiohttp.test_utils import TestClient, TestServer
 from quorate.gateway.resources.catalogue import CALLS
 from quorate.gateway.routing.calls import INLINE_TASKS_MAX, BodyParser, FrameCall, HttpCall
 from quorate.protocol.validation.fields import Shape
-from quorate.protocol.wire.frames import Called
+from quorate.protocol.wire.frames import CallFrame
 
 COUNTS = pytest.mark.parametrize(
     ("count", "expected"), [(INLINE_TASKS_MAX, False), (INLINE_TASKS_MAX + 1, True)]
@@ -38,7 +38,7 @@ async def test_only_a_long_batch_in_a_request_is_parsed_on_the_thread(count, exp
 
 @COUNTS
 async def test_only_a_long_batch_in_a_frame_is_parsed_on_the_thread(count, expected):
-    called = Called(1, "batch", {"tasks": [{}] * count}, {})
+    called = CallFrame(1, "batch", {"tasks": [{}] * count}, {})
     call = FrameCall(None, CALLS["submit_batch"], called, None, False)
 
     assert await is_parsed_on_the_thread(call) is expected

@@ -20,7 +20,7 @@ from quorate.gateway.app import create_app, open_app
 from quorate.gateway.server import listener
 from quorate.gateway.server.listener import serve
 from quorate.gateway.server.submit_defaults import SubmitDefaults
-from quorate.protocol.wire.frames import PROTOCOL, Pushed
+from quorate.protocol.wire.frames import PROTOCOL, PushFrame
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -46,7 +46,7 @@ def url_of(runner: web.AppRunner) -> str:
 async def test_calls_in_flight_are_answered_and_the_peer_is_told_to_go_elsewhere(
     stopping: web.AppRunner, queue: str
 ) -> None:
-    told: asyncio.Queue[Pushed] = asyncio.Queue()
+    told: asyncio.Queue[PushFrame] = asyncio.Queue()
     connection = await Connection.open(url_of(stopping), on_pushed=told.put_nowait)
     body = {"type": "t", "data": 1, "queue": queue}
     task = (await connection.call("submit", body, timeout_seconds=WAIT_SECONDS)).value
@@ -58,7 +58,7 @@ async def test_calls_in_flight_are_answered_and_the_peer_is_told_to_go_elsewhere
     late = await connection.call("submit", body, timeout_seconds=WAIT_SECONDS)
     await asyncio.wait_for(cleaning, WAIT_SECONDS)
 
-    assert leaving == Pushed("leaving", None)
+    assert leaving == PushFrame("leaving", None)
     assert (await waiting).value["status"] == "pending"
     assert (late.status, late.value["code"]) == (503, "stopping")
     await asyncio.wait_for(connection.closed.wait(), WAIT_SECONDS)

@@ -13,7 +13,14 @@ from hypothesis import strategies as some
 
 from quorate.protocol.wire import frames
 from quorate.protocol.wire.encoding import DEPTH_MAX
-from quorate.protocol.wire.frames import Called, Cancelled, Misframed, Pushed, Replied, Unreadable
+from quorate.protocol.wire.frames import (
+    CallFrame,
+    CancelFrame,
+    Misframed,
+    PushFrame,
+    ReplyFrame,
+    Unreadable,
+)
 
 numbers = some.integers(1, frames.NUMBER_MAX)
 scalars = some.none() | some.booleans() | some.integers(-(1 << 63), (1 << 64) - 1) | some.text()
@@ -24,29 +31,31 @@ values = some.recursive(
 )
 members = some.dictionaries(some.text(), values, max_size=5)
 extras = some.dictionaries(some.sampled_from(sorted(frames.EXTRAS)), scalars)
-calls = some.builds(Called, numbers, some.text(), members, extras)
-replies = some.builds(Replied, numbers, some.integers(100, 599), values, some.integers(0, 1 << 60))
+calls = some.builds(CallFrame, numbers, some.text(), members, extras)
+replies = some.builds(
+    ReplyFrame, numbers, some.integers(100, 599), values, some.integers(0, 1 << 60)
+)
 kinds = some.text().filter(lambda kind: kind != "reply")
-pushes = some.builds(Pushed, kinds, values)
+pushes = some.builds(PushFrame, kinds, values)
 
 packer = msgpack.Packer()
 
 
-def packed(called: Called) -> bytes:
+def packed(called: CallFrame) -> bytes:
     """A call as its client encodes it."""
-    return frames.packed_call(packer, called.number, called.name, called.members, called.extras)
+    return frames.packed_call(packer, called.number, called.name, called.fields, called.extras)
 
 
-def told(said: Replied | Pushed) -> bytes:
+def told(said: ReplyFrame | PushFrame) -> bytes:
     """A frame to the client as the server encodes it."""
-    if isinstance(said, Pushed):
+    if isinstance(said, PushFrame):
         return frames.packed_push(said.kind, frames.packed(said.content))
     return frames.packed_reply(said.number, said.status, frames.packed(said.value), said.index)
 
 
 @pytest.mark.slow
 @given(some.lists(calls, max_size=8))
-def test_calls_read_back_as_they_were_packed(given_calls: list[Called]) -> None:
+def test_calls_read_back_as_they_were_packed(given_calls: list[CallFrame]) -> None:
     message = frames.message_of([packed(called) for called in given_calls])
 
     assert frames.read_calls(message) == given_calls
@@ -55,7 +64,7 @@ def test_calls_read_back_as_they_were_packed(given_calls: list[Called]) -> None:
 @pytest.mark.slow
 @given(some.lists(calls, max_size=8))
 def test_a_message_is_split_into_the_very_frames_that_it_was_made_of(
-    given_calls: list[Called],
+    given_calls: list[CallFrame],
 ) -> None:
     packed_calls = [packed(called) for called in given_calls]
 
@@ -64,7 +73,7 @@ def test_a_message_is_split_into_the_very_frames_that_it_was_made_of(
 
 @pytest.mark.slow
 @given(calls)
-def test_a_call_whose_body_is_not_read_has_its_number(called: Called) -> None:
+def test_a_call_whose_body_is_not_read_has_its_number(called: CallFrame) -> None:
     assert frames.call_number(packed(called)) == called.number
 
 
@@ -85,19 +94,19 @@ def test_to_know_a_calls_number_nothing_of_it_is_built() -> None:
 def test_what_takes_a_call_back_reads_back(number: int) -> None:
     message = frames.message_of([frames.packed_cancel(number)])
 
-    assert frames.read_calls(message) == [Cancelled(number)]
+    assert frames.read_calls(message) == [CancelFrame(number)]
 
 
 @pytest.mark.slow
 @given(some.lists(replies | pushes, max_size=8))
-def test_what_a_server_says_reads_back(said: list[Replied | Pushed]) -> None:
-    assert list(frames.read_told(frames.message_of(list(map(told, said))))) == said
+def test_what_a_server_says_reads_back(said: list[ReplyFrame | PushFrame]) -> None:
+    assert list(frames.read_server_frames(frames.message_of(list(map(told, said))))) == said
 
 
 def test_a_push_may_have_nothing_to_add() -> None:
     message = frames.message_of([frames.packed_push("leaving")])
 
-    assert list(frames.read_told(message)) == [Pushed("leaving", None)]
+    assert list(frames.read_server_frames(message)) == [PushFrame("leaving", None)]
 
 
 def complaint_of(read: Callable[[bytes], object], content: bytes) -> Misframed | None:
@@ -114,7 +123,7 @@ READERS: list[Callable[[bytes], object]] = [
     frames.read_call,
     frames.split,
     frames.call_number,
-    lambda message: list(frames.read_told(message)),
+    lambda message: list(frames.read_server_frames(message)),
 ]
 
 
@@ -189,7 +198,7 @@ def test_a_call_whose_members_break_a_rule_is_found_among_others(members: Any) -
     assert isinstance(second, Unreadable)
     assert second.number == 2
     assert second.reason
-    assert (first, third) == (Called(1, "livez", {}, {}), Called(3, "livez", {}, {}))
+    assert (first, third) == (CallFrame(1, "livez", {}, {}), CallFrame(3, "livez", {}, {}))
 
 
 @pytest.mark.parametrize("levels", [DEPTH_MAX - 1, DEPTH_MAX])
@@ -200,7 +209,7 @@ def test_a_calls_members_may_be_as_deep_as_a_body(levels: int) -> None:
     alone = frames.read_call(msgpack.packb(frame))
 
     assert among_others == alone
-    assert isinstance(alone, Called if levels < DEPTH_MAX else Unreadable)
+    assert isinstance(alone, CallFrame if levels < DEPTH_MAX else Unreadable)
 
 
 def test_bytes_after_the_array_are_refused() -> None:

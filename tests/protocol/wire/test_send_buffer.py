@@ -7,9 +7,9 @@ import asyncio
 import msgpack
 
 from quorate.protocol.wire.frames import MESSAGE_BYTES_MAX, MESSAGE_FRAMES_MAX
-from quorate.protocol.wire.send_buffer import MESSAGE_BYTES_AIMED, QUEUED_BYTES_MAX, SendBuffer
+from quorate.protocol.wire.send_buffer import MESSAGE_BYTES_TARGET, QUEUED_BYTES_MAX, SendBuffer
 
-LARGE = MESSAGE_BYTES_AIMED // 2 + 1
+LARGE = MESSAGE_BYTES_TARGET // 2 + 1
 
 
 async def sent(*frames: bytes) -> list[list[bytes]]:

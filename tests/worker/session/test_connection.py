@@ -7,7 +7,7 @@ import contextlib
 from collections.abc import AsyncIterator, Mapping
 from typing import Any
 
-from quorate.protocol.wire.frames import Pushed
+from quorate.protocol.wire.frames import PushFrame
 from quorate.testing.cluster import MemoryCluster
 from quorate.worker.session.actions import Ask
 from quorate.worker.session.connection import PAUSE_SECONDS, WorkerConnection
@@ -29,7 +29,7 @@ class Ear:
     def on_closed(self) -> None:
         self.heard.put_nowait(("closed",))
 
-    def on_pushed(self, pushed: Pushed) -> None:
+    def on_pushed(self, pushed: PushFrame) -> None:
         self.heard.put_nowait(("pushed", pushed.kind))
 
     def on_reply(self, ask: Ask, status: int, value: Mapping[str, Any]) -> None:

@@ -5,7 +5,7 @@ import threading
 import pytest
 
 from quorate.client.credentials import Credentials
-from quorate.protocol.wire.frames import Pushed
+from quorate.protocol.wire.frames import PushFrame
 from quorate.worker.outcomes import Completed
 from quorate.worker.session.description import Description
 from quorate.worker.session.session import STALL_SECONDS, TICK_SECONDS
@@ -182,6 +182,6 @@ async def test_a_stall_between_two_starts_prevents_the_second():
     driver = StallingDriver()
     leases = [{"id": "t", "lease_token": each, "cancel_requested": False} for each in (1, 2)]
 
-    driver.on_pushed(Pushed("leased", leases))
+    driver.on_pushed(PushFrame("leased", leases))
 
     assert driver.started == [1]

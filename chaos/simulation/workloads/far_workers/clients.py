@@ -68,8 +68,8 @@ class _Link:
             if clock.time() >= self.dies_at:
                 return
             self.part_at = clock.time()
-        for pushed in frames.read_told(message):
-            assert isinstance(pushed, frames.Pushed)
+        for pushed in frames.read_server_frames(message):
+            assert isinstance(pushed, frames.PushFrame)
             if pushed.kind == "leased":
                 self.session.pushed(*pushed)
 
