@@ -13,7 +13,7 @@ from difflib import get_close_matches
 from functools import partial
 from itertools import count
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import BinaryIO
 
 import click
 
@@ -36,7 +36,7 @@ from quorate.runtime.terminal import echo, echo_heading, echo_progress, echo_tex
 
 BROKEN, INCONCLUSIVE = 1, 2
 MINUTES_MAX = SECONDS_MAX // 60
-SEARCHED_SEEDS = 100  # So many find every planted bug.
+SEARCHED_SEEDS = 100  # Enough seeds to find every planted bug.
 COURSE_GROUPS = ("raft", "replica")  # These planted bugs are listed first.
 DRAWN_SECONDS = 1.0  # Without --since, `replay --svg` draws the run's last second.
 
@@ -341,11 +341,8 @@ def _tell(report: Report, terms: Terms) -> None:
 
 
 def _command(verb: str, seed: int, terms: Terms) -> str:
-    options: list[Any] = []
-    for name, value in terms._asdict().items():
-        if value is not None:
-            options += [f"--{name}", value]
-    return " ".join(map(str, ["quorate chaos", verb, seed, *options]))
+    options = [f"--{name} {value}" for name, value in terms._asdict().items() if value is not None]
+    return " ".join([f"quorate chaos {verb} {seed}", *options])
 
 
 def _verdict(report: Report, terms: Terms) -> str:

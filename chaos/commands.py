@@ -27,7 +27,7 @@ from quorate.runtime.terminal import echo, echo_text
 
 
 def place_for(report: Path | None, *, usual: str, option: str = "--report") -> Path:
-    """Return the report's path. If *report* is None, use the file name *usual*.
+    """Return the path *report*, or *usual* if it is None, after checking that it is writable.
 
     Raises:
         UsageError: the file cannot be written.
@@ -119,17 +119,11 @@ def run_experiment(
         _conclude, file=file, is_broken=is_broken, prediction=prediction, as_json=as_json
     )
     place = ClusterSite.of(target, http_port)
+    running = run(
+        sheet, narrate, is_broken=is_broken, is_paced=is_paced, place=place, on_cancel=conclude
+    )
     try:
-        outcome = run_to_the_end(
-            run(
-                sheet,
-                narrate,
-                is_broken=is_broken,
-                is_paced=is_paced,
-                place=place,
-                on_cancel=conclude,
-            )
-        )
+        outcome = run_to_the_end(running)
     except (QuorateError, TimeoutError) as error:
         return refuse(error)
     conclude(outcome)

@@ -54,7 +54,7 @@ def account(evidence: Evidence) -> Account:
     attempted = {row.task_id for row in asked if row.type is not Type.FAIL}
     attempted |= evidence.workflows.created
     final = evidence.final or {}
-    # A task that had ended may be gone: its retention is over, or somebody has deleted it.
+    # A finished task may no longer exist, because its retention ended or a client deleted it.
     removed = {
         event.task_id: event.status
         for event in evidence.events

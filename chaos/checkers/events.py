@@ -1,4 +1,4 @@
-"""What the kinds of events mean for a task. Gives no verdict."""
+"""Classifies events by their effect on a task, for the checkers and the experiments."""
 
 from __future__ import annotations
 
@@ -13,6 +13,11 @@ ENDS_LEASE = frozenset(
 KEEPS_STATUS = frozenset(
     {"progress", "output", "cancel_requested", "step", "warning", "woken", "debounced"}
 )
+
+
+def is_task_event(kind: str, task_id: str, event: Event) -> bool:
+    """Whether *event* is of this *kind* and about this task."""
+    return event.kind == kind and event.task_id == task_id
 
 
 def shows_steps(event: Event) -> bool:

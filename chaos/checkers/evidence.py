@@ -12,9 +12,9 @@ from quorate.cluster.agreement.trouble import Kind
 from quorate.cluster.state_machine.events import Event
 
 EVERYONE = "all processes"  # `Fault.target` of a fault that hits every node and worker.
-# The counters in `Fault.bites` of the faults that restart a process.
+# The keys in `Fault.bites` of the faults that kill or restart a process.
 ENDED, REPLACED = "processes ended", "processes replaced"
-STOPPED = "processes stopped"  # The counter of a fault that freezes a process.
+STOPPED = "processes stopped"  # The key of a fault that freezes a process.
 
 
 class Entry(NamedTuple):
@@ -55,7 +55,7 @@ class Fault(NamedTuple):
     target: str
     injected: float
     healed: float
-    # Counters such as dropped packets. A count of 0 means that the fault had no effect.
+    # The measured effects by name, such as dropped packets. A count of 0 means no effect.
     bites: Mapping[str, int]
 
 
@@ -69,7 +69,7 @@ class FunctionCall(NamedTuple):
 
 
 class StepResult(NamedTuple):
-    """A handler got the result of a step, and went on."""
+    """A handler received the result of a step and continued."""
 
     task_id: str
     lease_token: int
@@ -104,16 +104,16 @@ class Workflows:
     calls: Sequence[FunctionCall] = ()
     results: Sequence[StepResult] = ()
     lists: Sequence[StepList] = ()
-    parents: Mapping[str, str] = field(default_factory=dict)  # Of all children.
+    parents: Mapping[str, str] = field(default_factory=dict)  # Child id -> parent id.
     # For each task with `notify`, the statuses that it names.
     notify: Mapping[str, Sequence[str]] = field(default_factory=dict)
     # For each delivery task, the id and the status of the task whose end it reports.
     deliveries: Mapping[str, tuple[str, str]] = field(default_factory=dict)
-    # For each lease, the task's version of replays at its end. Needed only if workers differ in it.
+    # By lease token: the task's replay version after that lease. Needed only if workers differ.
     replays: Mapping[int, int] = field(default_factory=dict)
-    # The leases whose tasks are known not to have been urgent. No event shows that.
+    # The tokens of leases whose tasks were certainly not urgent. Events do not show urgency.
     unhurried: frozenset[int] = frozenset()
-    recipients: Sequence[str] = ()  # The tasks that messages have started, and their next tasks.
+    recipients: Sequence[str] = ()  # The tasks that messages started, and their successors.
 
     @property
     def created(self) -> set[str]:
@@ -132,7 +132,7 @@ class Evidence:
     faults: Sequence[Fault] = ()
     # Nodes that restarted with an empty disk, each with the time of its restart.
     begun_anew: Sequence[tuple[str, float]] = ()
-    # When a new cluster was made from a backup. It counts its terms on from that of the backup.
+    # When a new cluster was restored from a backup. Its terms continue from the backup's term.
     restores: Sequence[float] = ()
     # The status of each task after the queues were drained.
     final: Mapping[str, str | None] | None = None

@@ -103,13 +103,17 @@ class _Waiting(NamedTuple):
 
 
 class _Suspects:
-    """The tasks that the cluster may suspect of crashing their workers, according to the events."""
+    """The tasks that the cluster may suspect of crashing their workers, according to the events.
+
+    A task can become a suspect if it loses two workers in a row, or if it loses a worker that was
+    also running a suspect. The cluster may delay a suspect, so its order is not checked.
+    """
 
     def __init__(self) -> None:
         self._suspects: set[str] = set()
         self._have_lost: set[str] = set()  # The tasks whose last worker was lost.
         self._workers: dict[str, str | None] = {}  # The worker of each running suspect.
-        # For each lost worker, whether it had a suspect. Its other tasks may then be witnesses.
+        # For each lost worker, whether it was running a suspect.
         self._lost_workers: dict[str | None, bool] = {}
 
     def __contains__(self, task_id: str) -> bool:
@@ -140,9 +144,9 @@ class _Suspects:
 class _Queues:
     """The waiting tasks and their positions, as far as the events show them.
 
-    A released task returns to its position. If a suspect's worker was lost, the task either keeps
-    its position or, if it is on trial, moves to the back. The events do not say which, so each task
-    has an earliest and a latest possible position.
+    A released task returns to its position. If a suspect's worker was lost, the cluster either
+    keeps the task's position or moves the task to the back. The events do not say which, so each
+    task has an earliest and a latest possible position.
     """
 
     def __init__(
@@ -150,12 +154,12 @@ class _Queues:
     ) -> None:
         self._asked = asked
         self._replays = replays
-        self._replay_of: dict[str, int | None] = {}  # By task.
+        self._replay_of: dict[str, int | None] = {}  # Each task's replay version.
         self._heaps: dict[_SubQueue, list[_Waiting]] = defaultdict(list)
         self._sub_queues: dict[str, _SubQueue] = {}  # Where each task waits, or last waited.
         self._earliest: dict[str, _Waiting] = {}
         self._latest: dict[str, _Waiting] = {}
-        self._waiting: set[str] = set()  # Without the suspects.
+        self._waiting: set[str] = set()  # The pending tasks, except for the suspects.
         self._suspects = _Suspects()
         self._with_steps: set[str] = set()
 

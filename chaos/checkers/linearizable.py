@@ -74,18 +74,11 @@ def linearizable(evidence: Evidence) -> Verdict:
         if answer is None:
             given_up.append(task_id)
         elif not answer:
-            witness = _smallest(rows, unrecorded)
-            return broken(
-                checked,
-                f"no order of the requests explains the replies about task {task_id}",
-                *witness,
-            )
+            why = f"no order of the requests explains the replies about task {task_id}"
+            return broken(checked, why, *_smallest(rows, unrecorded))
     if given_up:
-        return inconclusive(
-            checked,
-            f"the requests about {len(given_up)} tasks have too many possible orders to try",
-            *given_up,
-        )
+        why = f"the requests about {len(given_up)} tasks have too many possible orders to try"
+        return inconclusive(checked, why, *given_up)
     return held(checked) if checked else inconclusive(0, "no request was about a task")
 
 
@@ -106,10 +99,9 @@ def _by_task(rows: Iterable[Row]) -> Mapping[str, Sequence[Row]]:
 def _explain(rows: Sequence[Row], unrecorded: Unrecorded) -> bool | None:
     """Return whether *rows* are linearizable, or None if there are too many orderings to try."""
     unrecorded = unrecorded._replace(completion=all(row.f != "complete" for row in rows))
-    certain = 0
-    for number, row in enumerate(rows):
-        if row.type is Type.OK:
-            certain |= 1 << number
+    # Sets of rows are bit masks. An order must contain the `certain` rows, and may omit the rest.
+    # A configuration is the set of rows that are ordered so far, and the state that they produce.
+    certain = sum(1 << number for number, row in enumerate(rows) if row.type is Type.OK)
     seen: set[tuple[int, Standing]] = set()
     stack = [(0, ABSENT)]
     while stack:

@@ -76,8 +76,10 @@ def raft(evidence: Evidence) -> Verdict:
 
 def _forgotten(evidence: Evidence, earlier: Sequence[Sight], after: Sight) -> Sight | None:
     """Return an *earlier* observation of a term that the node must still know at *after*."""
-    higher = (each for each in reversed(earlier) if each.term > after.term)
-    return next((each for each in higher if _stays_stored(evidence, each, after)), None)
+    for before in reversed(earlier):
+        if before.term > after.term and _stays_stored(evidence, before, after):
+            return before
+    return None
 
 
 def _stays_stored(evidence: Evidence, before: Sight, after: Sight) -> bool:
@@ -112,10 +114,7 @@ def _running_seconds(evidence: Evidence, since: Sight, until: float) -> float:
 
 
 def _has_begun_anew(evidence: Evidence, before: Sight, after: Sight) -> bool:
-    """Whether the node restarted with an empty disk between the two observations.
-
-    If it did, its term is allowed to decrease.
-    """
+    """Whether the node restarted with an empty disk in between, which may lower its term."""
     return any(
         node == after.node and before.at <= at <= after.at for node, at in evidence.begun_anew
     )

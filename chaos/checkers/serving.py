@@ -11,7 +11,7 @@ from quorate.chaos.checkers.evidence import Evidence, Fault
 from quorate.chaos.checkers.verdicts import Verdict, broken, held, inconclusive
 from quorate.chaos.lab.history import Row, Type
 
-IN_A_ROW = 10
+IN_A_ROW = 10  # How many consecutive writes must succeed through each node after the last fault.
 PROBE = "probe"  # Name prefix of the clients that test each node with writes after the last fault.
 
 
@@ -29,9 +29,8 @@ def liveness(evidence: Evidence) -> Verdict:
         if failed:
             return broken(len(rows), f"{node} did not serve again after the last fault", *failed)
         if len(rows) < IN_A_ROW:
-            return inconclusive(
-                len(rows), f"only {len(rows)} writes were sent to {node} after the last fault"
-            )
+            why = f"only {len(rows)} writes were sent to {node} after the last fault"
+            return inconclusive(len(rows), why)
     if evidence.final is None:
         return inconclusive(IN_A_ROW, "the final status of the tasks was not read")
     waiting = [
@@ -54,9 +53,8 @@ def not_vacuous(evidence: Evidence) -> Verdict:
             return inconclusive(0, why, fault)
     answered = sum(row.type is Type.OK for row in evidence.rows)
     if answered < evidence.floor:
-        return inconclusive(
-            answered, f"only {answered} requests succeeded, at least {evidence.floor} are needed"
-        )
+        why = f"only {answered} requests succeeded, at least {evidence.floor} are needed"
+        return inconclusive(answered, why)
     return held(answered, f"faults with an effect: {len(evidence.faults)}")
 
 

@@ -18,8 +18,7 @@ from quorate.cluster.state_machine.tasks.commands import SetKeyRetention
 
 _WAITING = frozenset({"pending", "scheduled", "blocked"})
 
-# For each status, the statuses that may follow it. None stands for a task that is not yet
-# submitted.
+# For each status, the statuses that may follow it. None is the status before the submission.
 LEGAL: Mapping[str | None, frozenset[str]] = {
     None: _WAITING,
     "scheduled": frozenset({"pending", "cancelled", "expired"}),

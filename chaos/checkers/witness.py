@@ -94,8 +94,8 @@ def _may_have_changed_state(row: Row) -> bool:
 def _unexplained(found: Sequence[Said], writers: Sequence[Row], rows: Sequence[Row]) -> int | None:
     """Return the index of a change in *found* that none of the *writers* can have made, if any.
 
-    Several requests can have the same operation, as when a worker repeats a report. Each of them
-    explains one change, unless a reply in *rows* had shown that change before it was sent.
+    Several requests can have the same operation, as when a worker repeats a report. Each request
+    can account for one change, but not for one that a reply in *rows* showed before it was sent.
     """
     changes = [said.index for said in found if said.is_taken and said.is_news]
     for count, index in enumerate(changes, start=1):
@@ -134,9 +134,8 @@ def _merge(logs: Mapping[str, Sequence[Entry]]) -> tuple[list[Entry], Verdict | 
                 return [], broken(len(newest), why, known, entry)
     merged = [newest[index] for index in sorted(newest)]
     if merged and (merged[0].index != 1 or merged[-1].index != len(merged)):
-        return [], inconclusive(
-            len(merged), "the logs have gaps or do not start at the first entry"
-        )
+        why = "the logs have gaps or do not start at the first entry"
+        return [], inconclusive(len(merged), why)
     return merged, None
 
 
@@ -180,7 +179,7 @@ def _in_real_time(rows: Sequence[Row]) -> Verdict | None:
     done = [row for row in rows if row.type is Type.OK and row.index and not row.args.get("stale")]
     done.sort(key=lambda row: row.returned)
     moments = [row.returned for row in done]
-    highest: list[Row] = []
+    highest: list[Row] = []  # At position n: the row with the highest index in `done[: n + 1]`.
     for row in done:
         highest.append(row if not highest or row.index > highest[-1].index else highest[-1])
     for row in done:

@@ -29,7 +29,7 @@ from quorate.cluster.state_machine.step_values import (
 FOLLOW_UP_ENTRIES = 3
 
 _Round = tuple[str, int]  # A task's id, and how many rounds came before.
-_Complaint = tuple[Any, ...]  # A sentence, and then the counterexample.
+_Complaint = tuple[Any, ...]  # A message, followed by the items of the counterexample.
 
 
 class _Rounds:
@@ -49,7 +49,7 @@ class _Rounds:
             is_retried = statuses.get(task_id) in FINAL and event.status not in FINAL
             if is_retried or event.kind in ("restarted", "removed"):
                 self._starts[task_id].append(event.index)
-            # If the parent does not run, the child was retried by itself, which opens its step.
+            # A child that is retried while its parent is not running reopens the parent's step.
             parent = evidence.workflows.parents.get(task_id) if is_retried else None
             if parent and event.kind != "removed" and statuses.get(parent) != "processing":
                 self._starts[parent].append(event.index)
@@ -96,7 +96,10 @@ def _unsaved_results(evidence: Evidence, rounds: _Rounds) -> Iterator[_Complaint
 def _repeated_calls(
     calls: Sequence[FunctionCall], rounds: _Rounds, returned: set[tuple[int, str]]
 ) -> Iterator[_Complaint]:
-    """A function that was cut off keeps its key. Only a result shows that it was not."""
+    """Find step functions that ran again after their step was saved, or with a wrong step key.
+
+    An interrupted call keeps its key. Only a result in *returned* proves that a call completed.
+    """
     completed = {(rounds.of_lease.get(token), name) for token, name in returned}
     first: dict[tuple[_Round, str], FunctionCall] = {}
     used: dict[tuple[int, str], FunctionCall] = {}  # The saved calls, by submission and step key.
@@ -134,11 +137,10 @@ def _changed_steps(evidence: Evidence) -> Iterator[_Complaint]:
             if now.get(name) != step and not name.startswith(TIMER_PREFIX):
                 yield f"step {name} of task {listed.task_id} changed after its end", step, listed
         # After a retry, a child that has not completed may still be resumed.
-        known.update(
-            (name, step)
-            for name, step in now.items()
-            if step.status == "completed" or not (round_[1] and step.task_id)
-        )
+        _, earlier_rounds = round_
+        for name, step in now.items():
+            if step.status == "completed" or not (earlier_rounds and step.task_id):
+                known[name] = step
     for got in evidence.workflows.results:
         if got.lease_token in rounds.of_lease:
             mine = SeenStep(got.step, "completed", got.result)
@@ -180,7 +182,7 @@ def _stray_children(evidence: Evidence, rounds: _Rounds) -> Iterator[_Complaint]
 def _stray_signals(
     evidence: Evidence, sent: Sequence[Row], rounds: _Rounds
 ) -> Iterator[_Complaint]:
-    """Recorded clients give each signal its own data, so the data identify it."""
+    """Find lost, doubled and reordered signals. Each signal's data is unique and identifies it."""
     stored: dict[_Round | None, list[Row]] = defaultdict(list)
     for row in sent:
         round_ = rounds.during(row.args["id"], row.index)
@@ -202,7 +204,8 @@ def _reordered(rows: Sequence[Row]) -> Iterator[_Complaint]:
     newest: dict[str, Row] = {}
     for row in sorted(rows, key=lambda row: int(row.value["step"].rpartition("#")[2])):
         if not row.value["duplicate"]:
-            before, newest[row.args["name"]] = newest.get(row.args["name"], row), row
+            before = newest.get(row.args["name"], row)
+            newest[row.args["name"]] = row
             if before.index > row.index:
                 yield f"task {row.args['id']} has stored two signals out of order", before, row
 
@@ -226,22 +229,23 @@ def _forgotten_waits(evidence: Evidence) -> Iterator[_Complaint]:
             if step.status != OPEN or step.task_id is None:
                 continue
             earlier = [each for each in of_task[step.task_id] if each.index <= listed.log_index]
-            for last in earlier[-1:]:
-                if _is_retried_after(of_task[listed.task_id], last.index, listed.log_index):
-                    continue  # The leader may have to find the dependency in the archive.
-                since = bisect_right(indexes, listed.log_index) - bisect_right(indexes, last.index)
-                if (last.status in FINAL or last.kind == "removed") and since > FOLLOW_UP_ENTRIES:
-                    why = f"step {step.name} of {listed.task_id} is open, but its task has ended"
-                    yield why, last, listed
+            if not earlier:
+                continue
+            last = earlier[-1]
+            if _is_retried_after(of_task[listed.task_id], last.index, listed.log_index):
+                continue  # The leader may have to find the dependency in the archive.
+            since = bisect_right(indexes, listed.log_index) - bisect_right(indexes, last.index)
+            if (last.status in FINAL or last.kind == "removed") and since > FOLLOW_UP_ENTRIES:
+                why = f"step {step.name} of {listed.task_id} is open, but its task has ended"
+                yield why, last, listed
 
 
 def _indexes_with_timers(events: Iterable[Event]) -> Iterator[int]:
-    """The index of each event outside the maintenance mode."""
+    """Yield the log index of each event that occurred outside maintenance mode."""
     is_held = False
     for event in events:
-        is_held = event.kind == "maintenance_began" or (
-            is_held and event.kind != "maintenance_ended"
-        )
+        if event.kind in ("maintenance_began", "maintenance_ended"):
+            is_held = event.kind == "maintenance_began"
         if not is_held:
             yield event.index
 
@@ -259,10 +263,11 @@ def _waits_for_nothing(listed: StepList) -> bool:
 
 
 def _idle_wakes(events: Iterable[Event]) -> Iterator[_Complaint]:
-    """A task wakes in the entry in which it was blocked, or in which one of its steps ends."""
+    """Find tasks that woke in a log entry that neither blocked them nor ended a step of theirs."""
     newest: dict[str | None, Event] = {}
     for event in events:
-        before, newest[event.task_id] = newest.get(event.task_id, event), event
+        before = newest.get(event.task_id, event)
+        newest[event.task_id] = event
         if event.kind == "ready" and before.status == "blocked" and before.index != event.index:
             yield f"task {event.task_id} woke although none of its steps had ended", before, event
 

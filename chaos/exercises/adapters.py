@@ -1,8 +1,9 @@
-"""Makes simulated nodes follow a student's verdicts. Like a planted bug, it patches the engine.
+"""Adapters that patch the Raft engine, so that simulated nodes follow a student's rule.
 
-An adapter changes what pysyncobj gets to see, so that pysyncobj reaches the student's verdict. With
-Raft's own rule, a run is therefore the same as without the adapter. The runs of the exercises have
-no snapshots, no lost disks and no changes of members, so the adapters do not handle these.
+An adapter calls the student's function, and then rewrites the message or state that pysyncobj sees,
+so that pysyncobj reaches the same decision. With Raft's correct rule, a run is therefore the same
+as without the adapter. The exercises have no snapshots, lost disks or membership changes, so the
+adapters do not handle these.
 """
 
 from __future__ import annotations
@@ -30,11 +31,13 @@ def impose_votes(stack: ExitStack, ask: Ask, _judge: Judge) -> None:
     def decide(engine: Engine, peer: str, message: Message) -> bool:
         # A pre-vote is always for a later term, in which this node has not voted yet.
         voted_for = engine.log.getVotedForNodeId() if message["term"] == engine.term else None
-        theirs = message["last_log_term"], message["last_log_index"]
-        voter = Voter(voted_for, engine.end[1], engine.end[0])
-        is_granted = bool(ask(engine.node_id, voter, Candidate(peer, theirs[1], theirs[0])))
-        shown = max(theirs, engine.end) if is_granted else (NO_TERM, 0)
-        message["last_log_term"], message["last_log_index"] = shown
+        last_term, last_index = message["last_log_term"], message["last_log_index"]
+        own_term, own_index = engine.end
+        voter = Voter(voted_for, own_index, own_term)
+        is_granted = bool(ask(engine.node_id, voter, Candidate(peer, last_index, last_term)))
+        # Make the candidate's log look up to date if the vote is granted, and outdated if not.
+        faked_end = max((last_term, last_index), engine.end) if is_granted else (NO_TERM, 0)
+        message["last_log_term"], message["last_log_index"] = faked_end
         return is_granted
 
     def consider(original: Any, engine: Engine, peer: str, message: Message) -> None:

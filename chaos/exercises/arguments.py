@@ -1,4 +1,4 @@
-"""What a student's function is given. The files in `starters/` explain each field.
+"""The arguments of a student's function. The files in `starters/` explain each field.
 
 These are copies. A function may assign to them, as the paper's rules do, but that changes no node.
 """
@@ -67,7 +67,7 @@ class Terms(list[int]):
 
     def __repr__(self) -> str:
         runs = [list(run) for _, run in groupby(self)]
-        parts = (f"{run[:1]} * {len(run)}" if run[2:] else str(run) for run in runs)
+        parts = (f"{run[:1]} * {len(run)}" if len(run) > 2 else str(run) for run in runs)
         return " + ".join(parts) or "[]"
 
 

@@ -80,7 +80,7 @@ def grade(
             content = page(trial.recording, report, title=f"Replay of {file.name}: {run.title}")
             html.write_text(content, encoding="utf-8")
             echo(f"Replay: {html}")
-            if sys.stdout.isatty() if opens is None else opens:
+            if opens or (opens is None and sys.stdout.isatty()):
                 webbrowser.open(html.resolve().as_uri())
             return Status.BROKEN
         gc.collect()

@@ -51,12 +51,14 @@ def impose_logs(stack: ExitStack, ask: Ask, judge: Judge) -> None:
             refuse(original, engine, message)
             return
         log, commit_index = result
+        new = FollowerLog(log, commit_index)
+        request = _request(message)  # A new copy: the student may have changed the first one.
         findings = [
-            *_check_confirmed(log, _request(message)),
-            *_check_changed(log, _request(message), engine, judge),
-            *_check_committed(FollowerLog(*result), _request(message), engine, judge),
+            *_check_confirmed(log, request),
+            *_check_changed(log, request, engine, judge),
+            *_check_committed(new, request, engine, judge),
         ]
-        if findings and not _can_store(FollowerLog(*result), engine, _request(message)):
+        if findings and not _can_store(new, engine, request):
             promise, what = findings[0]
             judge.broken(promise, f"{engine.node_id} {what}. {NOT_STORED}")
             refuse(original, engine, message)
@@ -95,7 +97,7 @@ def _first_change(engine: Engine, log: list[int]) -> int:
 
 
 def _can_store(new: FollowerLog, engine: Engine, request: AppendEntries) -> bool:
-    """Whether the log keeps its first entry, and has only new entries that the request has."""
+    """Whether *new* keeps entry 1, adds only the request's entries, and commits within its log."""
     first = _first_change(engine, new.log)
     offered = dict(enumerate(request.entries, request.previous_index + 1))
     is_offered = all(offered.get(index) == new.log[index] for index in range(first, len(new.log)))

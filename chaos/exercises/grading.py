@@ -112,7 +112,7 @@ class Trial:
         self._refused: defaultdict[str, dict[str, Step]] = defaultdict(dict)
 
     def run(self) -> Report:
-        """Run it up to the first violation."""
+        """Run the simulation until it ends or a promise is broken."""
         if self._run.ends_with_majority:
             # A rule that always refuses breaks no other promise while the faults last.
             since = self._run.plan.seconds - runs.RECOVERY_SECONDS
@@ -125,9 +125,9 @@ class Trial:
         return report
 
     def _explain_standstill(self) -> None:
-        """A rule that is too strict changes no log, so the replay would skip its calls."""
-        refused = [each for calls in self._refused.values() for each in calls.items()]
-        newest = sorted(refused, key=lambda each: each[1].at)[-REFUSALS_SHOWN:]
+        """Highlight the rule's last refusals. They change no log, so the replay would skip them."""
+        refused = [(call, step) for calls in self._refused.values() for call, step in calls.items()]
+        newest = sorted(refused, key=lambda refusal: refusal[1].at)[-REFUSALS_SHOWN:]
         if not newest:
             return
         for call, step in newest:
@@ -154,7 +154,7 @@ class Trial:
         world.at(self._run.plan.seconds, check)
 
     def _check_caught_up(self, index: int) -> None:
-        """The simulation would notice this too, but only after thousands of further refusals."""
+        """Report nodes behind *index*. The simulation would need thousands of refusals to do so."""
         judge = self._simulation.judge
         for node in judge.nodes:
             engine = engine_of(node)

@@ -1,8 +1,9 @@
-"""The runs that grade an answer: kept ones with as few faults as possible, and random ones.
+"""The simulation runs that grade a student's rule: scripted runs and random runs.
 
-Each kept run ends with some seconds in which a majority is connected, and must commit entries.
-Some need a race, which their seed decides. If a change of the nodes lets a wrong answer of
-`tests/chaos/exercises` pass, find another seed for the run: about every second one will do.
+A scripted run has as few faults as possible. It ends with some seconds in which a majority is
+connected and must commit entries. Some scripts need a race, which the seed decides. If a change to
+the nodes lets a wrong solution in `tests/chaos/exercises` pass, find another seed for that run.
+About half of all seeds work.
 """
 
 from __future__ import annotations
@@ -46,12 +47,12 @@ _GENERATORS = (
     sequences.usurp,
     sequences.strand,
 )
-RECOVERY_SECONDS = 4.0  # How long a kept run goes on after its last fault.
+RECOVERY_SECONDS = 4.0  # How long a scripted run continues after its last fault.
 CATCH_UP_SECONDS = 3.0  # How long a node may then take to commit what it has missed.
 
 
 class Run(NamedTuple):
-    """A plan, and what it is about."""
+    """A simulation plan that tests a student's rule, with a title for the output."""
 
     title: str
     plan: Plan
@@ -67,6 +68,7 @@ def random_run(seed: int) -> Run:
 
 
 def _kept(title: str, *script: tuple[Any, ...], **settings: Any) -> Run:
+    """Build a run from a *script* of faults, each given as (time, kind, *arguments)."""
     faults = tuple(Fault(at, kind, tuple(args)) for at, kind, *args in script)
     seconds = max((each.at for each in faults), default=0.0) + RECOVERY_SECONDS
     return Run(title, _QUIET.changed(faults=faults, seconds=seconds, **settings))

@@ -1,4 +1,4 @@
-"""One task makes every node halt: a restart does not help, but the state before it is whole."""
+"""One task makes every node halt: a restart does not help, but the earlier state is intact."""
 
 from __future__ import annotations
 
@@ -76,10 +76,9 @@ async def _resume(lab: Lab) -> None:
 
 
 async def _repeat(lab: Lab, task: dict[str, Any]) -> Row:
-    """Submit *task* again, as a client does that has not had a final answer."""
-    return await lab.client.ask(
-        Process("repeater"), "submit", task, node=await lab.observer.leader()
-    )
+    """Submit *task* again, like a client that received no final reply."""
+    leader = await lab.observer.leader()
+    return await lab.client.ask(Process("repeater"), "submit", task, node=leader)
 
 
 SHEET = Sheet(

@@ -13,7 +13,8 @@ from quorate.chaos.lab.setting import Setting
 from quorate.node.local.cluster import wait_until
 
 PATIENCE_SECONDS = 60.0
-DAMAGED, GOES_ON = "is damaged at byte", "started"
+DAMAGED = "is damaged at byte"  # Part of the error that a node logs for a damaged file.
+GOES_ON = "started"
 
 
 async def method(lab: Lab) -> None:

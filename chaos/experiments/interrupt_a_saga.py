@@ -8,16 +8,17 @@ from collections.abc import Sequence
 from functools import partial
 
 from quorate.chaos.checkers import WORKFLOW_PROMISES
+from quorate.chaos.checkers.events import is_task_event
 from quorate.chaos.experiments.sheet import PROMISES, Sheet
 from quorate.chaos.lab.cluster import within
 from quorate.chaos.lab.lab import Lab
 from quorate.chaos.lab.recording_client import Process
 from quorate.chaos.lab.sagas import NOTIFY, Customer, function_calls
 from quorate.chaos.lab.setting import Setting
-from quorate.cluster.state_machine.events import Event
 from quorate.node.local.cluster import wait_until
 
-ORDERS, DECLINED = 12, 4
+ORDERS = 12
+DECLINED = 4  # How many of the orders have a card that is declined.
 LAST_STEP_SECONDS = 2.0  # Long enough to kill a worker in the middle of it.
 PATIENCE_SECONDS = 90.0
 SETTING = Setting(has_sagas=True, slots=ORDERS)
@@ -83,12 +84,8 @@ async def _worker_in_last_step(lab: Lab) -> str:
 
 async def _all_reach(lab: Lab, customers: Sequence[Customer], kind: str) -> None:
     for customer in customers:
-        await lab.seen(partial(_is_event, customer.task_id, kind))
+        await lab.seen(partial(is_task_event, kind, customer.task_id))
         await customer.read_steps()
-
-
-def _is_event(task_id: str, kind: str, event: Event) -> bool:
-    return event.task_id == task_id and event.kind == kind
 
 
 SHEET = Sheet(

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from functools import partial
 
+from quorate.chaos.checkers.events import is_task_event
 from quorate.chaos.experiments.sheet import Sheet
 from quorate.chaos.lab.cluster import within
 from quorate.chaos.lab.history import Type
 from quorate.chaos.lab.lab import Lab
 from quorate.chaos.lab.recording_client import Process
 from quorate.chaos.lab.setting import Setting
-from quorate.cluster.state_machine.events import Event
 
 TASKS = 20
 TASK_SECONDS = 0.5
@@ -29,18 +29,14 @@ async def method(lab: Lab) -> None:
             await lab.seen(lambda event: event.kind == "worker_lost")
             lab.say(f"the cluster declares {victim} lost, and returns its tasks to the queue")
             for task_id in ids:
-                await lab.seen(partial(_is_completion, task_id))
+                await lab.seen(partial(is_task_event, "completed", task_id))
         lab.expect("every task was completed", f"{len(ids)} of {TASKS}", is_met=len(ids) == TASKS)
-        again = [each for each in lab.events if each.kind == "released" and each.task_id in ids]
+        released = sum(event.kind == "released" and event.task_id in ids for event in lab.events)
         lab.expect(
             "the dead worker's tasks were released when its lease expired",
-            f"{len(again)} tasks",
-            is_met=bool(again),
+            f"{released} tasks",
+            is_met=released > 0,
         )
-
-
-def _is_completion(task_id: str, event: Event) -> bool:
-    return event.kind == "completed" and event.task_id == task_id
 
 
 SHEET = Sheet(

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from typing import Any
 
+from quorate.chaos.checkers.events import is_task_event
 from quorate.chaos.experiments.sheet import Sheet
 from quorate.chaos.lab.cluster import within
 from quorate.chaos.lab.lab import Lab
+from quorate.chaos.lab.observer import hashes_by_index
 from quorate.chaos.lab.recording_client import Process
 from quorate.chaos.lab.setting import Setting
 
@@ -20,15 +23,13 @@ SHOWN = 6
 async def method(lab: Lab) -> None:
     leader = await lab.observer.leader()
     lab.say(f"steady state: {leader} leads; clients write through every node")
-    first, *_others = lab.target.nodes
+    first = lab.target.nodes[0]
     async with lab.traffic(clients=3):
         await asyncio.sleep(WATCHED_SECONDS)
         mine = await lab.submit(Process("learner"), first, type="echo", data="Hello, log")
         lab.say(f"task {mine.args['id']} is acknowledged at index {mine.index}")
         async with within(PATIENCE_SECONDS, "the task is completed"):
-            await lab.seen(
-                lambda event: event.kind == "completed" and event.task_id == mine.args["id"]
-            )
+            await lab.seen(partial(is_task_event, "completed", mine.args["id"]))
         await lab.observer.until(
             "every node has applied the task's log entry",
             lambda views: all(
@@ -48,8 +49,9 @@ async def method(lab: Lab) -> None:
         f"{len(common)} entries compared, {len(differing)} differ",
         is_met=len(common) > WATCHED_SECONDS and not differing,
     )
-    hashes = _hashes_by_index(lab)
-    diverged = sum(len(set(seen.values())) > 1 for seen in hashes.values())
+    # Only an index at which several nodes were observed allows a comparison.
+    hashes = [by_node for by_node in hashes_by_index(lab.observer.sights) if len(by_node) > 1]
+    diverged = sum(len(set(by_node.values())) > 1 for by_node in hashes)
     lab.expect(
         "nodes that have applied the same log have identical states",
         f"{len(hashes)} indexes compared, {diverged} differ",
@@ -69,14 +71,6 @@ async def _log(lab: Lab, node: str) -> dict[int, Any]:
 
 def _operations(entry: Any) -> str:
     return ", ".join(command["op"] for command in entry["commands"])
-
-
-def _hashes_by_index(lab: Lab) -> dict[int, dict[str, str]]:
-    """Return each node's state hash, for every index at which more than one node was seen."""
-    hashes: dict[int, dict[str, str]] = {}
-    for sight in lab.observer.sights:
-        hashes.setdefault(sight.applied_index, {})[sight.node] = sight.state_hash
-    return {index: seen for index, seen in hashes.items() if len(seen) > 1}
 
 
 SHEET = Sheet(

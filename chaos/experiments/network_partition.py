@@ -101,5 +101,5 @@ SHEET = Sheet(
         " adds no fault tolerance, and is one more host that can fail."
     ),
     reason="the side with more than half of the nodes continued",
-    reason_broken=("neither side accepted writes, because two of four nodes are not a majority"),
+    reason_broken="neither side accepted writes, because two of four nodes are not a majority",
 )

@@ -7,7 +7,7 @@ import asyncio
 from quorate.chaos.experiments.sheet import PROMISES, Sheet
 from quorate.chaos.lab.history import Row, Type
 from quorate.chaos.lab.lab import Lab
-from quorate.chaos.lab.observer import leader_of, told
+from quorate.chaos.lab.observer import hashes_by_index, leader_of, told
 from quorate.chaos.lab.recording_client import Process
 from quorate.chaos.lab.setting import POISON, Setting
 
@@ -54,8 +54,10 @@ def _is_denied(read: Row) -> bool:
 
 def _noticed_at(lab: Lab) -> float | None:
     """When the node was first seen out of service, or already healed."""
-    own = (sight for sight in lab.observer.sights if sight.node == ODD)
-    return next((sight.at for sight in own if sight.is_out or sight.heals), None)
+    for sight in lab.observer.sights:
+        if sight.node == ODD and (sight.is_out or sight.heals):
+            return sight.at
+    return None
 
 
 async def _expect_out_and_healed(lab: Lab, since: float) -> None:
@@ -77,17 +79,11 @@ async def _expect_out_and_healed(lab: Lab, since: float) -> None:
 
 
 async def _expect_equal_states(lab: Lab, since: float) -> None:
-    """Compare the hashes once all nodes are seen at the same entry, which is newer than *since*."""
-    sights = lab.observer.sights
+    """Compare the state hashes, once all nodes were observed at the same index after *since*."""
 
     def hashes() -> dict[str, str] | None:
-        by_index: dict[int, dict[str, str]] = {}
-        for sight in sights:
-            if sight.at >= since:
-                by_index.setdefault(sight.applied_index, {})[sight.node] = sight.state_hash
-        return next(
-            (each for each in by_index.values() if len(each) == len(lab.target.nodes)), None
-        )
+        recent = hashes_by_index(sight for sight in lab.observer.sights if sight.at >= since)
+        return next((by_node for by_node in recent if len(by_node) == len(lab.target.nodes)), None)
 
     await lab.observer.until("all nodes are at the same entry", lambda _views: bool(hashes()))
     found = hashes() or {}

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from functools import partial
 from itertools import groupby, pairwise
 
+from quorate.chaos.checkers.events import is_task_event
 from quorate.chaos.experiments.sheet import Sheet
 from quorate.chaos.lab.cluster import within
 from quorate.chaos.lab.history import Type
@@ -21,7 +23,7 @@ async def method(lab: Lab) -> None:
     process, node = Process("learner"), lab.target.nodes[0]
     busy = await lab.submit(process, node, type="sleep", data=BUSY_SECONDS, priority=9)
     async with within(PATIENCE_SECONDS, "the worker is busy"):
-        await lab.seen(lambda event: _is(event.kind, "leased", event.task_id, busy.args["id"]))
+        await lab.seen(partial(is_task_event, "leased", busy.args["id"]))
     lab.say("steady state: a long task keeps the only worker busy, so new tasks wait")
     # In each round, submit the lowest priority first, so that the order of arrival differs from the
     # order of priority.
@@ -37,10 +39,11 @@ async def method(lab: Lab) -> None:
     async with within(PATIENCE_SECONDS, "every task is leased"):
         await lab.seen(lambda _event: len(_leased(lab, priority_of)) == len(priority_of))
     order = _leased(lab, priority_of)
-    lab.say(f"priorities in the order of the leases: {_runs([priority_of[id_] for id_ in order])}")
+    summary = _runs([priority_of[task_id] for task_id in order])
+    lab.say(f"priorities in the order of the leases: {summary}")
     lab.expect(
         "tasks with a higher priority are leased first, no matter when they arrived",
-        _runs([priority_of[id_] for id_ in order]),
+        summary,
         is_met=all(priority_of[one] >= priority_of[next_] for one, next_ in pairwise(order)),
     )
     arrived = list(priority_of)
@@ -53,10 +56,6 @@ async def method(lab: Lab) -> None:
             if priority_of[one] == priority_of[next_]
         ),
     )
-
-
-def _is(kind: str, expected_kind: str, task_id: str | None, expected_id: str) -> bool:
-    return (kind, task_id) == (expected_kind, expected_id)
 
 
 def _leased(lab: Lab, ids: dict[str, int]) -> list[str]:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 
+from quorate.chaos.checkers.events import is_task_event
 from quorate.chaos.experiments.sheet import PROMISES, Sheet
 from quorate.chaos.lab.cluster import within
 from quorate.chaos.lab.history import Row, Type
@@ -31,9 +33,7 @@ async def method(lab: Lab) -> None:
                 cut_off.ask(Process("learner"), "submit", asked, node=first)
             )
             async with within(PATIENCE_SECONDS, "the task is committed"):
-                committed = await lab.seen(
-                    lambda event: event.kind == "submitted" and event.task_id == asked["id"]
-                )
+                committed = await lab.seen(partial(is_task_event, "submitted", asked["id"]))
             lab.say(
                 f"the order is committed at index {committed.index}, but the client does not know"
             )

@@ -31,8 +31,9 @@ async def method(lab: Lab) -> None:
         logs = lab.target.logs()
         if all(RETIRED in logs[node] for node in lost):
             return RETIRED
-        sights = await lab.observer.look()
-        return next((n for n in lost if (sight := sights[n]) and sight.role == "leader"), None)
+        views = await lab.observer.look()
+        leaders = (node for node in lost if (view := views[node]) and view.role == "leader")
+        return next(leaders, None)
 
     async with lab.old_disks_mounted(*lost), lab.traffic(clients=3):
         found = await wait_until(outcome, what="the old nodes", timeout_seconds=START_SECONDS)
@@ -44,7 +45,7 @@ async def method(lab: Lab) -> None:
 
 
 async def _pay(lab: Lab, node: str) -> int:
-    """Act as a worker that has just started, and knows only *node*. Return how much it has paid."""
+    """Act as a worker that has just started, and knows only *node*. Return its payment count."""
     async with Client(lab.target.urls[node], patience_seconds=START_SECONDS) as client:
         worker_id = (await client.register(queues=[QUEUE]))["worker_id"]
         leases = await client.lease(worker_id)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from functools import partial
 
+from quorate.chaos.checkers.events import is_task_event
 from quorate.chaos.experiments.sheet import Sheet
 from quorate.chaos.lab.cluster import within
 from quorate.chaos.lab.lab import Lab
@@ -20,7 +21,7 @@ async def method(lab: Lab) -> None:
     process, node = Process("learner"), lab.target.nodes[0]
     row = await lab.submit(process, node, type="sleep", data=TASK_SECONDS)
     task_id = row.args["id"]
-    first = await lab.seen(partial(_is, "leased", task_id))
+    first = await lab.seen(partial(is_task_event, "leased", task_id))
     sessions = {lab.target.session_of(name): name for name in lab.target.workers}
     holder = sessions[first.worker_id]
     lab.say(f"{holder} runs the task under lease {first.lease_token}")
@@ -31,14 +32,14 @@ async def method(lab: Lab) -> None:
     ):
         again = await lab.seen(partial(_is_later_lease, task_id, first.lease_token or 0))
         lab.say(f"another worker runs it under lease {again.lease_token}")
-        done = await lab.seen(partial(_is, "completed", task_id))
+        done = await lab.seen(partial(is_task_event, "completed", task_id))
         lab.expect(
             "the task is completed under the newer lease",
             f"lease {done.lease_token}",
             is_met=done.lease_token == again.lease_token,
         )
     await asyncio.sleep(TASK_SECONDS + 1)
-    completions = [event for event in lab.events if _is("completed", task_id, event)]
+    completions = [event for event in lab.events if is_task_event("completed", task_id, event)]
     lab.expect(
         "the late result of the first worker is refused",
         f"completions: {len(completions)}",
@@ -46,12 +47,8 @@ async def method(lab: Lab) -> None:
     )
 
 
-def _is(kind: str, task_id: str, event: Event) -> bool:
-    return event.kind == kind and event.task_id == task_id
-
-
 def _is_later_lease(task_id: str, token: int, event: Event) -> bool:
-    return _is("leased", task_id, event) and (event.lease_token or 0) > token
+    return is_task_event("leased", task_id, event) and (event.lease_token or 0) > token
 
 
 SHEET = Sheet(

@@ -81,7 +81,7 @@ def _clock_of_its_own(stack: ExitStack) -> None:
 
 
 def _raising(type_of: Callable[..., str]) -> Callable[[Any], Any]:
-    """An argument for `replace`. *type_of* finds the task's type in the function's arguments."""
+    """Return a patch for `replace` that raises if *type_of* finds `POISON` in the arguments."""
 
     def make(original: Any) -> Any:
         def poisoned(*arguments: Any) -> Any:
@@ -104,7 +104,7 @@ def _timer_raises(stack: ExitStack) -> None:
 
 
 def _upkeep_raises(stack: ExitStack) -> None:
-    """Raise when the task is removed from the archive, which takes in ended tasks at once."""
+    """Raise when the task is removed from the archive. Also archive ended tasks after 100 ms."""
     replace(stack, removals, "_emit_removed", _raising(lambda _state, _id, of, *_rest: of.type))
     archive = ArchiveSettings(block_rows=4, after_ms=100)
     replace(stack, node, "ReplicaSettings", lambda original: partial(original, archive=archive))

@@ -216,7 +216,7 @@ class TestCluster:
     async def _tell_changes(self) -> None:
         """Print a line when a node's role or leader changes, or when nodes lose or gain contact."""
         await self.observer.until("every node answers", lambda views: None not in views.values())
-        # A trouble that began while the cluster started is news too.
+        # Start from "no trouble", so that trouble that began during the start is reported too.
         before = {
             name: sight and sight._replace(trouble=None)
             for name, sight in self.observer.newest.items()

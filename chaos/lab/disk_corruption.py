@@ -1,8 +1,8 @@
 """Damage the disk of a stopped node, and move damaged data away.
 
 The module can also be run as a program, inside a container that mounts the node's disk. The command
-`python -m quorate.chaos.lab.disk_corruption flip|aside DIRECTORY [KIND]` prints what it did. If
-there is no file to damage, it prints one line to standard error and exits with status 2.
+`python -m quorate.chaos.lab.disk_corruption flip|aside|swap DIRECTORY [KIND]` prints what it did.
+If there is no file to damage, it prints one line to standard error and exits with status 2.
 """
 
 from __future__ import annotations
@@ -43,11 +43,7 @@ def flip_bit(directory: Path, kind: Kind) -> str:
 
 
 def put_aside(directory: Path) -> str:
-    """Move all of a node's data into a subdirectory that nodes ignore.
-
-    Returns:
-        The name of that subdirectory.
-    """
+    """Move all of a node's data into a subdirectory that nodes ignore, and return its name."""
     number = 1
     while (aside := directory / f"{ASIDE}{number}").exists():
         number += 1
@@ -59,8 +55,9 @@ def put_aside(directory: Path) -> str:
 
 
 def swap(directory: Path) -> str:
-    """Exchange a node's data with the first that was put aside, and return that folder's name."""
-    first, newest = directory / f"{ASIDE}1", directory / put_aside(directory)
+    """Exchange a node's data with the first copy that was put aside. Return the folder's name."""
+    first = directory / f"{ASIDE}1"
+    newest = directory / put_aside(directory)
     for path in list(first.iterdir()):
         path.rename(directory / path.name)
     newest.replace(first)

@@ -110,13 +110,7 @@ class FaultInjector(TestCluster):
 
         injecting = self.target.kill(name)
         async with self._fault(
-            called,
-            name,
-            injecting,
-            self._ended(name),
-            undo,
-            counted=ENDED,
-            said="SIGKILL",
+            called, name, injecting, self._ended(name), undo, counted=ENDED, said="SIGKILL"
         ):
             yield
 
@@ -199,9 +193,8 @@ class FaultInjector(TestCluster):
         try:
             yield self.client_of({node: f"http://{relay.address}"}), relay
         finally:
-            lost = relay.bytes_taken(Direction.FROM_TARGET) - relay.bytes_given(
-                Direction.FROM_TARGET
-            )
+            replies = Direction.FROM_TARGET
+            lost = relay.bytes_taken(replies) - relay.bytes_given(replies)
             await relay.heal()
             self._note("replies lost", node, injected, {"bytes of replies": lost})
 
@@ -209,9 +202,9 @@ class FaultInjector(TestCluster):
     async def bug_set_off(
         self, target: str, count_effect: Callable[[], int]
     ) -> AsyncIterator[None]:
-        """Record a fault for a planted bug, which the `async with` block sets off and gets over.
+        """Record a fault for a planted bug, which the `async with` block triggers and repairs.
 
-        *count_effect* counts the signs that the bug has struck.
+        *count_effect* returns how many symptoms of the bug were observed.
         """
         injected = self.now()
         self.say(f"fault begins: bug, {target}")
@@ -228,7 +221,7 @@ class FaultInjector(TestCluster):
         """
         first = self.target.nodes[0]
         self.say("the workers are stopped, and then the nodes")
-        # Asked to stop, a worker would try for half a minute to tell the halted nodes.
+        # Kill the workers: after SIGTERM they would try for 30 s to reach the halted nodes.
         await asyncio.gather(*map(self.target.kill, self.target.workers))
         await asyncio.gather(*map(self.target.end, self.target.nodes))
         self.say(f"on {first}: quorate backup --until {index}, then quorate restore --maintenance")
@@ -306,6 +299,8 @@ class FaultInjector(TestCluster):
     ) -> AsyncIterator[None]:
         """Inject a fault by awaiting *injecting*. At the end, count its effect and undo it.
 
+        *counted* names the effect's counter, and *said* is added to the printed line.
+
         *undo* always runs, even if the injection failed or the effect cannot be counted. So *undo*
         must be safe to run when there is nothing to undo.
         """
@@ -351,7 +346,7 @@ class FaultInjector(TestCluster):
 
 
 def _either(links: _Links, ways: _Links) -> Iterable[NetworkLink]:
-    """Experiments for Quorate 0.1.0 pass the links as `ways`."""
+    """Return *links*, or else *ways*, which is the argument's name in Quorate 0.1.0."""
     given = ways if links is None else links
     if given is None:
         raise TypeError("missing a required argument: 'links'")

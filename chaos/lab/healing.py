@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import signal
 from collections.abc import Callable, Coroutine
+from functools import partial
 from typing import Any, TypeVar
 
 from quorate.chaos.lab.undo_journal import Left
@@ -30,7 +31,6 @@ def run_to_the_end(main: Coroutine[Any, Any, T]) -> T:
     was_asked = False
 
     async def ended_by_signals() -> T:
-        nonlocal was_asked
         loop = asyncio.get_running_loop()
         running = asyncio.ensure_future(main)
 
@@ -60,19 +60,14 @@ def run_to_the_end(main: Coroutine[Any, Any, T]) -> T:
 def heal(left: Left, *, is_going: bool) -> list[str]:
     """Undo the faults that a killed run left, and return a line for each.
 
-    A cluster of local processes is always stopped, because it cannot work without the killed
-    process. A Docker cluster is removed only if *is_going* is set.
+    A cluster of local processes is always stopped, because the TCP relays between its nodes died
+    with the killed run. A Docker cluster is removed only if *is_going* is set.
 
     Raises:
         Unsupported: the run used Docker, which is not available now. The journal is kept.
     """
-    return _HEALERS[left.about["target"]](left, is_going=is_going)
-
-
-def _heal_local(left: Left, *, is_going: bool) -> list[str]:
-    # Always stop the nodes, because the TCP relays between them died with the killed run.
-    del is_going
-    return local.heal(left)
-
-
-_HEALERS: dict[str, Callable[..., list[str]]] = {"local": _heal_local, "docker": leftovers.heal}
+    healers: dict[str, Callable[[Left], list[str]]] = {
+        "local": local.heal,
+        "docker": partial(leftovers.heal, is_going=is_going),
+    }
+    return healers[left.about["target"]](left)

@@ -19,6 +19,11 @@ from itertools import pairwise
 from typing import Any, NamedTuple, TextIO
 
 PROCESS_NUMBER = "#"  # When `client3` has been replaced twice, its name is `client3#2`.
+ABANDONED = "abandoned"  # The `value` of a request for which the client stopped waiting.
+FOREVER = float("inf")
+# If clients send nothing for longer than this, the pause does not count as an outage.
+PAUSE_SECONDS = 0.5
+_WRITES = frozenset({"submit", "cancel", "retry", "signal", "complete", "fail", "release"})
 
 
 class Type(StrEnum):
@@ -32,10 +37,9 @@ class Type(StrEnum):
 class Row(NamedTuple):
     """One request, from the call to the reply.
 
-    `f` is the operation as the API names it: `submit task complete fail cancel retry lease
-    …`. `args` are its arguments. `value` holds the relevant fields of the reply if the outcome is
-    `ok`, and the error code if it is `fail`. `index` is the log index in the reply, 0 if there was
-    none.
+    `f` is Jepsen's name for the operation, such as `submit`, `task` (a read) or `complete`. `args`
+    are its arguments. `value` holds the relevant fields of the reply if the outcome is `ok`, and
+    the error code if it is `fail`. `index` is the log index in the reply, 0 if there was none.
     """
 
     process: str
@@ -95,9 +99,7 @@ class Recorder:
 
     def history(self) -> list[Row]:
         """Return every row in the order of the calls. Requests in flight count as `info`."""
-        waiting = (
-            Row(*asked, returned=float("inf"), type=Type.INFO) for asked in self._open.values()
-        )
+        waiting = (Row(*call, returned=FOREVER, type=Type.INFO) for call in self._open.values())
         return sorted([*self.rows, *waiting], key=_invoked)
 
 
@@ -110,7 +112,7 @@ def successor(process: str) -> str:
 def write_rows(rows: Iterable[Row], file: TextIO) -> None:
     """Write *rows* as JSON, one per line."""
     for row in rows:
-        returned = None if row.returned == float("inf") else row.returned
+        returned = None if row.returned == FOREVER else row.returned
         line = [*row[:_RETURNED], returned, *row[_RETURNED + 1 :]]
         file.write(json.dumps(line, ensure_ascii=False) + "\n")
 
@@ -123,10 +125,9 @@ def read_rows(lines: Iterable[str]) -> Iterator[Row]:
     """
     for number, line in enumerate(lines, start=1):
         try:
-            process, f, args, request_id, invoked, returned, type_, value, node, index = json.loads(
-                line
-            )
-            ended = float("inf") if returned is None else float(returned)
+            fields = json.loads(line)
+            process, f, args, request_id, invoked, returned, type_, value, node, index = fields
+            ended = FOREVER if returned is None else float(returned)
             row = Row(process, f, args, request_id, invoked, ended, Type(type_), value, node, index)
         except (TypeError, ValueError) as error:
             raise ValueError(f"line {number} is not a row of a history: {error}") from None
@@ -135,13 +136,6 @@ def read_rows(lines: Iterable[str]) -> Iterator[Row]:
 
 def _invoked(row: Row) -> float:
     return row.invoked
-
-
-ABANDONED = "abandoned"  # The client stopped waiting.
-_WRITES = frozenset({"submit", "cancel", "retry", "signal", "complete", "fail", "release"})
-FOREVER = float("inf")
-# If clients send nothing for longer than this, the pause does not count as an outage.
-PAUSE_SECONDS = 0.5
 
 
 class Gap(NamedTuple):
@@ -181,7 +175,7 @@ def longest_outage(rows: Iterable[Row]) -> Gap | None:
     done = (row.returned for row in writes if row.type is Type.OK and first <= row.returned <= last)
     edges = pairwise([first, *sorted(done), last])
     longest = Gap(first, 0.0)
-    for begin, end in sorted(edges, key=lambda edge: edge[0] - edge[1]):
+    for begin, end in sorted(edges, key=lambda edge: edge[0] - edge[1]):  # Longest first.
         if end - begin <= longest.seconds:
             break
         tried = [Gap(begin, 0.0), *_attempts(asked, begin, end)]

@@ -160,7 +160,8 @@ class Lab(FaultInjector):
         """Write through *node* until ten writes in a row succeed. Give up after a time limit."""
         patience = SERVE_SECONDS * self.setting.pace
         until = self.now() + 3 * patience
-        process, in_a_row, served_at = Process(f"{PROBE}-{node}"), 0, self.now()
+        process = Process(f"{PROBE}-{node}")
+        in_a_row, served_at = 0, self.now()
         while in_a_row < IN_A_ROW and self.now() < min(until, served_at + patience):
             row = await self.submit(process, node)
             if row.type is Type.OK:
@@ -213,9 +214,14 @@ class Lab(FaultInjector):
     def evidence(self) -> Evidence:
         """Return everything that this run recorded."""
         rows = [row for row in self.recorder.history() if row.client not in (_DRAIN, _MARKER)]
+        arrivals = [
+            (at, event)
+            for at, event in zip(self.event_times, self.events, strict=True)
+            if event.task_id not in self.markers
+        ]
         return Evidence(
             rows=rows,
-            events=[event for event in self.events if event.task_id not in self.markers],
+            events=[event for _at, event in arrivals],
             sights=self.observer.sights,
             faults=self.faults,
             begun_anew=self.begun_anew,
@@ -226,14 +232,7 @@ class Lab(FaultInjector):
             healed=self.healed,
             nodes=self.target.nodes,
             workers=self.target.workers,
-            worker_runs=worker_runs(
-                (
-                    (at, event)
-                    for at, event in zip(self.event_times, self.events, strict=True)
-                    if event.task_id not in self.markers
-                ),
-                self.sessions,
-            ),
+            worker_runs=worker_runs(arrivals, self.sessions),
             workflows=self.workflows,
             floor=50,
         )

@@ -1,7 +1,7 @@
-"""The observer: polls every node for its view of the cluster and records the answers.
+"""The observer: polls every node for its view of the cluster and records these observations.
 
-The checkers examine the recorded answers after the run. During the run, an experiment can wait
-until the latest answers meet a condition, and `changes` describes in words how the answers changed.
+The checkers examine all observations after the run. During the run, an experiment can wait until
+the latest views meet a condition, and `changes` describes in words how the views changed.
 """
 
 from __future__ import annotations
@@ -11,7 +11,6 @@ import contextlib
 import json
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from types import TracebackType
 from typing import Any, Self
 
 import aiohttp
@@ -21,7 +20,7 @@ from quorate.chaos.lab.history import Row, Type
 from quorate.client.send_once import SentOnce
 from quorate.cluster.raft.disk_copies import SKIPPED_TERMS
 
-Views = Mapping[str, Sight | None]  # The latest answer of each node, None if it does not answer.
+Views = Mapping[str, Sight | None]  # Each node's latest view, or None if it did not respond.
 
 
 def changes(before: Views, after: Views) -> Iterator[str]:
@@ -36,7 +35,7 @@ def changes(before: Views, after: Views) -> Iterator[str]:
         elif (now.role, now.term, now.leader) != (was.role, was.term, was.leader):
             if now.term - was.term >= SKIPPED_TERMS and now.cluster_id == was.cluster_id:
                 yield f"{name} {term_change(was.term, now.term)}"
-            if was.role == "leader" != now.role:
+            if was.role == "leader" and now.role != "leader":
                 yield f"{name} no longer leads; it {standing(now)}"
             else:
                 yield f"{name} {standing(now)}"
@@ -112,8 +111,7 @@ def told(row: Row) -> str:
 
 INTERVAL_SECONDS = 0.1
 ANSWER_SECONDS = 1.0  # Enough for `/cluster`, which a node answers without asking other nodes.
-# Nodes ping each other twice a second. If a node has not heard from a peer for this long, the peer
-# is left out of `Sight.hears`.
+# Nodes ping each other twice a second. A peer that is silent for longer is left out of `hears`.
 HEARD_SECONDS = 1.0
 
 
@@ -131,15 +129,10 @@ class Observer:
 
     async def __aenter__(self) -> Self:
         self._session = aiohttp.ClientSession(response_class=SentOnce)
-        self._watching = [asyncio.create_task(self._watch(*each)) for each in self._urls.items()]
+        self._watching = [asyncio.create_task(self._watch(name)) for name in self._urls]
         return self
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, *_error: object) -> None:
         for task in self._watching:
             task.cancel()
         await asyncio.gather(*self._watching, return_exceptions=True)
@@ -148,11 +141,11 @@ class Observer:
     async def until(
         self, what: str, holds: Callable[[Views], bool], *, timeout_seconds: float = 30.0
     ) -> None:
-        """Wait until the predicate *holds* is true for the latest answers of the nodes.
+        """Wait until the predicate *holds* is true for the latest views of the nodes.
 
         Raises:
             TimeoutError: the predicate did not become true in time. The message includes *what* and
-                the latest answers.
+                the latest views.
         """
         try:
             async with asyncio.timeout(timeout_seconds), self._changed:
@@ -164,7 +157,7 @@ class Observer:
             ) from None
 
     async def look(self) -> Views:
-        """Wait until the next poll of any node ends, then return every node's latest answer."""
+        """Wait until the next poll of any node ends, then return every node's latest view."""
         async with self._changed:
             await self._changed.wait()
         return dict(self.newest)
@@ -179,11 +172,11 @@ class Observer:
         assert name is not None, "the views cannot have changed since `until` found a leader"
         return name
 
-    async def _watch(self, name: str, url: str) -> None:
+    async def _watch(self, name: str) -> None:
         while True:
             sight = None
             with contextlib.suppress(aiohttp.ClientError, TimeoutError, ValueError, KeyError):
-                sight = await self._look(name, url)
+                sight = await self._look(name, self._urls[name])
             async with self._changed:
                 self.newest[name] = sight
                 if sight is not None:
@@ -208,7 +201,7 @@ class Observer:
             _heard(name, view["members"]),
             view["leader"],
             len(view["members"]) == 1,
-            # Older releases report neither.
+            # Older releases do not report the remaining fields.
             (view.get("trouble") or {}).get("kind"),
             view.get("heals", 0),
             view.get("cluster_id"),
@@ -217,14 +210,18 @@ class Observer:
 
 def leader_of(views: Views, among: set[str] | None = None) -> str | None:
     """Return the node in *among* that leads the highest term that these nodes report, or None."""
-    told = [
-        sight
-        for name, sight in views.items()
-        if sight is not None and (among is None or name in among)
-    ]
+    told = [view for name, view in views.items() if view and (among is None or name in among)]
     newest = max((sight.term for sight in told), default=0)
     leaders = [sight.node for sight in told if sight.role == "leader" and sight.term == newest]
     return leaders[0] if leaders else None
+
+
+def hashes_by_index(sights: Iterable[Sight]) -> list[dict[str, str]]:
+    """For each applied index that was observed, return the state hashes by node."""
+    hashes: dict[int, dict[str, str]] = {}
+    for sight in sights:
+        hashes.setdefault(sight.applied_index, {})[sight.node] = sight.state_hash
+    return list(hashes.values())
 
 
 def _heard(node: str, members: Iterable[Mapping[str, Any]]) -> tuple[str, ...]:

@@ -22,12 +22,12 @@ from quorate.chaos.lab.history import ABANDONED, Recorder, Row, Type, successor
 ANSWER_SECONDS = 8.0
 CONNECT_SECONDS = 2.0
 INDEX_HEADER = "Quorate-Applied-Index"
-UNREACHED = "unreached"
-_CERTAINLY_NOT = frozenset({429, 503})
+UNREACHED = "unreached"  # The error code of a request that could not connect.
+_CERTAINLY_NOT = frozenset({429, 503})  # These statuses guarantee that nothing was executed.
 
 
 class HttpRequest(NamedTuple):
-    """An HTTP request."""
+    """The request that an operation sends to a node."""
 
     method: str
     path: str
@@ -80,6 +80,7 @@ class RecordingClient:
     async def _answer(
         self, request: HttpRequest, f: str, args: Mapping[str, Any], process: Process, url: str
     ) -> tuple[Type, Any, int]:
+        """Send *request*, and return the `type`, `value` and `index` of its row."""
         query = dict(request.query or {})
         if request.method == "GET" and process.index and not args.get("stale"):
             query["min_index"] = str(process.index)

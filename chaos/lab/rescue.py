@@ -1,4 +1,4 @@
-"""Make a new cluster's first disk from that of a stopped node, with the commands of the manual.
+"""Restore a stopped node's data as the first node of a new cluster, with `backup` and `restore`.
 
 The module can also be run as a program, inside a container that mounts the node's disk:
 `python -m quorate.chaos.lab.rescue DIRECTORY HOW PROGRAM…`. If a command fails, it prints why to

@@ -158,7 +158,10 @@ async def _steps(sheet: Sheet, lab: Lab) -> None:
 
 
 async def was_cancelled(lab: Lab, steps: Awaitable[None]) -> bool:
-    """Await *steps*. After True, the caller must keep its records, and raise `CancelledError`."""
+    """Await *steps*, and return whether they were cancelled.
+
+    If so, the caller must save its records and then raise `CancelledError` itself.
+    """
     try:
         await steps
     except asyncio.CancelledError:
@@ -172,16 +175,3 @@ def check_unfinished(evidence: Evidence) -> dict[str, Verdict]:
     unknown = inconclusive(0, "the run was interrupted")
     verdicts = check(replace(evidence, final=None))
     return {**verdicts, **dict.fromkeys((NOT_VACUOUS, "liveness", "total queue"), unknown)}
-
-
-async def run_locally(
-    sheet: Sheet,
-    narrate: Callable[[OutputLine], None],
-    *,
-    is_broken: bool = False,
-    http_port: int = HERE.http_port,
-    raft_port: int = HERE.raft_port,
-) -> Outcome:
-    """Run *sheet* on local processes, on free ports from *http_port* and *raft_port* upwards."""
-    place = ClusterSite(http_port=http_port, raft_port=raft_port)
-    return await run(sheet, narrate, is_broken=is_broken, place=place)

@@ -1,6 +1,6 @@
 """The handlers of an order saga, which the workers of experiments and soaks run.
 
-They print each call of a function and each result that they get, for `sagas.py` to read.
+They print each call of a step function and each step result, for `sagas.py` to read.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from quorate.runtime.terminal import echo
 ORDER, DELIVERY = "saga.order", "saga.notice"  # Task types.
 SIGNAL = "approval"
 APPROVALS = 2
-MARK = "saga record: "  # Begins a printed line.
+MARK = "saga record: "  # The prefix of each printed record.
 
 
 @task(ORDER)
@@ -55,7 +55,7 @@ async def _step(context: Context, name: str, seconds: float) -> None:
     async def function() -> str:
         _record(context, "call", f"{name}#1", context.step_key)
         await asyncio.sleep(seconds)
-        return f"done under lease {context.lease_token}"  # Each call has another result.
+        return f"done under lease {context.lease_token}"  # Differs for each call.
 
     _record(context, "result", f"{name}#1", await context.step(name, function))
 

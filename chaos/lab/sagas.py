@@ -21,7 +21,7 @@ PAUSE_SECONDS = 0.2  # Before a request is repeated.
 
 
 class Customer:
-    """Places one order. Repeats each request on random nodes until it has a definite answer."""
+    """Places one order. Repeats each request on random nodes until it gets a definite reply."""
 
     def __init__(self, lab: TestCluster, process: Process) -> None:
         self.task_id = new_id()
@@ -33,7 +33,7 @@ class Customer:
         await self._ask("submit", type=saga_tasks.ORDER, data=terms, notify=NOTIFY)
 
     async def approve(self) -> None:
-        """Send all approvals, each of them twice, as if its answer had been lost."""
+        """Send all approvals, each of them twice, as if the first reply had been lost."""
         for number in range(1, saga_tasks.APPROVALS + 1):
             for _ in range(2):
                 await self._ask("signal", name=saga_tasks.SIGNAL, data=f"approval-{number}")

@@ -74,7 +74,7 @@ def identity_of(pid: int) -> Identity:
 STATE_VARIABLE = "QUORATE_CHAOS_STATE"
 _SUFFIX = ".journal"
 
-Noted = Mapping[str, Any]
+Noted = Mapping[str, Any]  # One line of a journal.
 
 
 class Journal:
@@ -101,8 +101,9 @@ class Journal:
         runner = identity_of(os.getpid())
 
         def heal_at_exit() -> None:
-            left = read(path) if os.getpid() == runner.pid and path.exists() else None
-            if left is not None:
+            if os.getpid() != runner.pid or not path.exists():
+                return
+            if (left := read(path)) is not None:
                 at_exit(left)
 
         directory = state_directory()
@@ -159,9 +160,7 @@ class Left(NamedTuple):
 def state_directory() -> Path:
     """Return the directory of the journals."""
     named = os.environ.get(STATE_VARIABLE)
-    if named:
-        return Path(named)
-    return state_home() / "chaos"
+    return Path(named) if named else state_home() / "chaos"
 
 
 def all_journals() -> Iterator[Left]:

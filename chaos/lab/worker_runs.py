@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from quorate.cluster.state_machine.events import Event
 
-PAUSES = frozenset({"blocked", "restarted"})  # A workflow's run has done its part.
+PAUSES = frozenset({"blocked", "restarted"})  # These end a workflow's run, but not its task.
 ENDS = (
     frozenset({"completed", "failed", "retrying", "snoozed", "released", "cancelled", "expired"})
     | PAUSES

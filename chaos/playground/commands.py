@@ -63,7 +63,7 @@ def up(*, nodes: int, workers: int, port: int, lease_seconds: float, is_paced: b
         with only_lab():
             run_to_the_end(running)
     except KeyboardInterrupt:
-        return 0  # Ctrl-C is the normal way to end the lab.
+        pass  # Ctrl-C is the normal way to end the lab.
     finally:
         running.close()
     return 0

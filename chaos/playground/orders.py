@@ -18,9 +18,6 @@ from quorate.node.local.cluster import READY_TIMEOUT_SECONDS, wait_until
 
 DOWN = "down"
 Rows = list[dict[str, str]]
-# The announcement with which a process reports that it is ready. The key is True for a node and
-# False for a worker.
-_ANNOUNCED = {True: "listening", False: "session"}
 
 
 class Order(NamedTuple):
@@ -122,13 +119,15 @@ class Playground:
             )
         links = apart(some, others)
         if order.is_one_way:
-            links = tuple(link for link in links if link[1] in some)
+            links = tuple((source, target) for source, target in links if target in some)
         await self._target.mend()
         await self._target.cut(links)
         self._cut_off = tuple(some)
         one, other = " and ".join(some), " and ".join(others)
-        told = "traffic from {1} to {0} is blocked" if order.is_one_way else "{0} | {1}"
-        self._tell(f"the network is partitioned: {told.format(one, other)}")
+        how = (
+            f"traffic from {other} to {one} is blocked" if order.is_one_way else f"{one} | {other}"
+        )
+        self._tell(f"the network is partitioned: {how}")
 
     async def _heal(self, _order: Order) -> None:
         if self._cut_off:
@@ -158,7 +157,8 @@ class Playground:
     async def _wait_ready(self, name: str) -> None:
         """Wait until a process that was started is ready, or has ended again."""
         child = self._target.cluster.children[name]
-        announced = _ANNOUNCED[name in self._target.nodes]
+        # A node announces that it is listening, and a worker that it has a session.
+        announced = "listening" if name in self._target.nodes else "session"
 
         async def outcome() -> str | None:
             if child.announcements.get(announced):

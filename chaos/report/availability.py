@@ -99,8 +99,8 @@ def _stacked(lanes: Iterable[Lane], scale: Scale, top: float) -> tuple[Html, flo
     for lane in lanes:
         parts.append(tag("g", lane.drawn, transform=f"translate(0 {y:g})"))
         y += lane.height
-        line = {"x1": 0, "x2": scale.width - RIGHT, "y1": round(y - 6, 1), "y2": round(y - 6, 1)}
-        parts.append(tag("line", **line, class_="base"))
+        line_y = round(y - 6, 1)
+        parts.append(tag("line", x1=0, x2=scale.width - RIGHT, y1=line_y, y2=line_y, class_="base"))
     return join(*parts), y - 6
 
 

@@ -103,8 +103,7 @@ def shades(scale: Scale, faults: Sequence[Fault], top: float, bottom: float) -> 
     parts = []
     for fault in faults:
         x, width = _extent(scale, fault)
-        place = {"x": x, "y": top, "width": width, "height": bottom - top}
-        parts.append(tag("rect", **place, class_="shade"))
+        parts.append(tag("rect", x=x, y=top, width=width, height=bottom - top, class_="shade"))
         parts += [
             tag("line", x1=edge, x2=edge, y1=top, y2=bottom, class_="edge")
             for edge in (x, round(x + width, 1))
@@ -117,20 +116,20 @@ def fault_rows(scale: Scale, faults: Sequence[Fault], top: float) -> tuple[Html,
 
     Bars that would overlap are put in separate rows.
     """
-    parts, ends = [], [-math.inf]
+    parts = []
+    ends = [-math.inf]  # For each row, the x coordinate from which it is free.
     for number, fault in enumerate(faults, start=1):
         x, width = _extent(scale, fault)
         row = next((row for row, end in enumerate(ends) if end <= x), len(ends))
-        ends[row:] = [x + width + 1, *ends[row + 1 :]]
+        ends[row : row + 1] = [x + width + 1]  # Replaces the row's end, or appends a row.
         y = top + row * ROW
-        place = {"x": x, "y": y, "width": width, "height": ROW - 3}
-        parts.append(tag("rect", **place, class_="fault"))
+        parts.append(tag("rect", x=x, y=y, width=width, height=ROW - 3, class_="fault"))
         label = f"#{number} {fault.name}: {fault.target}"
         if width > len(label) * LETTER + 8:
             parts.append(tag("text", label, x=x + 4, y=y + 10, class_="onfault"))
         elif width >= LABEL_FITS:
-            where = {"x": round(x + width / 2, 1), "y": y + 10, "class_": "middle onfault"}
-            parts.append(tag("text", number, **where))
+            middle = round(x + width / 2, 1)
+            parts.append(tag("text", number, x=middle, y=y + 10, class_="middle onfault"))
     title = tag("text", "faults", x=LEFT - 8, y=top + 10, class_="end") if faults else None
     return join(title, *parts), top + (len(ends) * ROW if faults else 0)
 

@@ -25,11 +25,12 @@ GAP_SECONDS = 0.5  # The chart marks a period without writes only if it lasts at
 # Requests or tasks that overlap in time are drawn in separate rows, up to this number of rows. If
 # all rows are taken, the rest are drawn over each other in the last row.
 ROWS_MAX = 6
-_STATE, _ROW, _SPACE = 14.0, 7.5, 12.0
+_STATE, _ROW, _SPACE = 14.0, 7.5, 12.0  # Heights in SVG units.
 # Minimum length of a request's line. A shorter line would be hidden by the request's symbol.
 _LINE_MIN = 6.0
 
 T = TypeVar("T")
+_Bar = tuple[str, str, Span]  # A state to draw: its CSS class, its label and its period.
 
 
 class Lane(NamedTuple):
@@ -44,7 +45,7 @@ def node_lane(node: str, evidence: Evidence, asked: Sequence[Row], scale: Scale)
 
     The lane also shows when the node was the leader, had a fault, or acknowledged no writes.
     """
-    reigns = [("leads", "leads", each) for each in _reigns(evidence.sights, node)]
+    reigns = [("leads", "leads", span) for span in _reigns(evidence.sights, node)]
     faults = _hurt(node, evidence.faults)
     outs = [("away", "out of service", each) for each in _outs(evidence.sights, node)]
     absences = [("away", "no answer", each) for each in _absences(evidence, node)]
@@ -89,7 +90,7 @@ def _named(name: str, parts: Iterable[Html]) -> Html:
     return join(tag("text", name, x=LEFT - 8, y=10, class_="end name"), *parts)
 
 
-def _states(states: Iterable[tuple[str, str, Span]], scale: Scale, y: float) -> Html:
+def _states(states: Iterable[_Bar], scale: Scale, y: float) -> Html:
     """Draw a labelled bar for each state. A label that does not fit is put beside its bar."""
     shown = [(class_, text, span) for class_, text, span in states if span.begin < scale.span.end]
     taken = [(scale.x(span.begin), scale.x(span.end)) for _class, _text, span in shown]
@@ -118,7 +119,7 @@ def _is_free(left: float, right: float, taken: Iterable[tuple[float, float]], sc
     return is_inside and all(right <= begin or end <= left for begin, end in taken)
 
 
-def _hurt(name: str, faults: Sequence[Fault]) -> list[tuple[str, str, Span]]:
+def _hurt(name: str, faults: Sequence[Fault]) -> list[_Bar]:
     return [
         ("fault", fault.name, Span(fault.injected, fault.healed))
         for fault in faults
@@ -146,7 +147,7 @@ def run_class(run: WorkerRun) -> str:
 
 
 def _placed(spans: Iterable[tuple[float, float, T]]) -> list[tuple[int, float, float, T]]:
-    """Put each span into the first row that is free when the span begins.
+    """Assign each (left, right, content) span to the first free row, and prepend the row number.
 
     A span shorter than `_LINE_MIN` does not block its row for later spans.
     """
@@ -191,10 +192,12 @@ def _outs(sights: Sequence[Sight], node: str) -> Iterator[Span]:
             yield Span(times[0], times[-1])
 
 
-def _clusters(sights: Sequence[Sight], node: str) -> Iterator[tuple[str, str, Span]]:
+def _clusters(sights: Sequence[Sight], node: str) -> Iterator[_Bar]:
     """If the run had several clusters, yield the periods in which *node* belonged to each."""
     ids = list(dict.fromkeys(sight.cluster_id for sight in sights if sight.cluster_id))
-    own = (sight for sight in sights if sight.node == node and sight.cluster_id and len(ids) > 1)
+    if len(ids) <= 1:
+        return
+    own = (sight for sight in sights if sight.node == node and sight.cluster_id)
     for cluster_id, group in groupby(own, key=lambda sight: sight.cluster_id):
         times = [sight.at for sight in group]
         age = "old" if cluster_id == ids[0] else "new"

@@ -100,22 +100,22 @@ def marks(points: Iterable[Point], *, line_min: float) -> Html:
     return join(*parts)
 
 
-def samples(rows: Iterable[Row]) -> list[Sample]:
+def samples(rows: Sequence[Row]) -> list[Sample]:
     """The legend's entries for the operations and outcomes that occur in *rows*."""
-    found = {(kind(row), outcome(row)) for row in rows}
-    kinds = [each for each in _SHAPES if any(each == kind_ for kind_, _how in found)]
-    hows = [each for each in Outcome if any(each is how for _kind, how in found)]
+    kinds = {kind(row) for row in rows}
+    outcomes = {outcome(row) for row in rows}
     texts = {
         Outcome.DONE: "filled: done",
         Outcome.REFUSED: "hollow: refused, as the task had ended",
         Outcome.FAILED: "struck out: certainly not done",
         Outcome.UNKNOWN: "dashed: may have been done",
     }
-    shown = [Sample(_mark(each, Outcome.DONE), each) for each in kinds]
-    for how in hows:
-        wait = tag("path", d="M0 0H14", class_=f"wait {how}")
-        shown.append(Sample(join(wait, _mark(SUBMIT, how)), texts[how]))
-    return shown
+    entries = [Sample(_mark(name, Outcome.DONE), name) for name in _SHAPES if name in kinds]
+    for how in Outcome:
+        if how in outcomes:
+            wait = tag("path", d="M0 0H14", class_=f"wait {how}")
+            entries.append(Sample(join(wait, _mark(SUBMIT, how)), texts[how]))
+    return entries
 
 
 def legend(entries: Sequence[Sample], scale: chart.Scale, top: float) -> tuple[Html, float]:

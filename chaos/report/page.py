@@ -88,9 +88,7 @@ def _findings(record: Record) -> Html:
 
 def _explanation(record: Record) -> Html:
     """Why the run ended as it did, and the command for the next run."""
-    onward = (
-        join(tag("p", f"{record.onward}:"), tag("pre", tag("code", record.onward_command)))
-        if record.onward_command
-        else None
-    )
+    onward = None
+    if record.onward_command:
+        onward = join(tag("p", f"{record.onward}:"), tag("pre", tag("code", record.onward_command)))
     return sections.section("explanation", "Why", tag("p", record.why), onward)

@@ -37,21 +37,18 @@ def prediction(record: Record) -> Html | None:
     """What the user was asked to predict, and the answer."""
     if not record.asked:
         return None
-    told = record.prediction.strip()
-    said = (
-        tag("blockquote", told)
-        if told
-        else tag("p", "No prediction was given before this run.", class_="quiet")
-    )
+    if told := record.prediction.strip():
+        said = tag("blockquote", told)
+    else:
+        said = tag("p", "No prediction was given before this run.", class_="quiet")
     return section("prediction", "Your prediction", tag("p", record.asked), said)
 
 
 def timeline(record: Record) -> Html:
     """The events that were printed during the run. A collapsed list adds the detail lines."""
     lines = [told for told in record.story if not told.is_detail]
-    story: Html | None = _story(lines)
-    if len(lines) > STORY_LINES_MAX:  # Thousands of lines would hide the rest of the report.
-        story = None
+    # Thousands of lines would hide the rest of the report.
+    story = _story(lines) if len(lines) <= STORY_LINES_MAX else None
     whole = None
     if story is None or len(lines) < len(record.story):
         title = f"Show all {len(record.story):,} lines, including which nodes can reach each other"
@@ -60,20 +57,12 @@ def timeline(record: Record) -> Html:
 
 
 def _story(lines: Sequence[OutputLine]) -> Html:
-    return tag(
-        "ol",
-        *(
-            tag(
-                "li",
-                tag("time", moment(told.at)),
-                " ",
-                tag("span", told.text),
-                class_="missed" if told.text.startswith("NOT as expected") else None,
-            )
-            for told in lines
-        ),
-        class_="story",
-    )
+    items = []
+    for line in lines:
+        style = "missed" if line.text.startswith("NOT as expected") else None
+        time = tag("time", moment(line.at))
+        items.append(tag("li", time, " ", tag("span", line.text), class_=style))
+    return tag("ol", *items, class_="story")
 
 
 def availability(record: Record) -> Html:
@@ -90,25 +79,16 @@ def availability(record: Record) -> Html:
         for number, fault in enumerate(record.evidence.faults, start=1)
     ]
     columns = ("", "fault", "target", "from", "to", "evidence of its effect")
-    faults = (
-        table("Faults", columns, rows, class_="stacked")
-        if rows
-        else tag("p", "No faults were injected.")
-    )
-    return section(
-        "availability",
-        "What happened",
-        strip(record.evidence),
-        faults,
-        table(
-            "Writes by node",
-            ("node", *WORDS.values()),
-            [
-                (node, *(f"{count:,}" for count in by_outcome(record.evidence.rows, node)))
-                for node in record.evidence.nodes
-            ],
-        ),
-    )
+    if rows:
+        faults = table("Faults", columns, rows, class_="stacked")
+    else:
+        faults = tag("p", "No faults were injected.")
+    counts = [
+        (node, *(f"{count:,}" for count in by_outcome(record.evidence.rows, node)))
+        for node in record.evidence.nodes
+    ]
+    writes = table("Writes by node", ("node", *WORDS.values()), counts)
+    return section("availability", "What happened", strip(record.evidence), faults, writes)
 
 
 def latencies(record: Record) -> Html:
@@ -122,26 +102,21 @@ def latencies(record: Record) -> Html:
         figures = ["none"] * 3 if told is None else [seconds_told(each) for each in told]
         rows.append((f, f"{len(asked):,}", *figures))
     columns = ("operation", "requests", "median", "99th percentile", "maximum")
-    return section(
-        "latency",
-        "Latency",
-        latency(record.evidence),
-        table("Latency of answered requests by operation", columns, rows),
-    )
+    summary = table("Latency of answered requests by operation", columns, rows)
+    return section("latency", "Latency", latency(record.evidence), summary)
 
 
 def expectations(record: Record) -> Html:
     """What the experiment expected, beside what was observed."""
     rows = [
-        (each.expected, each.observed, tag("span", "✓ yes") if each.is_met else tag("b", "✕ NO"))
-        for each in record.expectations
+        (expected, observed, tag("span", "✓ yes") if is_met else tag("b", "✕ NO"))
+        for expected, observed, is_met in record.expectations
     ]
     columns = ("expected", "observed", "as expected")
-    body = (
-        table("Expected and observed", columns, rows, class_="stacked")
-        if rows
-        else tag("p", "This run has no expectations besides the promises below.")
-    )
+    if rows:
+        body = table("Expected and observed", columns, rows, class_="stacked")
+    else:
+        body = tag("p", "This run has no expectations besides the promises below.")
     return section("expected", "Expectations", body)
 
 
@@ -154,17 +129,13 @@ def promises(record: Record) -> Html:
     ]
     columns = ("promise", "what must hold", "checked", "verdict", "reason")
     others = [each.name for each in CHECKERS if each not in judged]
-    left_out = (
-        tag("p", f"Not checked in this kind of run: {', '.join(others)}.", class_="quiet")
-        if others
-        else None
-    )
-    return section(
-        "promises",
-        "Promises",
-        table("Promises", columns, rows, class_="stacked"),
-        left_out,
-    )
+    left_out = None
+    if others:
+        left_out = tag(
+            "p", f"Not checked in this kind of run: {', '.join(others)}.", class_="quiet"
+        )
+    verdicts = table("Promises", columns, rows, class_="stacked")
+    return section("promises", "Promises", verdicts, left_out)
 
 
 def witnesses(record: Record) -> Html | None:
@@ -202,20 +173,18 @@ def _lines_around(title: str, found: tuple[Sequence[log_lines.Line], int]) -> Ht
         (moment(line.at), line.process, tag("code", _with_level(line))) for line in shown
     ]
     more = tag("p", f"{left_out} more lines.", class_="quiet") if left_out else None
-    body = (
-        table(
-            f"Lines around fault {title}", ("at", "process", "line"), rows, class_="stacked lines"
-        )
-        if rows
-        else tag("p", "No process logged anything.", class_="quiet")
-    )
+    if rows:
+        columns = ("at", "process", "line")
+        body = table(f"Lines around fault {title}", columns, rows, class_="stacked lines")
+    else:
+        body = tag("p", "No process logged anything.", class_="quiet")
     return tag("details", tag("summary", f"Around fault {title}"), body, more)
 
 
 def _with_level(line: log_lines.Line) -> Html:
-    loud = line.level in ("WARNING", "ERROR", "CRITICAL")
-    level = tag("b", line.level, " ") if loud else join(line.level, " ") if line.level else None
-    return join(level, line.text)
+    if line.level in ("WARNING", "ERROR", "CRITICAL"):
+        return join(tag("b", line.level, " "), line.text)
+    return join(line.level, " ", line.text) if line.level else join(line.text)
 
 
 def _judged(verdict: Verdict) -> tuple[object, ...]:

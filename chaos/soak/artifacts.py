@@ -31,8 +31,10 @@ def keep(soaked: Soaked, folder: Path) -> None:
     for name, members in lists.items():
         _write_lines(folder / f"{name}.jsonl", members)
     (folder / "summary.json").write_text(json.dumps(soaked.summary(), indent=2) + "\n")
-    verdicts = {name: [verdict.why, *map(repr, verdict.witness)] for name, verdict in
-                soaked.verdicts.items()}  # fmt: skip
+    verdicts = {
+        name: [verdict.why, *map(repr, verdict.witness)]
+        for name, verdict in soaked.verdicts.items()
+    }
     (folder / "witnesses.json").write_text(json.dumps(verdicts, indent=2) + "\n")
     logs = folder / "logs"
     logs.mkdir(exist_ok=True)

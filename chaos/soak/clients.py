@@ -21,7 +21,7 @@ from quorate.protocol.wire.ids import new_id
 RECORDED_QUEUE = "recorded"
 # A client reads, resubmits, cancels and retries only this many of its latest tasks.
 REMEMBERED = 30
-KEYED_SHARE = 0.2
+KEYED_SHARE = 0.2  # The share of submissions that have an idempotency key.
 _LEVELS = (1, 4, 4, 4, 7, 9)
 _WHAT = {"submit": 45, "again": 5, "task": 30, "stale": 5, "cancel": 8, "retry": 7}
 
@@ -44,7 +44,7 @@ async def place_orders(lab: Lab, pause_seconds: float) -> None:
 class Client:
     """Sends one request at a time.
 
-    If a request gets no answer, it may still take effect later. So the history records the client's
+    If a request gets no reply, it may still take effect later. So the history records the client's
     later requests under a new process name.
     """
 

@@ -38,8 +38,7 @@ class Injector:
         self.done: Counter[str] = Counter()
         # Kinds of faults that could not be injected, each with the reason.
         self.left_out: dict[str, str] = {}
-        # Kinds of faults that failed because of the host's setup, not because its kernel lacks a
-        # feature.
+        # Kinds of faults that failed because of the host's setup, not for lack of a kernel feature.
         self.withheld: set[str] = set()
 
     async def run(self, schedule: Sequence[Planned], *, began: float) -> None:

@@ -29,7 +29,7 @@ from quorate.chaos.checkers.verdicts import Status, Verdict, worst
 from quorate.chaos.experiments import Setting
 from quorate.chaos.lab.cluster import Expectation, OutputLine
 from quorate.chaos.lab.lab import Lab
-from quorate.chaos.lab.runner import ClusterSite, check_unfinished, hosted, was_cancelled
+from quorate.chaos.lab.runner import HERE, ClusterSite, check_unfinished, hosted, was_cancelled
 from quorate.chaos.lab.saga_tasks import DELIVERY
 from quorate.chaos.soak.clients import Client, place_orders
 from quorate.chaos.soak.effective_faults import toothless, without_toothless
@@ -50,13 +50,12 @@ DRAIN_SECONDS = 120.0
 LOOK_SECONDS = 0.5
 TRACEBACK = "Traceback (most recent call last)"
 FINISHED = "the soak runs to its end"
-HERE = ClusterSite()
 SETTING = Setting(workers=3, has_sagas=True)
 
 
 @dataclass(frozen=True, kw_only=True)
 class Soaked:
-    """The result of a soak."""
+    """The result of a soak test, with everything that the run recorded."""
 
     seed: int
     seconds: float
@@ -75,7 +74,7 @@ class Soaked:
     def status(self) -> Status:
         """The worst verdict, but `inconclusive` instead of `held` if an expectation is unmet."""
         status = worst(self.verdicts[name] for name in PROMISES)
-        is_whole = all(each.is_met for each in self.expectations)
+        is_whole = all(expectation.is_met for expectation in self.expectations)
         return Status.INCONCLUSIVE if status is Status.HELD and not is_whole else status
 
     def summary(self) -> dict[str, Any]:
@@ -94,7 +93,7 @@ class Soaked:
             "verdict": self.status.word,
             "operations": {"total": len(self.evidence.rows)} | _plain(operations),
             "events": len(self.evidence.events),
-            "tasks": dict(Counter(str(each) for each in (self.evidence.final or {}).values())),
+            "tasks": dict(Counter(map(str, (self.evidence.final or {}).values()))),
             "faults": {"total": len(self.evidence.faults)} | _plain(faults),
             "toothless": dict(Counter(fault.name for fault in toothless(self.evidence))),
             "scheduled": dict(Counter(planned.kind for planned in self.schedule)),
@@ -209,7 +208,7 @@ async def _steps(
     lab: SoakLab, injector: Injector, schedule: Sequence[Planned], seconds: float
 ) -> None:
     try:
-        await _run(lab, injector, schedule, seconds, SETTING.lease_seconds)
+        await _run(lab, injector, schedule, seconds)
     except* Exception as group:  # noqa: BLE001 - still check what was recorded so far.
         _note(lab, group)
     if lab.final is None:
@@ -218,16 +217,12 @@ async def _steps(
 
 
 async def _run(
-    lab: SoakLab,
-    injector: Injector,
-    schedule: Sequence[Planned],
-    seconds: float,
-    lease_seconds: float,
+    lab: SoakLab, injector: Injector, schedule: Sequence[Planned], seconds: float
 ) -> None:
     lab.say(f"{len(schedule)} faults in {seconds:g} s, drawn from seed {lab.seed}")
     pause = CLIENTS / min(REQUESTS_PER_SECOND, REQUESTS_MAX / seconds)
-    workers = [RecordedWorker(lab, each, lease_seconds=lease_seconds) for each in range(WORKERS)]
-    clients = [Client(lab, each, pause_seconds=pause) for each in range(CLIENTS)]
+    workers = [RecordedWorker(lab, n, lease_seconds=SETTING.lease_seconds) for n in range(WORKERS)]
+    clients = [Client(lab, n, pause_seconds=pause) for n in range(CLIENTS)]
     async with _running(worker.run() for worker in workers):
         try:
             async with _running([place_orders(lab, pause), *(each.run() for each in clients)]):

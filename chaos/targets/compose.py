@@ -23,7 +23,7 @@ from quorate.node.local.ports import HOST
 SOURCES = Path(__file__).resolve().parents[2]  # Not a clone if Quorate came from a wheel.
 FILE = "docker-compose.yml"
 NODES_MAX = 5  # The number of nodes in docker-compose.yml.
-SPARE_NODES = ("node4", "node5")  # That file has only the settings which all nodes share.
+SPARE_NODES = ("node4", "node5")  # docker-compose.yml gives these nodes no ports or volumes.
 RAFT_PORT, HTTP_PORT = 7600, 5000  # The ports inside every container.
 UP_SECONDS = 300.0
 SAID_CHARACTERS_MAX = 2_000  # An error quotes the end of compose's output.
@@ -112,7 +112,7 @@ def find_command() -> Sequence[str]:
 
 
 def find_clone(sources: Path = SOURCES) -> Path:
-    """Return the clone that Quorate runs from, or else the one with the working directory.
+    """Return the clone that Quorate runs from, or else the clone around the working directory.
 
     Raises:
         Unsupported: there is neither.
@@ -161,16 +161,13 @@ def overrides(plan: Plan) -> dict[str, Any]:
 def environment(plan: Plan) -> dict[str, str]:
     """Return the environment in which compose runs the project."""
     ports = {f"QUORATE_PORT{number}": str(port) for number, port in enumerate(plan.ports, start=1)}
-    return (
-        _inherited()
-        | ports
-        | {
-            "QUORATE_IMAGE": plan.image,
-            "QUORATE_LEASE_SECONDS": f"{plan.setting.lease_seconds:g}",
-            "QUORATE_ELECTION_SECONDS": f"{ELECTION_SECONDS * plan.setting.pace:g}",
-            "QUORATE_SLOTS": str(plan.setting.slots),
-        }
-    )
+    settings = {
+        "QUORATE_IMAGE": plan.image,
+        "QUORATE_LEASE_SECONDS": f"{plan.setting.lease_seconds:g}",
+        "QUORATE_ELECTION_SECONDS": f"{ELECTION_SECONDS * plan.setting.pace:g}",
+        "QUORATE_SLOTS": str(plan.setting.slots),
+    }
+    return _inherited() | ports | settings
 
 
 def _inherited() -> dict[str, str]:

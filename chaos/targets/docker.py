@@ -265,7 +265,7 @@ class DockerTarget(Impairing):
         """The last log lines of a node or worker."""
         return await asyncio.to_thread(self._engine.logs, self._containers[name])
 
-    # These methods find containers and wait for them.
+    # Finding containers and waiting for them.
 
     async def _find_containers(self) -> None:
         found = await asyncio.to_thread(self._engine.containers, self.project)
@@ -280,15 +280,14 @@ class DockerTarget(Impairing):
             states = [await asyncio.to_thread(self._state, node) for node in self.nodes]
             return all(state.health == "healthy" for state in states)
 
-        what = f"{', '.join(self.nodes)} to be healthy"
-        await self._wait(all_healthy, what)
+        await self._wait(all_healthy, f"{', '.join(self.nodes)} to be healthy")
 
     async def _wait_joined(self, workers: int) -> None:
         async with Client(tuple(self._urls.values()), patience_seconds=READY_SECONDS) as client:
 
             async def all_joined() -> bool:
                 listed = await client.workers()
-                return len([1 for each in listed if each["status"] == "active"]) >= workers
+                return sum(worker["status"] == "active" for worker in listed) >= workers
 
             await self._wait(all_joined, f"{workers} workers to join")
 

@@ -24,7 +24,7 @@ PROJECT, SERVICE, NUMBER = (
 )
 BASE_IMAGE, LOCAL_BASE_IMAGE = "python:3.15-slim", "quorate-base:local"
 ANSWER_SECONDS = 60
-PAUSES = 5
+PAUSES = 5  # How many times to try to pause a container.
 # How many times to try to remove a project. Its containers, networks and volumes may briefly still
 # be in use.
 REMOVALS = 10
@@ -248,7 +248,7 @@ class Engine:
         asked = os.environ.get("QUORATE_IMAGE")
         if asked:
             return asked
-        # The tag is not that of `docker compose up`, whose image may be compiled or in use.
+        # Use a separate tag, because the image of `docker compose up` may be compiled or in use.
         tag = f"quorate:chaos-{hashlib.sha256(str(sources).encode()).hexdigest()[:8]}"
         former = self._api.images(tag, quiet=True)
         compose.build(sources, tag=tag, base_image=self.base_image(sources))

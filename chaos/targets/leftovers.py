@@ -36,11 +36,8 @@ def heal(left: Left, *, is_going: bool) -> list[str]:
         left.journal.forget(fault)
     if not names:
         left.journal.end()
-    return (
-        [*told, f"{project} is still running: `quorate chaos heal --down` removes it"]
-        if names
-        else []
-    )
+        return []
+    return [*told, f"{project} is still running: `quorate chaos heal --down` removes it"]
 
 
 def remove(left: Left) -> list[str]:

@@ -124,8 +124,7 @@ class LocalTarget(Impairing):
 
     async def revive_all(self) -> None:
         for name in (*self.nodes, *self.workers):
-            if self.has_ended(name):
-                await self.revive(name)
+            await self.revive(name)
 
     async def freeze(self, name: str) -> None:
         self._note(_FROZEN + name)

@@ -95,6 +95,7 @@ class Interfaces:
     def _interfaces(self) -> dict[str, str]:
         """Return the interfaces by their IPv4 address."""
         rows = (row.split() for row in self._run(["ip", "-o", "-4", "address"], "").splitlines())
+        # A row looks like `2: eth0 inet 10.0.0.5/24 …`.
         return {row[3].split("/")[0]: row[1] for row in rows if row[1] != "lo"}
 
 
@@ -161,7 +162,7 @@ def _from_a_container(engine: Engine, container: str, image: str) -> Run:
             cap_add=["NET_ADMIN"],
             user="0",
         )
-        if status == 127:
+        if status == 127:  # The shell's status for an unknown command.
             raise Unsupported(f"the image {image} has no {command[0]}")
         if status:
             raise Failed(said)

@@ -45,7 +45,7 @@ def _fates(condition: Condition, *, is_one_way: bool) -> Iterator[str]:
 
 def packets_stopped(listing: str) -> int:
     """Return how many packets the rules stopped, from `iptables --list CHAIN -nvx`."""
-    rows = (line.split() for line in listing.splitlines())
+    rows = (line.split() for line in listing.splitlines())  # Packets, bytes, target, …
     return sum(int(row[0]) for row in rows if len(row) > 2 and row[2] in {"DROP", "REJECT"})
 
 
@@ -70,5 +70,5 @@ def queues(interface: str, targets: Mapping[str, Condition]) -> str:
 
 def packets_queued(classes: str) -> int:
     """Return how many packets passed the queues, from the output of `tc -s class show`."""
-    rows = (line.split() for line in classes.splitlines())
+    rows = (line.split() for line in classes.splitlines())  # `Sent 300 bytes 5 pkt …`
     return sum(int(row[3]) for row in rows if row[:1] == ["Sent"])

@@ -127,10 +127,10 @@ class Target(Protocol):
         """
 
     async def swap_disks(self, node: str) -> None:
-        """Exchange the data of a node that has ended with the first that was put aside."""
+        """Exchange the data of a node that has ended with the first copy that was put aside."""
 
     async def restore(self, node: str, how: str) -> None:
-        """Replace the data of a node that has ended by a restore. `rescue.py` explains *how*.
+        """Back up and restore the data of a node that has ended. `rescue.py` explains *how*.
 
         The node then starts a new cluster. The other nodes need empty disks.
 

@@ -13,7 +13,7 @@ from quorate.chaos.experiments import Sheet
 from quorate.chaos.lab.cluster import Expectation
 from quorate.chaos.lab.history import Row, Type
 from quorate.chaos.lab.lab import Lab
-from quorate.chaos.lab.runner import run_locally
+from quorate.chaos.lab.runner import ClusterSite, run
 from quorate.chaos.lab.setting import Setting
 from quorate.chaos.report import Record, page
 from quorate.chaos.report.record import of_experiment
@@ -125,9 +125,8 @@ async def test_a_cluster_that_never_settles_is_still_asked_what_it_lost(
         promises=PROMISES,
     )
 
-    outcome = await run_locally(
-        sheet, lambda _told: None, is_broken=True, http_port=free_port, raft_port=free_port
-    )
+    place = ClusterSite(http_port=free_port, raft_port=free_port)
+    outcome = await run(sheet, lambda _line: None, is_broken=True, place=place)
 
     first, *_ = of_experiment(outcome, is_broken=True).findings
     assert "acknowledged tasks w" in first, outcome.story

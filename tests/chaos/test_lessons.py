@@ -15,7 +15,7 @@ import pytest
 
 from quorate.chaos.checkers.verdicts import Status
 from quorate.chaos.exercises.grading import EXERCISES
-from quorate.chaos.lab.runner import run_locally
+from quorate.chaos.lab.runner import ClusterSite, run
 from quorate.chaos.lab.undo_journal import STATE_VARIABLE
 from quorate.chaos.simulation.replay.recording import Detail
 from tests.manual.pages import PAGES, ROOT, block, code, prose
@@ -135,9 +135,8 @@ async def test_the_students_own_experiment_holds_and_breaks(tmp_path, free_port,
     (file := tmp_path / "own.py").write_text(block("docs/exercises/7-your-own.md", "SHEET"))
     sheet = runpy.run_path(str(file))["SHEET"]
 
-    outcome = await run_locally(
-        sheet, print, is_broken=status is Status.BROKEN, http_port=free_port, raft_port=free_port
-    )
+    place = ClusterSite(http_port=free_port, raft_port=free_port)
+    outcome = await run(sheet, print, is_broken=status is Status.BROKEN, place=place)
 
     assert outcome.status is status
 
