@@ -17,7 +17,7 @@ from typing import BinaryIO
 
 import click
 
-from quorate.chaos.commands import heal_runs, list_experiments, place_for, run_experiment
+from quorate.chaos.commands import heal_runs, list_experiments, run_experiment, writable_path
 from quorate.chaos.exercises.commands import grade, hand_out
 from quorate.chaos.simulation.bugs.catalogue import bugs, plant
 from quorate.chaos.simulation.campaign import Tally, Terms, reports, seeds_until_caught
@@ -124,17 +124,17 @@ def simulate_seeds(
         ):  # fmt: skip
             tally.add(report)
             if not as_json:
-                _tell(report, terms)
+                _print_report(report, terms)
     except KeyboardInterrupt:
-        _sum_up(tally, terms, time.monotonic() - began, as_json=as_json)
+        _print_summary(tally, terms, time.monotonic() - began, as_json=as_json)
         raise
-    _sum_up(tally, terms, time.monotonic() - began, as_json=as_json)
+    _print_summary(tally, terms, time.monotonic() - began, as_json=as_json)
     if tally.broken:
         return BROKEN
     return 0 if tally.held and bug is None else INCONCLUSIVE
 
 
-def _sum_up(tally: Tally, terms: Terms, wall_seconds: float, *, as_json: bool) -> None:
+def _print_summary(tally: Tally, terms: Terms, wall_seconds: float, *, as_json: bool) -> None:
     summary = tally.as_json(wall_seconds=wall_seconds)
     if as_json:
         echo(json.dumps(summary))
@@ -151,7 +151,7 @@ def _sum_up(tally: Tally, terms: Terms, wall_seconds: float, *, as_json: bool) -
             verdict, **summary
         )
     )
-    echo_text(_bites(tally.happened))
+    echo_text(_format_effects(tally.happened))
 
 
 @chaos.command("bugs", short_help="Count how many seeds it takes to find each planted bug.")
@@ -209,10 +209,10 @@ def replay(
     """Simulate one seed again and print what happens."""
     _check_bug(bug)
     terms = Terms(nodes, profile, bug)
-    plan = _plan_of(seed, terms, plan_file)
+    plan = _load_plan(seed, terms, plan_file)
     for option, file in (("--html", html), ("--svg", svg)):
         if file is not None:
-            place_for(file, usual="", option=option)
+            writable_path(file, default="", option=option)
     with plant(bug):
         simulation = Simulation(plan)
         Narrator(simulation, echo_text)
@@ -231,8 +231,10 @@ def replay(
     if recorder is not None and svg is not None:
         svg.write_text(recorder.svg())
         echo(f"{len(recorder.arrows)} messages drawn in {svg}")
-    echo(f"{_verdict(report, terms)} after {report.seconds:.2f} s, trace {report.trace_hash}")
-    return _status(report, terms)
+    echo(
+        f"{_format_verdict(report, terms)} after {report.seconds:.2f} s, trace {report.trace_hash}"
+    )
+    return _exit_status(report, terms)
 
 
 @chaos.command(short_help="Find a smaller run that breaks the same promise.")
@@ -261,29 +263,31 @@ def shrink(
     """
     _check_bug(bug)
     terms = Terms(nodes, profile, bug)
-    plan = _plan_of(seed, terms, plan_file)
-    target = place_for(out, usual=f"seed-{seed}.json", option="--out")
+    plan = _load_plan(seed, terms, plan_file)
+    target = writable_path(out, default=f"seed-{seed}.json", option="--out")
     first = simulate(plan, bug=bug)
     if first.verdict is not Verdict.BROKEN:
-        echo(f"seed {seed} breaks no promise: {_verdict(first, terms)}")
+        echo(f"seed {seed} breaks no promise: {_format_verdict(first, terms)}")
         return INCONCLUSIVE
     rule = first.violations[0].rule
-    tried = count(1)
+    try_numbers = count(1)
 
     def fails(candidate: Plan) -> bool:
-        is_kept = any(each.rule == rule for each in simulate(candidate, bug=bug).violations)
-        if is_kept:  # After Ctrl-C, the file has the smallest plan so far.
+        is_broken = any(
+            violation.rule == rule for violation in simulate(candidate, bug=bug).violations
+        )
+        if is_broken:  # After Ctrl-C, the file has the smallest plan so far.
             _save(candidate, target)
-        outcome = f"still broken, saved in {target}" if is_kept else "not broken"
-        echo(f"try {next(tried)}, with {len(candidate.faults)} faults: {outcome}", err=True)
-        return is_kept
+        outcome = f"still broken, saved in {target}" if is_broken else "not broken"
+        echo(f"try {next(try_numbers)}, with {len(candidate.faults)} faults: {outcome}", err=True)
+        return is_broken
 
     _save(plan, target)
-    found = smaller(plan, fails, tries=tries)
-    echo(f"reduced {len(plan.faults)} faults to {len(found.faults)}; still broken: {rule}")
-    for fault in found.faults:
+    shrunk = smaller(plan, fails, tries=tries)
+    echo(f"reduced {len(plan.faults)} faults to {len(shrunk.faults)}; still broken: {rule}")
+    for fault in shrunk.faults:
         echo(f"  {fault.at:.3f} s {in_words(fault, leader='the leader')}")
-    echo(f"  {_command('replay', seed, Terms(bug=bug))} --plan {target}")
+    echo(f"  {_format_command('replay', seed, Terms(bug=bug))} --plan {target}")
     return BROKEN
 
 
@@ -291,7 +295,7 @@ def _save(plan: Plan, file: Path) -> None:
     file.write_text(json.dumps(plan.as_json()) + "\n")
 
 
-def _plan_of(seed: int, terms: Terms, plan_file: BinaryIO | None) -> Plan:
+def _load_plan(seed: int, terms: Terms, plan_file: BinaryIO | None) -> Plan:
     if plan_file is None:
         return terms.plan(seed)
     try:
@@ -304,52 +308,52 @@ def _plan_of(seed: int, terms: Terms, plan_file: BinaryIO | None) -> Plan:
 
 def _check_bug(name: str | None) -> None:
     if name is not None and name not in bugs():
-        similar = "".join(f" Did you mean {each}?" for each in get_close_matches(name, bugs(), 1))
+        similar = "".join(f" Did you mean {match}?" for match in get_close_matches(name, bugs(), 1))
         raise click.UsageError(
             f"unknown bug {name!r}; `chaos simulate --bug list` lists all.{similar}"
         )
 
 
-def _list_bugs(wanted: str) -> int:
+def _list_bugs(chosen: str) -> int:
     groups = dict.fromkeys([*COURSE_GROUPS, *sorted(bug.group for bug in bugs().values())])
-    if wanted and wanted not in groups:
-        raise click.UsageError(f"--bug: unknown group {wanted!r}; choose from {', '.join(groups)}")
-    for group in [wanted] if wanted else groups:
-        members = [bug for bug in bugs().values() if bug.group == group]
+    if chosen and chosen not in groups:
+        raise click.UsageError(f"--bug: unknown group {chosen!r}; choose from {', '.join(groups)}")
+    for group in [chosen] if chosen else groups:
+        group_bugs = [bug for bug in bugs().values() if bug.group == group]
         echo_heading(f"{group}:")
-        echo(*(f"{bug.name:30} removes the rule: {bug.removes}" for bug in members), "")
+        echo(*(f"{bug.name:30} removes the rule: {bug.removes}" for bug in group_bugs), "")
     echo(f"`--bug list:GROUP` shows one of these groups: {', '.join(groups)}", err=True)
     return 0
 
 
-def _bites(happened: Counter[str]) -> str:
+def _format_effects(effects: Counter[str]) -> str:
     """Return one line that says how often each fault effect occurred, with crashes as one total."""
-    crashes = {name: times for name, times in happened.items() if name.startswith(CRASH)}
-    counts = [f"{times} {name}" for name, times in sorted(happened.items()) if name not in crashes]
+    crashes = {name: times for name, times in effects.items() if name.startswith(CRASH)}
+    counts = [f"{times} {name}" for name, times in sorted(effects.items()) if name not in crashes]
     counts.append(f"{sum(crashes.values())} crashes at {len(crashes)} points")
     return ", ".join(counts)
 
 
-def _tell(report: Report, terms: Terms) -> None:
-    echo(f"seed {report.plan.seed}: {_verdict(report, terms)}")
+def _print_report(report: Report, terms: Terms) -> None:
+    echo(f"seed {report.plan.seed}: {_format_verdict(report, terms)}")
     if report.verdict is Verdict.HELD:
         return
     for violation in report.violations:
         echo_text(f"  {violation}")
     for verb in ("replay", "shrink"):
-        echo(f"  {_command(verb, report.plan.seed, terms)}")
+        echo(f"  {_format_command(verb, report.plan.seed, terms)}")
 
 
-def _command(verb: str, seed: int, terms: Terms) -> str:
+def _format_command(verb: str, seed: int, terms: Terms) -> str:
     options = [f"--{name} {value}" for name, value in terms._asdict().items() if value is not None]
     return " ".join([f"quorate chaos {verb} {seed}", *options])
 
 
-def _verdict(report: Report, terms: Terms) -> str:
+def _format_verdict(report: Report, terms: Terms) -> str:
     is_missed = report.verdict is Verdict.HELD and terms.bug is not None
     return "the planted bug has not shown" if is_missed else report.verdict
 
 
-def _status(report: Report, terms: Terms) -> int:
+def _exit_status(report: Report, terms: Terms) -> int:
     held = 0 if terms.bug is None else INCONCLUSIVE
     return {Verdict.HELD: held, Verdict.BROKEN: BROKEN}.get(report.verdict, INCONCLUSIVE)

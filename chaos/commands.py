@@ -26,13 +26,13 @@ from quorate.node.commands.options import FILE
 from quorate.runtime.terminal import echo, echo_text
 
 
-def place_for(report: Path | None, *, usual: str, option: str = "--report") -> Path:
-    """Return the path *report*, or *usual* if it is None, after checking that it is writable.
+def writable_path(report: Path | None, *, default: str, option: str = "--report") -> Path:
+    """Return the path *report*, or *default* if it is None, after checking that it is writable.
 
     Raises:
         UsageError: the file cannot be written.
     """
-    file = report or Path(usual)
+    file = report or Path(default)
     is_new = not file.exists()
     try:
         with file.open("a", encoding="utf-8"):
@@ -52,7 +52,7 @@ def headline(record: Record) -> str:
     return verdict + f"\n{' ' * len(verdict)}".join(record.findings)
 
 
-def write(record: Record, file: Path) -> None:
+def write_report(record: Record, file: Path) -> None:
     """Write the report to *file*."""
     file.write_text(page(record), encoding="utf-8")
 
@@ -107,9 +107,9 @@ def run_experiment(
     if one was broken or an expectation was not met, 2 if the run was inconclusive.
     """
     sheet = SHEETS[name]
-    usual = f"quorate-chaos-{name}{'-broken' if is_broken else ''}.html"
-    file = place_for(report, usual=usual)
-    prediction = "" if as_json else _ask(sheet)
+    default = f"quorate-chaos-{name}{'-broken' if is_broken else ''}.html"
+    file = writable_path(report, default=default)
+    prediction = "" if as_json else _ask_prediction(sheet)
     if not as_json:
         slow = "" if target == LOCAL else " If the image must be built, this takes minutes."
         echo_text(f"Starting the cluster.{slow}\n")
@@ -125,7 +125,7 @@ def run_experiment(
     try:
         outcome = run_to_the_end(running)
     except (QuorateError, TimeoutError) as error:
-        return refuse(error)
+        return print_start_error(error)
     conclude(outcome)
     return int(outcome.status)
 
@@ -134,59 +134,59 @@ def _conclude(
     outcome: Outcome, *, file: Path, is_broken: bool, prediction: str, as_json: bool
 ) -> None:
     record = of_experiment(outcome, is_broken=is_broken, prediction=prediction)
-    write(record, file)
+    write_report(record, file)
     if as_json:
-        told = {"findings": record.findings, "report": str(file)}
-        echo(json.dumps(_summary(outcome) | told))
+        extra = {"findings": record.findings, "report": str(file)}
+        echo(json.dumps(_summary(outcome) | extra))
     else:
-        _tell(outcome, record)
+        _print_verdicts(outcome, record)
         if not is_broken:
             echo_text(f"\n{record.onward}: {record.onward_command}")
         echo_text(f"\nReport: {file}")
 
 
-def _narrate(told: OutputLine, *, as_json: bool) -> None:
+def _narrate(line: OutputLine, *, as_json: bool) -> None:
     if as_json:
-        echo(json.dumps(told._asdict()))
-    elif not told.is_detail:  # Lines marked as details appear only in the report.
-        echo_text(f"{told.at:+8.2f} s  {told.text}")
+        echo(json.dumps(line._asdict()))
+    elif not line.is_detail:  # Lines marked as details appear only in the report.
+        echo_text(f"{line.at:+8.2f} s  {line.text}")
 
 
-def refuse(error: QuorateError | TimeoutError) -> int:
+def print_start_error(error: QuorateError | TimeoutError) -> int:
     """Print why the run failed to start. If the error is `Unsupported`, suggest --target local."""
-    said, instead = str(error), f"--target {LOCAL}"
-    if isinstance(error, Unsupported) and instead not in said:
-        said += f"; {instead} needs no Docker"
-    echo_text(f"quorate: {said}", err=True)
+    message, instead = str(error), f"--target {LOCAL}"
+    if isinstance(error, Unsupported) and instead not in message:
+        message += f"; {instead} needs no Docker"
+    echo_text(f"quorate: {message}", err=True)
     return INCONCLUSIVE
 
 
-def _ask(sheet: Sheet) -> str:
+def _ask_prediction(sheet: Sheet) -> str:
     """Ask the user for a prediction, if there is a terminal; otherwise return an empty string."""
     echo_text(f"{sheet.question}\n\nMake a prediction: {sheet.prediction}\n")
     if not (sys.stdin.isatty() and sys.stdout.isatty()):
         return ""
-    said: str = click.prompt("Your answer (Enter to skip)", default="", show_default=False)
+    prediction: str = click.prompt("Your answer (Enter to skip)", default="", show_default=False)
     echo("")
-    return said
+    return prediction
 
 
 def _summary(outcome: Outcome) -> dict[str, object]:
-    told: dict[str, object] = {
+    verdicts: dict[str, object] = {
         name: {"status": verdict.status.word, "checked": verdict.checked, "why": verdict.why}
         for name, verdict in outcome.verdicts.items()
     }
-    return {"experiment": outcome.sheet.name, "verdict": outcome.status.word, **told}
+    return {"experiment": outcome.sheet.name, "verdict": outcome.status.word, **verdicts}
 
 
-def _tell(outcome: Outcome, record: Record) -> None:
+def _print_verdicts(outcome: Outcome, record: Record) -> None:
     echo_text(f"\n{headline(record)}\n")
     echo(f"  {'verdict':12}  {'promise':20} {'checked':7}  reason")
     for name, verdict in outcome.verdicts.items():
         if name in outcome.sheet.promises:
             echo_text(f"  {verdict.status.word:12}  {name:20} {verdict.checked:7}  {verdict.why}")
-            for each in verdict.witness:
-                echo_text(f"                {witness_told(each)}")
+            for witness in verdict.witness:
+                echo_text(f"                {witness_told(witness)}")
     # Repeat the verdict below the table, because users look at the end of the output first.
     echo_text(f"\n{headline(record)}\n\n{record.why}")
 
@@ -200,17 +200,17 @@ def heal_runs(*, down: bool) -> int:
     --down. Runs that are still in progress are left alone. The exit status is 1 if something could
     not be undone.
     """
-    is_all_well = True
-    for left in all_journals():
-        if left.runner.is_alive():
-            echo(f"process {left.runner.pid}: run still in progress, nothing changed")
+    is_all_undone = True
+    for leftovers in all_journals():
+        if leftovers.runner.is_alive():
+            echo(f"process {leftovers.runner.pid}: run still in progress, nothing changed")
             continue
         try:
-            told = heal(left, is_going=down)
+            lines = heal(leftovers, is_going=down)
         except QuorateError as error:
-            is_all_well = False
-            echo(f"process {left.runner.pid}: faults not undone: {error}", err=True)
+            is_all_undone = False
+            echo(f"process {leftovers.runner.pid}: faults not undone: {error}", err=True)
             continue
-        for line in told or ["nothing to undo"]:
-            echo(f"process {left.runner.pid}: {line}")
-    return 0 if is_all_well else 1
+        for line in lines or ["nothing to undo"]:
+            echo(f"process {leftovers.runner.pid}: {line}")
+    return 0 if is_all_undone else 1

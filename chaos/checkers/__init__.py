@@ -26,14 +26,14 @@ class Checker(NamedTuple):
         return (self.check.__doc__ or "").partition("\n\n")[0]
 
 
-_OF_WORKFLOWS = (
+_WORKFLOW_CHECKERS = (
     Checker("saved steps", workflows.saved_steps),
     Checker("stable steps", workflows.stable_steps),
     Checker("children and signals", workflows.children_and_signals),
     Checker("wake-up", workflows.wake_up),
     Checker("notifications", workflows.notifications),
 )
-WORKFLOW_PROMISES = tuple(checker.name for checker in _OF_WORKFLOWS)
+WORKFLOW_PROMISES = tuple(checker.name for checker in _WORKFLOW_CHECKERS)
 CHECKERS = (
     Checker("not vacuous", serving.not_vacuous),
     Checker("witness", witness),
@@ -50,7 +50,7 @@ CHECKERS = (
     Checker("replicas", nodes.replicas),
     Checker("raft", nodes.raft),
     Checker("liveness", serving.liveness),
-    *_OF_WORKFLOWS,
+    *_WORKFLOW_CHECKERS,
 )
 
 

@@ -19,7 +19,7 @@ class Account:
     lost: Sequence[str]  # Acknowledged, but no node knows the task.
     unfinished: Sequence[str]  # Acknowledged and known, but not in a final status.
     unchecked: Sequence[str]  # Acknowledged, but no node answered the status request.
-    unasked: Sequence[str]  # Reached a final status, although every submission was refused.
+    ran_refused: Sequence[str]  # Reached a final status, although every submission was refused.
 
     def losses(self) -> Iterator[str]:
         """Yield a message each for lost tasks, unfinished tasks, and refused tasks that ran."""
@@ -30,10 +30,10 @@ class Account:
         if self.unfinished:
             count = len(self.unfinished)
             yield f"{count} acknowledged {'task' if count == 1 else 'tasks'} never ended"
-        if self.unasked:
-            yield f"{_tasks(self.unasked, 'refused')} run anyway"
+        if self.ran_refused:
+            yield f"{_format_subject(self.ran_refused, 'refused')} run anyway"
 
-    def told(self) -> str:
+    def describe(self) -> str:
         """Summarise in one line what happened to the tasks."""
         ended = len(self.acknowledged) - sum(map(len, (self.lost, self.unfinished, self.unchecked)))
         parts = [f"{len(self.acknowledged)} tasks were acknowledged: {ended} have ended"]
@@ -46,12 +46,12 @@ class Account:
 
 def account(evidence: Evidence) -> Account:
     """Classify the submitted tasks, using the clients' history and each task's final status."""
-    asked = [row for row in evidence.rows if row.f == "submit" and row.task_id is not None]
+    submissions = [row for row in evidence.rows if row.f == "submit" and row.task_id is not None]
     acknowledged: dict[str, Row] = {}
-    for row in sorted(asked, key=lambda row: row.returned):
+    for row in sorted(submissions, key=lambda row: row.returned):
         if row.type is Type.OK:
             acknowledged.setdefault(row.task_id or "", row)
-    attempted = {row.task_id for row in asked if row.type is not Type.FAIL}
+    attempted = {row.task_id for row in submissions if row.type is not Type.FAIL}
     attempted |= evidence.workflows.created
     final = evidence.final or {}
     # A finished task may no longer exist, because its retention ended or a client deleted it.
@@ -60,17 +60,19 @@ def account(evidence: Evidence) -> Account:
         for event in evidence.events
         if event.kind == "removed" and event.status in FINAL
     }
-    known = {
+    statuses = {
         task_id: final[task_id] or removed.get(task_id)
         for task_id in acknowledged
         if task_id in final
     }
     return Account(
         acknowledged=acknowledged,
-        lost=[task_id for task_id, status in known.items() if status is None],
-        unfinished=[task_id for task_id, status in known.items() if status and status not in FINAL],
+        lost=[task_id for task_id, status in statuses.items() if status is None],
+        unfinished=[
+            task_id for task_id, status in statuses.items() if status and status not in FINAL
+        ],
         unchecked=[task_id for task_id in acknowledged if task_id not in final],
-        unasked=sorted(
+        ran_refused=sorted(
             task_id
             for task_id, status in final.items()
             if status in FINAL and task_id not in attempted
@@ -78,5 +80,5 @@ def account(evidence: Evidence) -> Account:
     )
 
 
-def _tasks(ids: Sequence[str], which: str) -> str:
+def _format_subject(ids: Sequence[str], which: str) -> str:
     return f"1 {which} task was" if len(ids) == 1 else f"{len(ids)} {which} tasks were"

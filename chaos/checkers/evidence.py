@@ -25,7 +25,7 @@ class Entry(NamedTuple):
     command: bytes | None  # None if Raft itself added the entry.
 
 
-class Sight(NamedTuple):
+class Observation(NamedTuple):
     """What a node reported about itself on `/cluster`, and when."""
 
     at: float
@@ -43,7 +43,7 @@ class Sight(NamedTuple):
     cluster_id: str | None = None  # A restore makes a cluster with a new id.
 
     @property
-    def is_out(self) -> bool:
+    def is_out_of_service(self) -> bool:
         """Whether the node has taken itself out of service."""
         return self.trouble in (Kind.HALTED, Kind.DIVERGED)
 
@@ -77,7 +77,7 @@ class StepResult(NamedTuple):
     result: str
 
 
-class SeenStep(NamedTuple):
+class ObservedStep(NamedTuple):
     """A step, as a reader saw it."""
 
     name: str
@@ -93,7 +93,7 @@ class StepList(NamedTuple):
 
     task_id: str
     log_index: int
-    steps: tuple[SeenStep, ...]
+    steps: tuple[ObservedStep, ...]
     blocked_on: tuple[str, ...] | None = None  # None if the task is not known to be blocked.
 
 
@@ -112,7 +112,7 @@ class Workflows:
     # By lease token: the task's replay version after that lease. Needed only if workers differ.
     replays: Mapping[int, int] = field(default_factory=dict)
     # The tokens of leases whose tasks were certainly not urgent. Events do not show urgency.
-    unhurried: frozenset[int] = frozenset()
+    not_urgent: frozenset[int] = frozenset()
     recipients: Sequence[str] = ()  # The tasks that messages started, and their successors.
 
     @property
@@ -128,7 +128,7 @@ class Evidence:
     rows: Sequence[Row] = ()
     events: Sequence[Event] = ()  # All events since the cluster was created.
     logs: Mapping[str, Sequence[Entry]] = field(default_factory=dict)
-    sights: Sequence[Sight] = ()
+    observations: Sequence[Observation] = ()
     faults: Sequence[Fault] = ()
     # Nodes that restarted with an empty disk, each with the time of its restart.
     begun_anew: Sequence[tuple[str, float]] = ()
@@ -143,4 +143,4 @@ class Evidence:
     workers: Sequence[str] = ()
     worker_runs: Sequence[WorkerRun] = ()
     workflows: Workflows = field(default_factory=Workflows)
-    floor: int = 1  # The run is inconclusive if fewer than this many requests succeeded.
+    successes_min: int = 1  # The run is inconclusive if fewer than this many requests succeeded.

@@ -25,7 +25,7 @@ _OUTCOME_VERBS = frozenset({"complete", "fail", "release"})
 def fence(evidence: Evidence) -> Verdict:
     """Lease tokens only increase, and a task can end only under its newest lease."""
     newest = 0
-    token_of: dict[str, Event] = {}
+    last_lease_of: dict[str, Event] = {}
     completed: dict[str, list[Event]] = defaultdict(list)  # Several if the id was used again.
     ended: dict[tuple[str, int], list[Event]] = defaultdict(list)
     leases = 0
@@ -40,10 +40,10 @@ def fence(evidence: Evidence) -> Verdict:
             if token <= newest:
                 return broken(leases, f"lease {token} was granted after lease {newest}", event)
             newest = token
-            token_of[task_id] = event
+            last_lease_of[task_id] = event
         elif event.kind == "completed":
             completed[task_id].append(event)
-            leased = token_of.get(task_id)
+            leased = last_lease_of.get(task_id)
             if leased is not None and leased.lease_token != token:
                 why = f"task {task_id} was completed under lease {token}, not {leased.lease_token}"
                 return broken(leases, why, leased, event)
@@ -52,14 +52,14 @@ def fence(evidence: Evidence) -> Verdict:
             continue
         task_id, token = row.args["id"], row.args["lease_token"]
         # The events that ended a lease of this task at the reply's log index.
-        by_it = ended.get((task_id, row.index), [])
+        endings = ended.get((task_id, row.index), [])
         if row.f == "complete" and task_id in completed:
-            by_it = completed[task_id]
-        if by_it and all(event.lease_token != token for event in by_it):
+            endings = completed[task_id]
+        if endings and all(event.lease_token != token for event in endings):
             why = (
                 f"{row.f} under lease {token} was accepted, but the task ended under another lease"
             )
-            return broken(leases, why, row, by_it[0])
+            return broken(leases, why, row, endings[0])
     return held(leases) if leases else inconclusive(0, "nothing was leased")
 
 
@@ -90,7 +90,7 @@ _TURN_SLACK_MS = 1_000
 _SubQueue = tuple[Any, ...]
 
 
-class _Waiting(NamedTuple):
+class _Position(NamedTuple):
     """A position of a waiting task. Within a sub-queue, the smallest one is leased next."""
 
     turn_ms: int  # Time at which the wait began, minus five minutes per priority level.
@@ -111,7 +111,7 @@ class _Suspects:
 
     def __init__(self) -> None:
         self._suspects: set[str] = set()
-        self._have_lost: set[str] = set()  # The tasks whose last worker was lost.
+        self._lost_last_worker: set[str] = set()  # The tasks whose last worker was lost.
         self._workers: dict[str, str | None] = {}  # The worker of each running suspect.
         # For each lost worker, whether it was running a suspect.
         self._lost_workers: dict[str | None, bool] = {}
@@ -119,7 +119,7 @@ class _Suspects:
     def __contains__(self, task_id: str) -> bool:
         return task_id in self._suspects
 
-    def note(self, event: Event) -> None:
+    def record(self, event: Event) -> None:
         """Update the suspects with the next event."""
         if event.kind == "worker_lost":
             self._lost_workers[event.worker_id] = event.worker_id in self._workers.values()
@@ -133,12 +133,12 @@ class _Suspects:
         if event.kind == "failed" and event.worker_id in self._lost_workers:
             self._suspects.add(task_id)
         elif event.error == WORKER_LOST:
-            if task_id in self._have_lost or self._lost_workers.get(event.worker_id):
+            if task_id in self._lost_last_worker or self._lost_workers.get(event.worker_id):
                 self._suspects.add(task_id)
-            self._have_lost.add(task_id)
+            self._lost_last_worker.add(task_id)
         elif _clears_suspect(event):
             self._suspects.discard(task_id)
-            self._have_lost.discard(task_id)
+            self._lost_last_worker.discard(task_id)
 
 
 class _Queues:
@@ -150,24 +150,24 @@ class _Queues:
     """
 
     def __init__(
-        self, asked: Mapping[str, tuple[_SubQueue, int]], replays: Mapping[int, int]
+        self, submitted: Mapping[str, tuple[_SubQueue, int]], replays: Mapping[int, int]
     ) -> None:
-        self._asked = asked
+        self._submitted = submitted
         self._replays = replays
         self._replay_of: dict[str, int | None] = {}  # Each task's replay version.
-        self._heaps: dict[_SubQueue, list[_Waiting]] = defaultdict(list)
+        self._heaps: dict[_SubQueue, list[_Position]] = defaultdict(list)
         self._sub_queues: dict[str, _SubQueue] = {}  # Where each task waits, or last waited.
-        self._earliest: dict[str, _Waiting] = {}
-        self._latest: dict[str, _Waiting] = {}
+        self._earliest: dict[str, _Position] = {}
+        self._latest: dict[str, _Position] = {}
         self._waiting: set[str] = set()  # The pending tasks, except for the suspects.
         self._suspects = _Suspects()
         self._with_steps: set[str] = set()
 
-    def note(self, event: Event) -> None:
+    def record(self, event: Event) -> None:
         """Update the positions with the next event."""
-        self._suspects.note(event)
+        self._suspects.record(event)
         task_id = event.task_id
-        if task_id is None or task_id not in self._asked:
+        if task_id is None or task_id not in self._submitted:
             return
         if shows_steps(event):
             self._with_steps.add(task_id)
@@ -182,7 +182,7 @@ class _Queues:
         elif task_id not in self._waiting:
             self._enqueue(task_id, event)
 
-    def overtaken(self, task_id: str, *, may_be_urgent: bool) -> tuple[_Waiting, _Waiting] | None:
+    def overtaken(self, task_id: str, *, may_be_urgent: bool) -> tuple[_Position, _Position] | None:
         """If another task is certainly ahead of this one, return its position and this task's."""
         if task_id not in self._waiting or (may_be_urgent and task_id in self._with_steps):
             return None
@@ -191,17 +191,17 @@ class _Queues:
         # A released task keeps its position, but may have become a workflow during its run.
         while not self._is_current(heap[0]) or self._sub_queues[heap[0].task_id] != sub_queue:
             heapq.heappop(heap)
-        mine = self._earliest[task_id]
-        return (heap[0], mine) if _is_before(heap[0], mine) else None
+        position = self._earliest[task_id]
+        return (heap[0], position) if _is_before(heap[0], position) else None
 
     def _enqueue(self, task_id: str, event: Event) -> None:
-        needs, priority = self._asked[task_id]
+        needs, priority = self._submitted[task_id]
         # Only the event names the queue for certain: the options of the task's type may choose it.
         # Tasks with steps need other workers, and may take the turn of a new task of any age.
         started = (priority, self._replay_of.get(task_id)) if task_id in self._with_steps else None
         sub_queue = self._sub_queues[task_id] = (event.queue, started, *needs)
         turn_ms = event.time_ms - priority * AGEING_MS
-        back = _Waiting(turn_ms, (event.index, event.offset), task_id, priority)
+        back = _Position(turn_ms, (event.index, event.offset), task_id, priority)
         if event.kind != "released" or task_id not in self._latest:
             self._earliest[task_id] = self._latest[task_id] = back
         elif event.error == WORKER_LOST and task_id in self._suspects:
@@ -210,7 +210,7 @@ class _Queues:
             self._waiting.add(task_id)
             heapq.heappush(self._heaps[sub_queue], self._latest[task_id])
 
-    def _is_current(self, position: _Waiting) -> bool:
+    def _is_current(self, position: _Position) -> bool:
         return position.task_id in self._waiting and self._latest[position.task_id] is position
 
 
@@ -224,27 +224,27 @@ def order(evidence: Evidence) -> Verdict:
     reports on it or it is cancelled. A task with an ordering key is not checked, because no event
     says when it gets the key. An urgent workflow may overtake the others.
     """
-    asked = _asked(evidence)
-    queues = _Queues(asked, evidence.workflows.replays)
+    submitted = _submitted_tasks(evidence)
+    queues = _Queues(submitted, evidence.workflows.replays)
     leases = 0
     for event in evidence.events:
         task_id = event.task_id
-        if event.kind == "leased" and task_id is not None and task_id in asked:
+        if event.kind == "leased" and task_id is not None and task_id in submitted:
             leases += 1
-            may_be_urgent = event.lease_token not in evidence.workflows.unhurried
+            may_be_urgent = event.lease_token not in evidence.workflows.not_urgent
             if overtaken := queues.overtaken(task_id, may_be_urgent=may_be_urgent):
-                first, mine = overtaken
+                first, position = overtaken
                 why = f"task {task_id} was leased, but task {first.task_id} was next in the queue"
-                return broken(leases, why, str(first), str(mine), event)
-        queues.note(event)
+                return broken(leases, why, str(first), str(position), event)
+        queues.record(event)
     if not leases:
         return inconclusive(0, "none of the tasks that the recorded clients submitted was leased")
     return held(leases)
 
 
-def _asked(evidence: Evidence) -> Mapping[str, tuple[_SubQueue, int]]:
+def _submitted_tasks(evidence: Evidence) -> Mapping[str, tuple[_SubQueue, int]]:
     """Return what each submitted task needs to run, and its priority."""
-    asked = {}
+    submitted = {}
     for row in evidence.rows:
         if row.f == "submit" and row.type is not Type.FAIL and "key" not in row.args:
             args = row.args
@@ -255,8 +255,8 @@ def _asked(evidence: Evidence) -> Mapping[str, tuple[_SubQueue, int]]:
                 args.get("tenant"),
                 tuple(sorted(args.get("limits", {}).items())),
             )
-            asked[args["id"]] = (needs, args.get("priority", PRIORITY_NORMAL))
-    return asked
+            submitted[args["id"]] = (needs, args.get("priority", PRIORITY_NORMAL))
+    return submitted
 
 
 def _clears_suspect(event: Event) -> bool:
@@ -269,7 +269,7 @@ def _clears_suspect(event: Event) -> bool:
     return event.kind in ENDS_LEASE and event.error != _TIMEOUT
 
 
-def _is_before(one: _Waiting, other: _Waiting) -> bool:
+def _is_before(one: _Position, other: _Position) -> bool:
     if one.priority == other.priority:
         return one < other
     # Tasks of different priorities are compared by `turn_ms`. That value comes from the time stamp

@@ -24,7 +24,7 @@ CONFIGURATIONS_MAX = 200_000
 LIVE = frozenset({"scheduled", "blocked", "pending", "processing", "retrying"})
 
 
-class Standing(NamedTuple):
+class TaskState(NamedTuple):
     """A task's state in this checker's model.
 
     The status is `absent` before the submission, `live` until the task ends, then the task's final
@@ -35,14 +35,14 @@ class Standing(NamedTuple):
     result: str | None = None
 
 
-ABSENT = Standing("absent")
-ALIVE = Standing("live")
-GONE = Standing("gone")
-_ENDS = {status: Standing(status) for status in ("failed", "cancelled", "expired")}
-_AFTER_LIVE: tuple[Standing, ...] = (ALIVE, *_ENDS.values(), GONE)
+ABSENT = TaskState("absent")
+ALIVE = TaskState("live")
+GONE = TaskState("gone")
+_END_STATES = {status: TaskState(status) for status in ("failed", "cancelled", "expired")}
+_AFTER_LIVE: tuple[TaskState, ...] = (ALIVE, *_END_STATES.values(), GONE)
 # The state of a task that was completed by a worker whose requests were not recorded. The task's
 # result can then be any value.
-_DONE_UNSEEN = Standing("completed", None)
+_COMPLETED_UNRECORDED = TaskState("completed", None)
 
 
 class Unrecorded(NamedTuple):
@@ -60,7 +60,7 @@ def linearizable(evidence: Evidence) -> Verdict:
     created = {event.task_id for event in evidence.events if event.schedule is not None}
     created |= evidence.workflows.created
     removed = {event.task_id for event in evidence.events if event.kind == "removed"}
-    given_up: list[str] = []
+    undecided: list[str] = []
     checked = 0
     for task_id, rows in by_task.items():
         checked += len(rows)
@@ -70,15 +70,15 @@ def linearizable(evidence: Evidence) -> Verdict:
             removal=task_id in removed,
             resumption=task_id in evidence.workflows.parents,
         )
-        answer = _explain(rows, unrecorded)
-        if answer is None:
-            given_up.append(task_id)
-        elif not answer:
+        is_explained = _is_linearizable(rows, unrecorded)
+        if is_explained is None:
+            undecided.append(task_id)
+        elif not is_explained:
             why = f"no order of the requests explains the replies about task {task_id}"
-            return broken(checked, why, *_smallest(rows, unrecorded))
-    if given_up:
-        why = f"the requests about {len(given_up)} tasks have too many possible orders to try"
-        return inconclusive(checked, why, *given_up)
+            return broken(checked, why, *_shrink(rows, unrecorded))
+    if undecided:
+        why = f"the requests about {len(undecided)} tasks have too many possible orders to try"
+        return inconclusive(checked, why, *undecided)
     return held(checked) if checked else inconclusive(0, "no request was about a task")
 
 
@@ -86,7 +86,7 @@ def _by_task(rows: Iterable[Row]) -> Mapping[str, Sequence[Row]]:
     """Group the requests by task. Leave out failed requests, stale reads and unanswered reads."""
     by_task: dict[str, list[Row]] = defaultdict(list)
     for row in rows:
-        if row.type is Type.FAIL or row.f not in _STEPS:
+        if row.type is Type.FAIL or row.f not in _MODELS:
             continue
         if row.f == "task" and row.type is Type.INFO:
             continue
@@ -96,16 +96,16 @@ def _by_task(rows: Iterable[Row]) -> Mapping[str, Sequence[Row]]:
     return by_task
 
 
-def _explain(rows: Sequence[Row], unrecorded: Unrecorded) -> bool | None:
+def _is_linearizable(rows: Sequence[Row], unrecorded: Unrecorded) -> bool | None:
     """Return whether *rows* are linearizable, or None if there are too many orderings to try."""
     unrecorded = unrecorded._replace(completion=all(row.f != "complete" for row in rows))
     # Sets of rows are bit masks. An order must contain the `certain` rows, and may omit the rest.
     # A configuration is the set of rows that are ordered so far, and the state that they produce.
     certain = sum(1 << number for number, row in enumerate(rows) if row.type is Type.OK)
-    seen: set[tuple[int, Standing]] = set()
+    seen: set[tuple[int, TaskState]] = set()
     stack = [(0, ABSENT)]
     while stack:
-        done, standing = configuration = stack.pop()
+        done, state = configuration = stack.pop()
         if done & certain == certain:
             return True
         if configuration in seen:
@@ -123,36 +123,38 @@ def _explain(rows: Sequence[Row], unrecorded: Unrecorded) -> bool | None:
                 continue
             # The first state in `after` assumes that the task did not change between requests. That
             # is the most likely case, so push it onto the stack last, to be tried first.
-            after = _steps(row, standing, unrecorded)
-            stack.extend((done | 1 << number, each) for each in reversed(after))
+            after = _next_states(row, state, unrecorded)
+            stack.extend((done | 1 << number, next_state) for next_state in reversed(after))
     return False
 
 
-def _steps(row: Row, standing: Standing, unrecorded: Unrecorded) -> list[Standing]:
+def _next_states(row: Row, state: TaskState, unrecorded: Unrecorded) -> list[TaskState]:
     """Return the task's possible states after the request *row*.
 
     This includes cases in which the task changed by itself just before the request.
     """
-    step = _STEPS[row.f]
+    model = _MODELS[row.f]
     value = row.value if row.type is Type.OK else None
-    found = []
-    for before in _moved(standing, unrecorded):
-        found += step(row.args, value, before)
-    return list(dict.fromkeys(found))
+    states = []
+    for before in _reachable_states(state, unrecorded):
+        states += model(row.args, value, before)
+    return list(dict.fromkeys(states))
 
 
-def _moved(standing: Standing, unrecorded: Unrecorded) -> tuple[Standing, ...]:
+def _reachable_states(state: TaskState, unrecorded: Unrecorded) -> tuple[TaskState, ...]:
     """Return the states that a task can reach without a client's request.
 
     For example, an attempt may fail, a deadline may pass, or the task may be removed.
     """
-    if standing is ABSENT:
-        return (ABSENT, *_moved(ALIVE, unrecorded)) if unrecorded.submission else (ABSENT,)
-    if unrecorded.resumption and standing in _ENDS.values():
-        return _moved(ALIVE, unrecorded)
-    reached = _AFTER_LIVE if standing is ALIVE else (standing, GONE)
-    if standing is ALIVE and unrecorded.completion:
-        reached += (_DONE_UNSEEN,)
+    if state is ABSENT:
+        return (
+            (ABSENT, *_reachable_states(ALIVE, unrecorded)) if unrecorded.submission else (ABSENT,)
+        )
+    if unrecorded.resumption and state in _END_STATES.values():
+        return _reachable_states(ALIVE, unrecorded)
+    reached = _AFTER_LIVE if state is ALIVE else (state, GONE)
+    if state is ALIVE and unrecorded.completion:
+        reached += (_COMPLETED_UNRECORDED,)
     return (*reached, ABSENT) if unrecorded.removal else reached
 
 
@@ -161,14 +163,14 @@ def _moved(standing: Standing, unrecorded: Unrecorded) -> tuple[Standing, ...]:
 # request, or an empty list if the request could not have got this reply in that state.
 
 
-def _submit(_args: Mapping[str, Any], value: Any, before: Standing) -> list[Standing]:
+def _submit(_args: Mapping[str, Any], value: Any, before: TaskState) -> list[TaskState]:
     is_duplicate = None if value is None else value.get("duplicate")
     if before is ABSENT:
         return [] if is_duplicate else [ALIVE]
     return [] if is_duplicate is False else [before]
 
 
-def _read(_args: Mapping[str, Any], value: Any, before: Standing) -> list[Standing]:
+def _read(_args: Mapping[str, Any], value: Any, before: TaskState) -> list[TaskState]:
     if value is None or value.get("status") is None:
         return [before] if before in (ABSENT, GONE) else []
     status = value["status"]
@@ -179,54 +181,54 @@ def _read(_args: Mapping[str, Any], value: Any, before: Standing) -> list[Standi
     return [before._replace(result=value.get("result"))]
 
 
-def _complete(args: Mapping[str, Any], value: Any, before: Standing) -> list[Standing]:
-    after = Standing("completed", args.get("result"))
+def _complete(args: Mapping[str, Any], value: Any, before: TaskState) -> list[TaskState]:
+    after = TaskState("completed", args.get("result"))
     if before == after:
         return [after]
     is_duplicate = value is not None and value.get("duplicate")
     return [after] if before is ALIVE and not is_duplicate else []
 
 
-def _settle(_args: Mapping[str, Any], value: Any, before: Standing) -> list[Standing]:
+def _change_status(_args: Mapping[str, Any], value: Any, before: TaskState) -> list[TaskState]:
     """Model an operation, such as `cancel`, whose reply contains the task's new status."""
-    after = [ALIVE, *_ENDS.values()] if value is None else [_standing(value.get("status"))]
+    after = [ALIVE, *_END_STATES.values()] if value is None else [_state_of(value.get("status"))]
     if before is ALIVE:
         return after
     return [before] if before in after else []
 
 
-def _retry(_args: Mapping[str, Any], _value: Any, before: Standing) -> list[Standing]:
-    return [ALIVE] if before in _ENDS.values() else []
+def _retry(_args: Mapping[str, Any], _value: Any, before: TaskState) -> list[TaskState]:
+    return [ALIVE] if before in _END_STATES.values() else []
 
 
-def _delete(_args: Mapping[str, Any], _value: Any, before: Standing) -> list[Standing]:
-    return [GONE] if before == _ENDS["failed"] else []
+def _delete(_args: Mapping[str, Any], _value: Any, before: TaskState) -> list[TaskState]:
+    return [GONE] if before == _END_STATES["failed"] else []
 
 
-def _standing(status: str | None) -> Standing:
-    return _ENDS.get(status or "", ALIVE)
+def _state_of(status: str | None) -> TaskState:
+    return _END_STATES.get(status or "", ALIVE)
 
 
-_STEPS = {
+_MODELS = {
     "submit": _submit,
     "task": _read,
     "complete": _complete,
-    "fail": _settle,
-    "release": _settle,
-    "progress": _settle,
-    "cancel": _settle,
+    "fail": _change_status,
+    "release": _change_status,
+    "progress": _change_status,
+    "cancel": _change_status,
     "retry": _retry,
     "delete": _delete,
 }
 
 
-def _smallest(rows: Sequence[Row], unrecorded: Unrecorded) -> Sequence[Row]:
+def _shrink(rows: Sequence[Row], unrecorded: Unrecorded) -> Sequence[Row]:
     """Return a counterexample: drop each row if the remaining rows are still not linearizable."""
     kept = list(rows)
     for row in rows:
-        fewer = [each for each in kept if each is not row]
+        fewer = [other for other in kept if other is not row]
         # Always keep the submission. Without it, every reply that mentions the task would be a
         # violation, which would hide the real one.
-        if row.f != "submit" and _explain(fewer, unrecorded) is False:
+        if row.f != "submit" and _is_linearizable(fewer, unrecorded) is False:
             kept = fewer
     return kept

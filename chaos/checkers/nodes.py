@@ -17,7 +17,7 @@ from quorate.chaos.checkers.evidence import (
     STOPPED,
     Entry,
     Evidence,
-    Sight,
+    Observation,
 )
 from quorate.chaos.checkers.verdicts import Verdict, broken, held, inconclusive
 from quorate.cluster.agreement.trouble import Kind
@@ -28,18 +28,18 @@ STORE_SECONDS = 2.0
 
 def replicas(evidence: Evidence) -> Verdict:
     """Nodes that have applied the same log index have identical states."""
-    first: dict[int, Sight] = {}
+    first: dict[int, Observation] = {}
     compared = 0
-    for sight in evidence.sights:
-        if sight.trouble == Kind.HALTED:
+    for current in evidence.observations:
+        if current.trouble == Kind.HALTED:
             continue  # It has applied only a part of its last entry, and has no hash for that.
-        earlier = first.setdefault(sight.applied_index, sight)
-        compared += earlier.node != sight.node
+        earlier = first.setdefault(current.applied_index, current)
+        compared += earlier.node != current.node
         # Compare two observations of the same node too, since it may have restarted between them.
-        if earlier.state_hash != sight.state_hash:
-            nodes = f"{earlier.node} and {sight.node}"
-            why = f"{nodes} had different states at index {sight.applied_index}"
-            return broken(compared, why, earlier, sight)
+        if earlier.state_hash != current.state_hash:
+            nodes = f"{earlier.node} and {current.node}"
+            why = f"{nodes} had different states at index {current.applied_index}"
+            return broken(compared, why, earlier, current)
     if not compared:
         return inconclusive(0, "no two nodes were seen at the same applied index")
     return held(compared)
@@ -47,25 +47,27 @@ def replicas(evidence: Evidence) -> Verdict:
 
 def raft(evidence: Evidence) -> Verdict:
     """Each term has at most one leader, logs agree, and only disk loss can lower a stored term."""
-    leaders: dict[tuple[int, int], Sight] = {}  # By the number of restores so far, and the term.
-    seen: dict[str, list[Sight]] = defaultdict(list)
+    leaders: dict[
+        tuple[int, int], Observation
+    ] = {}  # By the number of restores so far, and the term.
+    by_node: dict[str, list[Observation]] = defaultdict(list)
     checked = 0
-    for sight in evidence.sights:
+    for current in evidence.observations:
         checked += 1
-        earlier = seen[sight.node]
-        if earlier and sight.term < earlier[-1].term:
-            if before := _forgotten(evidence, earlier, sight):
-                why = f"{sight.node} went back from term {before.term} to {sight.term}"
-                return broken(checked, why, before, sight)
-            earlier[:] = [each for each in earlier if each.term <= sight.term]
-        earlier.append(sight)
-        if sight.role == "leader":
-            restores = bisect_left(evidence.restores, sight.at)
-            leader = leaders.setdefault((restores, sight.term), sight)
-            if leader.node != sight.node:
-                why = f"{leader.node} and {sight.node} both led term {sight.term}"
-                return broken(checked, why, leader, sight)
-    disagreement = _disagreement(evidence)
+        earlier = by_node[current.node]
+        if earlier and current.term < earlier[-1].term:
+            if before := _find_forgotten_term(evidence, earlier, current):
+                why = f"{current.node} went back from term {before.term} to {current.term}"
+                return broken(checked, why, before, current)
+            earlier[:] = [past for past in earlier if past.term <= current.term]
+        earlier.append(current)
+        if current.role == "leader":
+            restores = bisect_left(evidence.restores, current.at)
+            leader = leaders.setdefault((restores, current.term), current)
+            if leader.node != current.node:
+                why = f"{leader.node} and {current.node} both led term {current.term}"
+                return broken(checked, why, leader, current)
+    disagreement = _find_log_conflict(evidence)
     if disagreement is not None:
         return disagreement
     entries = sum(map(len, evidence.logs.values()))
@@ -74,7 +76,9 @@ def raft(evidence: Evidence) -> Verdict:
     return held(checked + entries, f"terms with a leader: {len(leaders)}")
 
 
-def _forgotten(evidence: Evidence, earlier: Sequence[Sight], after: Sight) -> Sight | None:
+def _find_forgotten_term(
+    evidence: Evidence, earlier: Sequence[Observation], after: Observation
+) -> Observation | None:
     """Return an *earlier* observation of a term that the node must still know at *after*."""
     for before in reversed(earlier):
         if before.term > after.term and _stays_stored(evidence, before, after):
@@ -82,14 +86,14 @@ def _forgotten(evidence: Evidence, earlier: Sequence[Sight], after: Sight) -> Si
     return None
 
 
-def _stays_stored(evidence: Evidence, before: Sight, after: Sight) -> bool:
+def _stays_stored(evidence: Evidence, before: Observation, after: Observation) -> bool:
     """Whether the term that the node showed *before* must be on its disk at *after*.
 
     A node that is killed may lose a term that it was still writing, also several times in a row. It
     has not acted in such a term, because it sends no message until the term is on disk. So a
     leader's term is stored, unless it is the only member, which wins without a message.
     """
-    if _has_begun_anew(evidence, before, after):
+    if _has_lost_disk(evidence, before, after):
         return False
     if before.role == "leader" and not before.is_only_member:
         return True
@@ -103,7 +107,7 @@ def _stays_stored(evidence: Evidence, before: Sight, after: Sight) -> bool:
     )
 
 
-def _running_seconds(evidence: Evidence, since: Sight, until: float) -> float:
+def _running_seconds(evidence: Evidence, since: Observation, until: float) -> float:
     """How long the node ran between an observation and *until*. A frozen node stores nothing."""
     frozen = sum(
         max(0.0, min(fault.healed, until) - max(fault.injected, since.at))
@@ -113,21 +117,21 @@ def _running_seconds(evidence: Evidence, since: Sight, until: float) -> float:
     return until - since.at - frozen
 
 
-def _has_begun_anew(evidence: Evidence, before: Sight, after: Sight) -> bool:
+def _has_lost_disk(evidence: Evidence, before: Observation, after: Observation) -> bool:
     """Whether the node restarted with an empty disk in between, which may lower its term."""
     return any(
         node == after.node and before.at <= at <= after.at for node, at in evidence.begun_anew
     )
 
 
-def _disagreement(evidence: Evidence) -> Verdict | None:
+def _find_log_conflict(evidence: Evidence) -> Verdict | None:
     """Find two logs with different entries at the same index and term."""
     merged: dict[tuple[int, int], tuple[str, Entry]] = {}
     for node, log in evidence.logs.items():
         for entry in log:
-            other, same = merged.setdefault((entry.index, entry.term), (node, entry))
-            if same.command != entry.command:
+            first_node, first_entry = merged.setdefault((entry.index, entry.term), (node, entry))
+            if first_entry.command != entry.command:
                 place = f"index {entry.index} in term {entry.term}"
-                why = f"{other} and {node} have different entries at {place}"
-                return broken(len(merged), why, same, entry)
+                why = f"{first_node} and {node} have different entries at {place}"
+                return broken(len(merged), why, first_entry, entry)
     return None

@@ -47,26 +47,26 @@ def liveness(evidence: Evidence) -> Verdict:
 
 def not_vacuous(evidence: Evidence) -> Verdict:
     """Every fault took effect while there was traffic; otherwise the run proves nothing."""
-    asked = sorted(row.invoked for row in evidence.rows)
+    request_times = sorted(row.invoked for row in evidence.rows)
     for fault in evidence.faults:
-        if why := shown_by_nothing(fault, asked):
+        if why := why_ineffective(fault, request_times):
             return inconclusive(0, why, fault)
-    answered = sum(row.type is Type.OK for row in evidence.rows)
-    if answered < evidence.floor:
-        why = f"only {answered} requests succeeded, at least {evidence.floor} are needed"
-        return inconclusive(answered, why)
-    return held(answered, f"faults with an effect: {len(evidence.faults)}")
+    successes = sum(row.type is Type.OK for row in evidence.rows)
+    if successes < evidence.successes_min:
+        why = f"only {successes} requests succeeded, at least {evidence.successes_min} are needed"
+        return inconclusive(successes, why)
+    return held(successes, f"faults with an effect: {len(evidence.faults)}")
 
 
-def shown_by_nothing(fault: Fault, asked: Sequence[float]) -> str | None:
+def why_ineffective(fault: Fault, request_times: Sequence[float]) -> str | None:
     """Return why *fault* tested nothing, or None if it took effect while clients sent requests.
 
-    *asked* holds the times at which requests were sent, earliest first.
+    *request_times* holds the times at which requests were sent, earliest first.
     """
     ineffective = [name for name, count in fault.bites.items() if count <= 0]
     if ineffective or not fault.bites:
         what = ", ".join(f"{name}: 0" for name in ineffective) or "nothing was counted"
         return f"the fault '{fault.name}' on {fault.target} had no effect ({what})"
-    if bisect_left(asked, fault.injected) == bisect_right(asked, fault.healed):
+    if bisect_left(request_times, fault.injected) == bisect_right(request_times, fault.healed):
         return f"no request was sent during the fault '{fault.name}'"
     return None

@@ -43,24 +43,24 @@ def total_queue(evidence: Evidence) -> Verdict:
     If the outcome of a submission is unknown, the check accepts both that the task ended and that
     it never existed.
     """
-    found = account(evidence)
-    count = len(found.acknowledged)
+    tally = account(evidence)
+    count = len(tally.acknowledged)
     if evidence.final is None and not count:
         return inconclusive(0, "no task was acknowledged")
-    unfinished = found.unfinished if evidence.is_drained else ()
-    contradicting = (*found.lost, *unfinished, *found.unasked)
+    unfinished = tally.unfinished if evidence.is_drained else ()
+    contradicting = (*tally.lost, *unfinished, *tally.ran_refused)
     if contradicting:
         first = contradicting[0]
-        why = "; ".join(replace(found, unfinished=unfinished).losses())
-        return broken(count, why, found.acknowledged.get(first, first))
-    if found.unchecked:
-        count_unchecked = len(found.unchecked)
+        why = "; ".join(replace(tally, unfinished=unfinished).losses())
+        return broken(count, why, tally.acknowledged.get(first, first))
+    if tally.unchecked:
+        count_unchecked = len(tally.unchecked)
         why = f"{count_unchecked} acknowledged tasks could not be checked because no node answered"
         return inconclusive(count, why)
-    if found.unfinished:
-        why = f"{len(found.unfinished)} acknowledged tasks had not ended when the run ended"
+    if tally.unfinished:
+        why = f"{len(tally.unfinished)} acknowledged tasks had not ended when the run ended"
         return inconclusive(count, why)
-    return _held_of(count, "acknowledged submissions", "no acknowledged task was lost")
+    return _held_if_any(count, "acknowledged submissions", "no acknowledged task was lost")
 
 
 def complete_once(evidence: Evidence) -> Verdict:
@@ -79,19 +79,19 @@ def complete_once(evidence: Evidence) -> Verdict:
             if task_id in completed:
                 twice.setdefault(task_id, (completed[task_id], event))
             completed.setdefault(task_id, event)
-    told: dict[str, dict[int, Row]] = defaultdict(dict)  # By task and lease token.
+    accepted: dict[str, dict[int, Row]] = defaultdict(dict)  # By task and lease token.
     for row in evidence.rows:
         if row.f != "complete" or row.type is not Type.OK or row.value.get("duplicate"):
             continue
         task_id = row.args["id"]
-        told[task_id].setdefault(row.args["lease_token"], row)
-        if len(told[task_id]) > 1 + reused[task_id]:
-            twice.setdefault(task_id, tuple(told[task_id].values()))
-    checked = max(len(completed), len(told))
+        accepted[task_id].setdefault(row.args["lease_token"], row)
+        if len(accepted[task_id]) > 1 + reused[task_id]:
+            twice.setdefault(task_id, tuple(accepted[task_id].values()))
+    checked = max(len(completed), len(accepted))
     if twice:
         tasks = "1 task was" if len(twice) == 1 else f"{len(twice)} tasks were"
         return broken(checked, f"{tasks} completed twice", *next(iter(twice.values())))
-    return _held_of(checked, "completions")
+    return _held_if_any(checked, "completions")
 
 
 def idempotent(evidence: Evidence) -> Verdict:
@@ -122,18 +122,18 @@ def idempotent(evidence: Evidence) -> Verdict:
         keys = "1 key was" if len(doubled) == 1 else f"{len(doubled)} keys were"
         why = f"{keys} used for more than one task"
         return broken(len(first), why, *next(iter(doubled.values())))
-    return _held_of(repeats, "requests that repeated an idempotency key")
+    return _held_if_any(repeats, "requests that repeated an idempotency key")
 
 
 def _first_forgetting_index(evidence: Evidence) -> float:
     """The first log index at which a key may be forgotten, after a clock jump or a new setting."""
     commands = {entry.index: entry.command for log in evidence.logs.values() for entry in log}
     earliest_ms = FOREVER
-    for index, command in sorted(commands.items()):
-        if command is not None:
-            entry = codec.unpack_entry(command)
+    for index, packed in sorted(commands.items()):
+        if packed is not None:
+            entry = codec.unpack_entry(packed)
             earliest_ms = min(earliest_ms, entry.wall_time_ms)
-            kinds = {type(each) for group in entry.groups for each in group.commands}
+            kinds = {type(command) for group in entry.groups for command in group.commands}
             if entry.wall_time_ms - earliest_ms >= REMEMBERED_MS or SetKeyRetention in kinds:
                 return index
     return FOREVER
@@ -156,7 +156,7 @@ def transitions(evidence: Evidence) -> Verdict:
             return broken(checked, why, *filter(None, (last.get(task_id), event)))
         status_of[task_id] = status
         last[task_id] = event
-    return _held_of(len(evidence.events), "events")
+    return _held_if_any(len(evidence.events), "events")
 
 
 def conservation(evidence: Evidence) -> Verdict:
@@ -182,11 +182,11 @@ def conservation(evidence: Evidence) -> Verdict:
     if not evidence.has_all_events:
         return inconclusive(submitted, "the newest events were not read")
     for task_id, status in evidence.final.items():
-        told = status_of.get(task_id)
+        by_events = status_of.get(task_id)
         is_over = status is None or status in FINAL  # An unfinished task may still change.
-        if told is not None and told != status and is_over:
-            return broken(submitted, f"task {task_id} is {status}, but its events say {told}")
-    return _held_of(submitted, "tasks")
+        if by_events is not None and by_events != status and is_over:
+            return broken(submitted, f"task {task_id} is {status}, but its events say {by_events}")
+    return _held_if_any(submitted, "tasks")
 
 
 def monotonic(evidence: Evidence) -> Verdict:
@@ -203,8 +203,8 @@ def monotonic(evidence: Evidence) -> Verdict:
             if later.index < earlier.index and later.invoked >= earlier.returned:
                 why = f"{later.process} saw index {earlier.index}, and later only {later.index}"
                 return broken(checked, why, earlier, later)
-    return _held_of(checked, "consecutive replies to compare")
+    return _held_if_any(checked, "consecutive replies to compare")
 
 
-def _held_of(checked: int, what: str, why: str = "") -> Verdict:
+def _held_if_any(checked: int, what: str, why: str = "") -> Verdict:
     return held(checked, why) if checked else inconclusive(0, f"there were no {what}")

@@ -53,8 +53,8 @@ def inconclusive(checked: int, why: str, *witness: Any) -> Verdict:
 
 def worst(verdicts: Iterable[Verdict]) -> Status:
     """Return the worst status of these verdicts. `broken` is worse than `inconclusive`."""
-    found = {verdict.status for verdict in verdicts}
+    statuses = {verdict.status for verdict in verdicts}
     for status in (Status.BROKEN, Status.INCONCLUSIVE):
-        if status in found:
+        if status in statuses:
             return status
-    return Status.HELD if found else Status.INCONCLUSIVE
+    return Status.HELD if statuses else Status.INCONCLUSIVE

@@ -30,18 +30,20 @@ from quorate.cluster.state_machine.tasks.commands import (
     Submitted,
 )
 
-Deed = tuple[str, str, int | None]  # The operation's name, the task id, and the lease token if any.
+Operation = tuple[
+    str, str, int | None
+]  # The operation's name, the task id, and the lease token if any.
 
 _OUTCOME_VERBS = {Complete: "complete", Fail: "fail", Release: "release"}
-_MOVES = {Cancel: "cancel", Retry: "retry"}
+_TASK_VERBS = {Cancel: "cancel", Retry: "retry"}
 
 
-class Said(NamedTuple):
+class LogRecord(NamedTuple):
     """An operation in the log, and whether the state machine accepted it."""
 
     index: int  # type: ignore[assignment]  # Hides tuple.index.
-    is_taken: bool
-    is_news: bool  # False for a duplicate of an earlier operation.
+    is_accepted: bool
+    is_new: bool  # False for a duplicate of an earlier operation.
 
 
 def witness(evidence: Evidence) -> Verdict:
@@ -51,38 +53,38 @@ def witness(evidence: Evidence) -> Verdict:
     merged, verdict = _merge(evidence.logs)
     if verdict is not None:
         return verdict
-    said = _replay(merged)
-    writers: dict[Deed | None, list[Row]] = defaultdict(list)
+    by_operation = _replay(merged)
+    writers: dict[Operation | None, list[Row]] = defaultdict(list)
     for row in filter(_may_have_changed_state, evidence.rows):
-        writers[deed_of(row)].append(row)
+        writers[operation_of(row)].append(row)
     checked = 0
     for row in evidence.rows:
-        deed = deed_of(row)
-        if deed is None:
+        operation = operation_of(row)
+        if operation is None:
             continue
         checked += 1
-        found = said.get(deed, [])
+        records = by_operation.get(operation, [])
         if row.type is Type.FAIL:
-            entry = _unexplained(found, writers[deed], evidence.rows)
+            entry = _find_unexplained(records, writers[operation], evidence.rows)
             complaint = f"{row.f} failed, but is in entry {entry}" if entry else ""
         else:
-            complaint = _missing(row, found)
+            complaint = _why_missing(row, records)
         if complaint:
-            return broken(checked, complaint, row, *found)
-    verdict = _in_real_time(evidence.rows)
+            return broken(checked, complaint, row, *records)
+    verdict = _check_real_time_order(evidence.rows)
     if verdict is not None:
         return verdict
     return held(checked) if checked else inconclusive(0, "no request wrote to the log")
 
 
-def deed_of(row: Row) -> Deed | None:
+def operation_of(row: Row) -> Operation | None:
     """Return the operation that *row* would have written to the log, or None for a read."""
     task_id = row.args.get("id")
     if task_id is None:
         return None
     if row.f in _OUTCOME_VERBS.values():
         return row.f, task_id, row.args["lease_token"]
-    return (row.f, task_id, None) if row.f == "submit" or row.f in _MOVES.values() else None
+    return (row.f, task_id, None) if row.f == "submit" or row.f in _TASK_VERBS.values() else None
 
 
 def _may_have_changed_state(row: Row) -> bool:
@@ -91,28 +93,32 @@ def _may_have_changed_state(row: Row) -> bool:
     return row.type is Type.INFO
 
 
-def _unexplained(found: Sequence[Said], writers: Sequence[Row], rows: Sequence[Row]) -> int | None:
-    """Return the index of a change in *found* that none of the *writers* can have made, if any.
+def _find_unexplained(
+    records: Sequence[LogRecord], writers: Sequence[Row], rows: Sequence[Row]
+) -> int | None:
+    """Return the index of a change in *records* that none of the *writers* can have made, if any.
 
     Several requests can have the same operation, as when a worker repeats a report. Each request
     can account for one change, but not for one that a reply in *rows* showed before it was sent.
     """
-    changes = [said.index for said in found if said.is_taken and said.is_news]
+    changes = [record.index for record in records if record.is_accepted and record.is_new]
     for count, index in enumerate(changes, start=1):
-        shown = min((row.returned for row in rows if row.index >= index), default=FOREVER)
-        if sum(writer.invoked <= shown for writer in writers) < count:
+        visible_at = min((row.returned for row in rows if row.index >= index), default=FOREVER)
+        if sum(writer.invoked <= visible_at for writer in writers) < count:
             return index
     return None
 
 
-def _missing(row: Row, found: Sequence[Said]) -> str:
+def _why_missing(row: Row, records: Sequence[LogRecord]) -> str:
     """Return a complaint if *row* was acknowledged, but is not in the log by its reply's index."""
     if row.type is Type.INFO:
         return ""
-    if not any(said.is_taken for said in found):
+    if not any(record.is_accepted for record in records):
         return f"{row.f} was acknowledged, but is in no log"
-    if row.index and not any(said.is_taken and said.index <= row.index for said in found):
-        entry = found[0].index
+    if row.index and not any(
+        record.is_accepted and record.index <= row.index for record in records
+    ):
+        entry = records[0].index
         return f"{row.f} was acknowledged at index {row.index}, but first appears in entry {entry}"
     return ""
 
@@ -126,12 +132,12 @@ def _merge(logs: Mapping[str, Sequence[Entry]]) -> tuple[list[Entry], Verdict | 
     newest: dict[int, Entry] = {}
     for log in logs.values():
         for entry in log:
-            known = newest.get(entry.index)
-            if known is None or entry.term > known.term:
+            kept = newest.get(entry.index)
+            if kept is None or entry.term > kept.term:
                 newest[entry.index] = entry
-            elif entry.term == known.term and entry.command != known.command:
+            elif entry.term == kept.term and entry.command != kept.command:
                 why = f"two logs differ at entry {entry.index} of term {entry.term}"
-                return [], broken(len(newest), why, known, entry)
+                return [], broken(len(newest), why, kept, entry)
     merged = [newest[index] for index in sorted(newest)]
     if merged and (merged[0].index != 1 or merged[-1].index != len(merged)):
         why = "the logs have gaps or do not start at the first entry"
@@ -139,10 +145,10 @@ def _merge(logs: Mapping[str, Sequence[Entry]]) -> tuple[list[Entry], Verdict | 
     return merged, None
 
 
-def _replay(merged: Sequence[Entry]) -> Mapping[Deed, list[Said]]:
+def _replay(merged: Sequence[Entry]) -> Mapping[Operation, list[LogRecord]]:
     """Apply the whole log to a new state machine; return its replies by operation."""
     machine = StateMachine()
-    said: dict[Deed, list[Said]] = defaultdict(list)
+    by_operation: dict[Operation, list[LogRecord]] = defaultdict(list)
     for entry in merged:
         if entry.command is None:
             continue
@@ -156,25 +162,27 @@ def _replay(merged: Sequence[Entry]) -> Mapping[Deed, list[Said]]:
             wall_time_ms=unpacked.wall_time_ms,
         )
         for command, reply in zip(commands, applied.replies, strict=True):
-            for deed, is_news in _deeds(command, reply):
-                said[deed].append(Said(entry.index, not isinstance(reply, Refused), is_news))
-    return said
+            for operation, is_new in _operations(command, reply):
+                by_operation[operation].append(
+                    LogRecord(entry.index, not isinstance(reply, Refused), is_new)
+                )
+    return by_operation
 
 
-def _deeds(command: Command[Any], reply: Any) -> Iterator[tuple[Deed, bool]]:
+def _operations(command: Command[Any], reply: Any) -> Iterator[tuple[Operation, bool]]:
     if isinstance(command, Submit):
         for at, task in enumerate(command.tasks):
             is_duplicate = isinstance(reply, Submitted) and reply.tasks[at].is_duplicate
             yield ("submit", task.id, None), not is_duplicate
     elif isinstance(command, Complete | Fail | Release):
-        settled = (_OUTCOME_VERBS[type(command)], command.task_id, command.lease_token)
-        yield settled, not getattr(reply, "is_duplicate", False)
+        operation = (_OUTCOME_VERBS[type(command)], command.task_id, command.lease_token)
+        yield operation, not getattr(reply, "is_duplicate", False)
     elif isinstance(command, Cancel | Retry):
-        moved = (_MOVES[type(command)], command.task_id, None)
+        moved = (_TASK_VERBS[type(command)], command.task_id, None)
         yield moved, not getattr(reply, "is_duplicate", False)
 
 
-def _in_real_time(rows: Sequence[Row]) -> Verdict | None:
+def _check_real_time_order(rows: Sequence[Row]) -> Verdict | None:
     """Find a request that began after another had returned, but got a lower log index."""
     done = [row for row in rows if row.type is Type.OK and row.index and not row.args.get("stale")]
     done.sort(key=lambda row: row.returned)

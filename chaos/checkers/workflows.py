@@ -13,7 +13,7 @@ from itertools import pairwise
 from typing import Any
 
 from quorate.chaos.checkers.accounting import FINAL
-from quorate.chaos.checkers.evidence import Evidence, FunctionCall, SeenStep, StepList
+from quorate.chaos.checkers.evidence import Evidence, FunctionCall, ObservedStep, StepList
 from quorate.chaos.checkers.verdicts import Verdict, broken, held, inconclusive
 from quorate.chaos.lab.history import Row, Type
 from quorate.cluster.state_machine.events import Event
@@ -29,7 +29,7 @@ from quorate.cluster.state_machine.step_values import (
 FOLLOW_UP_ENTRIES = 3
 
 _Round = tuple[str, int]  # A task's id, and how many rounds came before.
-_Complaint = tuple[Any, ...]  # A message, followed by the items of the counterexample.
+_Violation = tuple[Any, ...]  # A message, followed by the items of the counterexample.
 
 
 class _Rounds:
@@ -54,14 +54,14 @@ class _Rounds:
             if parent and event.kind != "removed" and statuses.get(parent) != "processing":
                 self._starts[parent].append(event.index)
             statuses[task_id] = event.status
-            now = task_id, len(self._starts[task_id])
+            round_ = task_id, len(self._starts[task_id])
             if event.kind == "submitted":
                 submitted[task_id] = event.index
             elif event.kind == "leased":
                 token = tokens[task_id] = event.lease_token or 0
-                self.of_lease[token], self.submitted[token] = now, submitted.get(task_id, 0)
+                self.of_lease[token], self.submitted[token] = round_, submitted.get(task_id, 0)
             elif event.kind == "step" and event.attempt is None:  # Otherwise it stays open.
-                self.stored.setdefault((now, event.error or ""), (tokens.get(task_id, 0), event))
+                self.stored.setdefault((round_, event.error or ""), (tokens.get(task_id, 0), event))
 
     def after(self, task_id: str, index: int) -> _Round:
         """The round of a task after the entry at *index*."""
@@ -80,22 +80,22 @@ def saved_steps(evidence: Evidence) -> Verdict:
     rounds = _Rounds(evidence)
     calls = [call for call in evidence.workflows.calls if call.lease_token in rounds.of_lease]
     calls.sort(key=lambda call: call.lease_token)
-    returned = {(got.lease_token, got.step) for got in evidence.workflows.results}
-    complaints = (*_repeated_calls(calls, rounds, returned), *_unsaved_results(evidence, rounds))
-    return _verdict(complaints, len(calls), "no function of a step ran")
+    returned = {(result.lease_token, result.step) for result in evidence.workflows.results}
+    violations = (*_repeated_calls(calls, rounds, returned), *_unsaved_results(evidence, rounds))
+    return _verdict(violations, len(calls), "no function of a step ran")
 
 
-def _unsaved_results(evidence: Evidence, rounds: _Rounds) -> Iterator[_Complaint]:
+def _unsaved_results(evidence: Evidence, rounds: _Rounds) -> Iterator[_Violation]:
     called = {(call.lease_token, call.step) for call in evidence.workflows.calls}
-    for got in evidence.workflows.results if evidence.has_all_events else ():
-        is_stored = (rounds.of_lease.get(got.lease_token), got.step) in rounds.stored
-        if (got.lease_token, got.step) in called and not is_stored:
-            yield f"task {got.task_id} went on although {got.step} was never stored", got
+    for result in evidence.workflows.results if evidence.has_all_events else ():
+        is_stored = (rounds.of_lease.get(result.lease_token), result.step) in rounds.stored
+        if (result.lease_token, result.step) in called and not is_stored:
+            yield f"task {result.task_id} went on although {result.step} was never stored", result
 
 
 def _repeated_calls(
     calls: Sequence[FunctionCall], rounds: _Rounds, returned: set[tuple[int, str]]
-) -> Iterator[_Complaint]:
+) -> Iterator[_Violation]:
     """Find step functions that ran again after their step was saved, or with a wrong step key.
 
     An interrupted call keeps its key. Only a result in *returned* proves that a call completed.
@@ -120,68 +120,71 @@ def _repeated_calls(
 
 def stable_steps(evidence: Evidence) -> Verdict:
     """A step's outcome is the same for every handler and reader, until a retry or a restart."""
-    seen = evidence.workflows
-    checked = len(seen.results) + sum(len(each.steps) for each in seen.lists)
+    workflows = evidence.workflows
+    checked = len(workflows.results) + sum(len(listing.steps) for listing in workflows.lists)
     return _verdict(_changed_steps(evidence), checked, "nobody saw a step")
 
 
-def _changed_steps(evidence: Evidence) -> Iterator[_Complaint]:
+def _changed_steps(evidence: Evidence) -> Iterator[_Violation]:
     rounds = _Rounds(evidence)
-    ended: dict[_Round, dict[str, SeenStep]] = defaultdict(dict)
-    for listed in sorted(evidence.workflows.lists, key=lambda each: each.log_index):
-        round_ = rounds.after(listed.task_id, listed.log_index)
-        known = ended[round_]
-        now = {step.name: step for step in listed.steps if step.status != OPEN}
-        for name, step in known.items():
+    ended: dict[_Round, dict[str, ObservedStep]] = defaultdict(dict)
+    for listing in sorted(evidence.workflows.lists, key=lambda earlier: earlier.log_index):
+        round_ = rounds.after(listing.task_id, listing.log_index)
+        ended_before = ended[round_]
+        ended_now = {step.name: step for step in listing.steps if step.status != OPEN}
+        for name, step in ended_before.items():
             # A handler that raises may lose its timers.
-            if now.get(name) != step and not name.startswith(TIMER_PREFIX):
-                yield f"step {name} of task {listed.task_id} changed after its end", step, listed
+            if ended_now.get(name) != step and not name.startswith(TIMER_PREFIX):
+                yield f"step {name} of task {listing.task_id} changed after its end", step, listing
         # After a retry, a child that has not completed may still be resumed.
         _, earlier_rounds = round_
-        for name, step in now.items():
+        for name, step in ended_now.items():
             if step.status == "completed" or not (earlier_rounds and step.task_id):
-                known[name] = step
-    for got in evidence.workflows.results:
-        if got.lease_token in rounds.of_lease:
-            mine = SeenStep(got.step, "completed", got.result)
-            other = ended[rounds.of_lease[got.lease_token]].setdefault(got.step, mine)
-            if (other.status, other.result) != (mine.status, mine.result):
-                yield f"step {got.step} of task {got.task_id} had two outcomes", other, got
+                ended_before[name] = step
+    for result in evidence.workflows.results:
+        if result.lease_token in rounds.of_lease:
+            outcome = ObservedStep(result.step, "completed", result.result)
+            other = ended[rounds.of_lease[result.lease_token]].setdefault(result.step, outcome)
+            if (other.status, other.result) != (outcome.status, outcome.result):
+                yield f"step {result.step} of task {result.task_id} had two outcomes", other, result
 
 
 def children_and_signals(evidence: Evidence) -> Verdict:
     """A step creates exactly one child, and acknowledged signals are stored once and in order."""
     rounds = _Rounds(evidence)
     sent = [row for row in evidence.rows if row.f == "signal" and row.type is Type.OK]
-    complaints = (*_stray_children(evidence, rounds), *_stray_signals(evidence, sent, rounds))
+    violations = (*_wrong_children(evidence, rounds), *_wrong_signals(evidence, sent, rounds))
     checked = len(sent) + len(evidence.workflows.parents)
-    return _verdict(complaints, checked, "there were no children and no signals")
+    return _verdict(violations, checked, "there were no children and no signals")
 
 
-def _stray_children(evidence: Evidence, rounds: _Rounds) -> Iterator[_Complaint]:
+def _wrong_children(evidence: Evidence, rounds: _Rounds) -> Iterator[_Violation]:
     parents = evidence.workflows.parents
-    born: dict[_Round | None, list[Event]] = defaultdict(list)
+    births: dict[_Round | None, list[Event]] = defaultdict(list)
     for event in evidence.events:
         if event.kind == "submitted" and (parent := parents.get(event.task_id or "")):
-            born[rounds.during(parent, event.index)].append(event)
-    for listed in evidence.workflows.lists:
-        parent = listed.task_id
-        named = [
+            births[rounds.during(parent, event.index)].append(event)
+    for listing in evidence.workflows.lists:
+        parent = listing.task_id
+        children = [
             step.task_id
-            for step in listed.steps
+            for step in listing.steps
             if step.task_id is not None and not step.name.startswith(DEPENDENCY_PREFIX)
         ]
-        for event in born[rounds.after(parent, listed.log_index)]:
-            if event.index <= listed.log_index and named.count(event.task_id or "") != 1:
+        for event in births[rounds.after(parent, listing.log_index)]:
+            if event.index <= listing.log_index and children.count(event.task_id or "") != 1:
                 yield f"the child {event.task_id} belongs to no single step of {parent}", event
-        for child in named if evidence.has_all_events else ():
+        for child in children if evidence.has_all_events else ():
             if parents.get(child) != parent:
-                yield f"a step of {parent} names the child {child}, which was never created", listed
+                yield (
+                    f"a step of {parent} names the child {child}, which was never created",
+                    listing,
+                )
 
 
-def _stray_signals(
+def _wrong_signals(
     evidence: Evidence, sent: Sequence[Row], rounds: _Rounds
-) -> Iterator[_Complaint]:
+) -> Iterator[_Violation]:
     """Find lost, doubled and reordered signals. Each signal's data is unique and identifies it."""
     stored: dict[_Round | None, list[Row]] = defaultdict(list)
     for row in sent:
@@ -190,17 +193,20 @@ def _stray_signals(
         if round_ is not None and not (row.value["duplicate"] and round_[1]):
             stored[round_].append(row)
     for rows in stored.values():
-        yield from _reordered(rows)
-    for listed in evidence.workflows.lists:
-        signals = {s.name: s.result for s in listed.steps if s.name.startswith(SIGNAL_PREFIX)}
+        yield from _reordered_signals(rows)
+    for listing in evidence.workflows.lists:
+        signals = {s.name: s.result for s in listing.steps if s.name.startswith(SIGNAL_PREFIX)}
         if len(set(signals.values())) < len(signals):
-            yield f"task {listed.task_id} has stored a signal twice", listed
-        for row in stored[rounds.after(listed.task_id, listed.log_index)]:
-            if row.index <= listed.log_index and signals.get(row.value["step"]) != row.args["data"]:
-                yield f"task {listed.task_id} has lost an acknowledged signal", row, listed
+            yield f"task {listing.task_id} has stored a signal twice", listing
+        for row in stored[rounds.after(listing.task_id, listing.log_index)]:
+            if (
+                row.index <= listing.log_index
+                and signals.get(row.value["step"]) != row.args["data"]
+            ):
+                yield f"task {listing.task_id} has lost an acknowledged signal", row, listing
 
 
-def _reordered(rows: Sequence[Row]) -> Iterator[_Complaint]:
+def _reordered_signals(rows: Sequence[Row]) -> Iterator[_Violation]:
     newest: dict[str, Row] = {}
     for row in sorted(rows, key=lambda row: int(row.value["step"].rpartition("#")[2])):
         if not row.value["duplicate"]:
@@ -213,40 +219,40 @@ def _reordered(rows: Sequence[Row]) -> Iterator[_Complaint]:
 def wake_up(evidence: Evidence) -> Verdict:
     """A blocked task wakes when what it waits for has ended, and does nothing until then."""
     checked = sum(event.status == "blocked" for event in evidence.events)
-    complaints = (*_forgotten_waits(evidence), *_idle_wakes(evidence.events))
-    return _verdict(complaints, checked, "no task was blocked")
+    violations = (*_missed_wake_ups(evidence), *_spurious_wake_ups(evidence.events))
+    return _verdict(violations, checked, "no task was blocked")
 
 
-def _forgotten_waits(evidence: Evidence) -> Iterator[_Complaint]:
-    indexes = sorted(set(_indexes_with_timers(evidence.events)))
+def _missed_wake_ups(evidence: Evidence) -> Iterator[_Violation]:
+    indexes = sorted(set(_indexes_outside_maintenance(evidence.events)))
     of_task: dict[str | None, list[Event]] = defaultdict(list)
     for event in evidence.events:
         of_task[event.task_id].append(event)
-    for listed in evidence.workflows.lists:
-        if _waits_for_nothing(listed):
-            yield f"task {listed.task_id} is blocked, but its wait is over", listed
-        for step in listed.steps:
+    for listing in evidence.workflows.lists:
+        if _waits_for_nothing(listing):
+            yield f"task {listing.task_id} is blocked, but its wait is over", listing
+        for step in listing.steps:
             if step.status != OPEN or step.task_id is None:
                 continue
-            earlier = [each for each in of_task[step.task_id] if each.index <= listed.log_index]
+            earlier = [event for event in of_task[step.task_id] if event.index <= listing.log_index]
             if not earlier:
                 continue
             last = earlier[-1]
-            if _is_retried_after(of_task[listed.task_id], last.index, listed.log_index):
+            if _is_retried_after(of_task[listing.task_id], last.index, listing.log_index):
                 continue  # The leader may have to find the dependency in the archive.
-            since = bisect_right(indexes, listed.log_index) - bisect_right(indexes, last.index)
+            since = bisect_right(indexes, listing.log_index) - bisect_right(indexes, last.index)
             if (last.status in FINAL or last.kind == "removed") and since > FOLLOW_UP_ENTRIES:
-                why = f"step {step.name} of {listed.task_id} is open, but its task has ended"
-                yield why, last, listed
+                why = f"step {step.name} of {listing.task_id} is open, but its task has ended"
+                yield why, last, listing
 
 
-def _indexes_with_timers(events: Iterable[Event]) -> Iterator[int]:
+def _indexes_outside_maintenance(events: Iterable[Event]) -> Iterator[int]:
     """Yield the log index of each event that occurred outside maintenance mode."""
-    is_held = False
+    is_maintenance = False
     for event in events:
         if event.kind in ("maintenance_began", "maintenance_ended"):
-            is_held = event.kind == "maintenance_began"
-        if not is_held:
+            is_maintenance = event.kind == "maintenance_began"
+        if not is_maintenance:
             yield event.index
 
 
@@ -257,12 +263,12 @@ def _is_retried_after(events: Sequence[Event], first: int, last: int) -> bool:
     )
 
 
-def _waits_for_nothing(listed: StepList) -> bool:
-    ended = {step.name for step in listed.steps if step.status != OPEN}
-    return listed.blocked_on is not None and ended.issuperset(listed.blocked_on)
+def _waits_for_nothing(listing: StepList) -> bool:
+    ended = {step.name for step in listing.steps if step.status != OPEN}
+    return listing.blocked_on is not None and ended.issuperset(listing.blocked_on)
 
 
-def _idle_wakes(events: Iterable[Event]) -> Iterator[_Complaint]:
+def _spurious_wake_ups(events: Iterable[Event]) -> Iterator[_Violation]:
     """Find tasks that woke in a log entry that neither blocked them nor ended a step of theirs."""
     newest: dict[str | None, Event] = {}
     for event in events:
@@ -276,27 +282,29 @@ def notifications(evidence: Evidence) -> Verdict:
     """Each end of a task that `notify` names creates one delivery task, unless that is refused."""
     if not evidence.has_all_events:
         return inconclusive(0, "the newest events were not read")
-    seen = evidence.workflows
+    workflows = evidence.workflows
     ends = Counter(
         (event.task_id or "", str(event.kind))
         for event in evidence.events
-        if event.kind in seen.notify.get(event.task_id or "", ())
+        if event.kind in workflows.notify.get(event.task_id or "", ())
     )
     ends -= Counter(
         (event.task_id or "", str(event.status))
         for event in evidence.events
         if event.kind == "notification_refused"
     )
-    made = Counter(seen.deliveries.values())
-    complaints = (
-        (f"task {end[0]} ended as {end[1]}: {made[end]} delivery tasks instead of {ends[end]}",)
-        for end in ends | made
-        if ends[end] != made[end]
+    deliveries = Counter(workflows.deliveries.values())
+    violations = (
+        (
+            f"task {end[0]} ended as {end[1]}: {deliveries[end]} delivery tasks instead of {ends[end]}",
+        )
+        for end in ends | deliveries
+        if ends[end] != deliveries[end]
     )
-    return _verdict(complaints, ends.total(), "no task with `notify` ended")
+    return _verdict(violations, ends.total(), "no task with `notify` ended")
 
 
-def _verdict(complaints: Iterable[_Complaint], checked: int, nothing: str) -> Verdict:
-    for complaint in complaints:
-        return broken(checked, *complaint)
-    return held(checked) if checked else inconclusive(0, nothing)
+def _verdict(violations: Iterable[_Violation], checked: int, why_inconclusive: str) -> Verdict:
+    for violation in violations:
+        return broken(checked, *violation)
+    return held(checked) if checked else inconclusive(0, why_inconclusive)

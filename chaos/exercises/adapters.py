@@ -20,12 +20,12 @@ from quorate.cluster.raft.engine import _RULES, Engine
 from quorate.cluster.raft.interfaces import Message
 
 # Takes the node's name and the student's two arguments. Returns None if the function has failed.
-Ask = Callable[[str, Any, Any], Any]
-Adapter = Callable[[ExitStack, Ask, Judge], None]
+AskStudent = Callable[[str, Any, Any], Any]
+Adapter = Callable[[ExitStack, AskStudent, Judge], None]
 NO_TERM = -1  # It is older than every entry, and matches none.
 
 
-def impose_votes(stack: ExitStack, ask: Ask, _judge: Judge) -> None:
+def impose_votes(stack: ExitStack, ask: AskStudent, _judge: Judge) -> None:
     """Let the student decide votes and pre-votes."""
 
     def decide(engine: Engine, peer: str, message: Message) -> bool:
@@ -53,7 +53,7 @@ def impose_votes(stack: ExitStack, ask: Ask, _judge: Judge) -> None:
     wrap(stack, Engine, "process", process)
 
 
-def impose_appends(stack: ExitStack, ask: Ask, judge: Judge) -> None:
+def impose_appends(stack: ExitStack, ask: AskStudent, judge: Judge) -> None:
     """Let the student decide whether a follower accepts entries."""
 
     def rule(original: Any, engine: Engine, peer: str, message: Message) -> bool:
@@ -76,7 +76,7 @@ def impose_appends(stack: ExitStack, ask: Ask, judge: Judge) -> None:
     replace(stack, Engine, "_replaces_committed", constant(False))
 
 
-def impose_commits(stack: ExitStack, ask: Ask, judge: Judge) -> None:
+def impose_commits(stack: ExitStack, ask: AskStudent, judge: Judge) -> None:
     """Let the student decide which entries a leader commits."""
     judge.outvoting.is_strict = False  # An entry on all nodes is safe in any term (Raft, §5.4.2).
 

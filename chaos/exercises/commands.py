@@ -12,21 +12,21 @@ from pathlib import Path
 import click
 
 from quorate.chaos.checkers.verdicts import Status
-from quorate.chaos.commands import place_for
+from quorate.chaos.commands import writable_path
 from quorate.chaos.exercises import starters
-from quorate.chaos.exercises.grading import EXERCISES, Trial, UnusableAnswer, load
+from quorate.chaos.exercises.grading import EXERCISES, Trial, UnusableSolution, load
 from quorate.chaos.exercises.runs import random_run
 from quorate.chaos.simulation.replay.page import page
 from quorate.node.commands.options import FILE
 from quorate.runtime.terminal import echo, echo_text
 
-_name = click.argument("name", type=click.Choice(list(EXERCISES)), metavar="NAME")
-_file = click.argument("file", type=FILE, required=False)
+_name_argument = click.argument("name", type=click.Choice(list(EXERCISES)), metavar="NAME")
+_file_argument = click.argument("file", type=FILE, required=False)
 
 
 @click.command("exercise", short_help="Write a file in which you repair one of Raft's rules.")
-@_name
-@_file
+@_name_argument
+@_file_argument
 def hand_out(name: str, file: Path | None) -> int:
     """Write a file with a wrong version of one of Raft's rules, for you to repair.
 
@@ -44,8 +44,8 @@ def hand_out(name: str, file: Path | None) -> int:
 
 
 @click.command(short_help="Test your version of one of Raft's rules in simulated clusters.")
-@_name
-@_file
+@_name_argument
+@_file_argument
 @click.option("--seeds", type=click.IntRange(min=0), default=5, show_default=True,
               help="Number of runs with random faults, after the prepared runs.")  # fmt: skip
 @click.option("--html", type=FILE,
@@ -63,14 +63,14 @@ def grade(
     exercise, file = EXERCISES[name], file or Path(f"{name}.py")
     if not file.exists():
         raise click.UsageError(f"{file} does not exist: `quorate chaos exercise {name}` writes it")
-    html = place_for(html, usual=f"quorate-replay-{name}.html", option="--html")
+    html = writable_path(html, default=f"quorate-replay-{name}.html", option="--html")
     try:
         rule = load(exercise, file)
-    except UnusableAnswer as error:
+    except UnusableSolution as error:
         echo_text(error, err=True)
         return Status.INCONCLUSIVE
-    total = len(exercise.kept) + seeds
-    for number, run in enumerate(chain(exercise.kept, map(random_run, range(seeds))), start=1):
+    total = len(exercise.scripted) + seeds
+    for number, run in enumerate(chain(exercise.scripted, map(random_run, range(seeds))), start=1):
         trial = Trial(exercise, rule, run)
         report = trial.run()
         echo(f"{'FAILED' if report.violations else 'passed'}  run {number} of {total}: {run.title}")

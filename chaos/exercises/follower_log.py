@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 from typing import Any, cast
 
-from quorate.chaos.exercises.adapters import NO_TERM, Ask
+from quorate.chaos.exercises.adapters import NO_TERM, AskStudent
 from quorate.chaos.exercises.arguments import AppendEntries, FollowerLog, Terms
 from quorate.chaos.simulation.bugs.patching import wrap
 from quorate.chaos.simulation.invariants.raft import Judge
@@ -38,7 +38,7 @@ def read_result(result: object) -> tuple[Terms, int] | None:
     raise TypeError
 
 
-def impose_logs(stack: ExitStack, ask: Ask, judge: Judge) -> None:
+def impose_logs(stack: ExitStack, ask: AskStudent, judge: Judge) -> None:
     """Let the student decide what a request does to a follower's log and commit index."""
 
     def refuse(original: Any, engine: Engine, message: Message) -> None:
@@ -116,9 +116,9 @@ def _check_confirmed(log: list[int], request: AppendEntries) -> Findings:
     kind = "request" if request.entries else "heartbeat"
     for index, term in enumerate([request.previous_term, *request.entries], request.previous_index):
         if log[index : index + 1] != [term]:
-            own = f"its own has term {log[index]}" if index < len(log) else "its log is shorter"
+            actual = f"its own has term {log[index]}" if index < len(log) else "its log is shorter"
             what = f"accepted a {kind}, and so confirmed entry {index} of term {term}"
-            yield CONFIRMS, f"{what}, but {own}"
+            yield CONFIRMS, f"{what}, but {actual}"
 
 
 def _check_changed(

@@ -24,7 +24,7 @@ Rule = Callable[[Any, Any], object]
 PROGRESS = "a connected majority commits entries"
 CATCHES_UP = "a connected node catches up"
 _STANDSTILLS = (PROGRESS, CATCHES_UP, RECOVERS, CONVERGES)
-REFUSALS_SHOWN = 5
+REFUSALS_MAX = 5
 
 
 def _read_verdict(result: object) -> bool:
@@ -38,7 +38,7 @@ class Exercise(NamedTuple):
 
     function: str
     adapter: adapters.Adapter
-    kept: tuple[runs.Run, ...]
+    scripted: tuple[runs.GradingRun, ...]
     returns: str = "True or False"
     read: Callable[[object], object] = _read_verdict  # Raises TypeError for any other result.
 
@@ -77,7 +77,7 @@ EXERCISES = {
 }
 
 
-class UnusableAnswer(QuorateError):
+class UnusableSolution(QuorateError):
     """The student's file cannot be run, or lacks the function."""
 
 
@@ -90,12 +90,12 @@ def load(exercise: Exercise, file: Path) -> Rule:
     try:
         rule: Rule | None = runpy.run_path(str(file)).get(exercise.function)
     except (Exception, SystemExit) as error:
-        raise UnusableAnswer(_traceback(error)) from error
+        raise UnusableSolution(_traceback(error)) from error
     try:
         inspect.signature(rule).bind(None, None)  # type: ignore[arg-type]  # None raises too.
     except TypeError:
-        wanted = f"a function {exercise.function} with two parameters"
-        raise UnusableAnswer(f"{file} must define {wanted}") from None
+        required = f"a function {exercise.function} with two parameters"
+        raise UnusableSolution(f"{file} must define {required}") from None
     assert rule is not None
     return rule
 
@@ -103,7 +103,7 @@ def load(exercise: Exercise, file: Path) -> Rule:
 class Trial:
     """One run, in which all nodes follow the student's rule."""
 
-    def __init__(self, exercise: Exercise, rule: Rule, run: runs.Run) -> None:
+    def __init__(self, exercise: Exercise, rule: Rule, run: runs.GradingRun) -> None:
         self._exercise, self._rule, self._run = exercise, rule, run
         self._simulation = Simulation(run.plan)
         self.recording = Recording(self._simulation)
@@ -127,7 +127,7 @@ class Trial:
     def _explain_standstill(self) -> None:
         """Highlight the rule's last refusals. They change no log, so the replay would skip them."""
         refused = [(call, step) for calls in self._refused.values() for call, step in calls.items()]
-        newest = sorted(refused, key=lambda refusal: refusal[1].at)[-REFUSALS_SHOWN:]
+        newest = sorted(refused, key=lambda refusal: refusal[1].at)[-REFUSALS_MAX:]
         if not newest:
             return
         for call, step in newest:
@@ -162,14 +162,14 @@ class Trial:
                 what = f"{node.name} has not committed entry {index}, although it has been"
                 judge.broken(CATCHES_UP, f"{what} connected for {runs.CATCH_UP_SECONDS:g} s")
 
-    def _ask(self, node: str, own: object, other: object) -> object:
+    def _ask(self, node: str, state: object, argument: object) -> object:
         judge, exercise = self._simulation.judge, self._exercise
         if judge.violations:
             return None
-        call = f"{node}: {exercise.function}({own}, {other})"
+        call = f"{node}: {exercise.function}({state}, {argument})"
         promise = f"your function must return {exercise.returns}"
         try:
-            returned = self._rule(own, other)
+            returned = self._rule(state, argument)
         except BaseException as error:  # noqa: BLE001 - Ctrl-C shows the line of an endless loop.
             self.explanation = _traceback(error)
             judge.broken(promise, f"{call} raised {error!r:.200}")

@@ -16,7 +16,7 @@ from quorate.chaos.simulation.hosts.clock import seeded_rng
 from quorate.chaos.simulation.plan import Plan, schedule
 
 # Few writes keep the logs short enough to read, and no node takes a snapshot.
-_QUIET = Plan(
+_BASE_PLAN = Plan(
     seed=0,
     nodes=3,
     seconds=10.0,
@@ -51,7 +51,7 @@ RECOVERY_SECONDS = 4.0  # How long a scripted run continues after its last fault
 CATCH_UP_SECONDS = 3.0  # How long a node may then take to commit what it has missed.
 
 
-class Run(NamedTuple):
+class GradingRun(NamedTuple):
     """A simulation plan that tests a student's rule, with a title for the output."""
 
     title: str
@@ -59,35 +59,37 @@ class Run(NamedTuple):
     ends_with_majority: bool = True
 
 
-def random_run(seed: int) -> Run:
+def random_run(seed: int) -> GradingRun:
     """The run with the random faults of *seed*."""
     rng = seeded_rng(seed, "exercise")
-    plan = _QUIET.changed(seed=seed, nodes=rng.choice((3, 5)), batch_entries=rng.choice((1, 50)))
+    plan = _BASE_PLAN.changed(
+        seed=seed, nodes=rng.choice((3, 5)), batch_entries=rng.choice((1, 50))
+    )
     plan = plan.changed(faults=schedule(plan, _GENERATORS, 1.5, rng))
-    return Run(f"random faults, seed {seed}", plan, ends_with_majority=False)
+    return GradingRun(f"random faults, seed {seed}", plan, ends_with_majority=False)
 
 
-def _kept(title: str, *script: tuple[Any, ...], **settings: Any) -> Run:
+def _scripted(title: str, *script: tuple[Any, ...], **settings: Any) -> GradingRun:
     """Build a run from a *script* of faults, each given as (time, kind, *arguments)."""
     faults = tuple(Fault(at, kind, tuple(args)) for at, kind, *args in script)
-    seconds = max((each.at for each in faults), default=0.0) + RECOVERY_SECONDS
-    return Run(title, _QUIET.changed(faults=faults, seconds=seconds, **settings))
+    seconds = max((fault.at for fault in faults), default=0.0) + RECOVERY_SECONDS
+    return GradingRun(title, _BASE_PLAN.changed(faults=faults, seconds=seconds, **settings))
 
 
 _NODE1_LEADS = (0.7, "change_leader", "node1")
 
-NO_FAULT = _kept("a cluster without faults")
-LEADER_DIES = _kept("the leader dies", (1.5, "kill", "leader"))
-TWO_OF_FIVE_DIE = _kept(
+NO_FAULT = _scripted("a cluster without faults")
+LEADER_DIES = _scripted("the leader dies", (1.5, "kill", "leader"))
+TWO_OF_FIVE_DIE = _scripted(
     "two of five nodes die", (1.5, "kill", "node4"), (1.5, "kill", "node5"), nodes=5
 )
-LAGGING_NODE = _kept(
+LAGGING_NODE = _scripted(
     "a node misses entries, and then the leader dies",
     _NODE1_LEADS,
     (1.2, "cut", "node1", "node2"),
     (2.5, "kill", "node1"),
 )
-ONE_ENTRY_BEHIND = _kept(
+ONE_ENTRY_BEHIND = _scripted(
     "a node misses a single entry, and then the leader dies",
     _NODE1_LEADS,
     (1.5, "cut", "node1", "node2"),
@@ -102,7 +104,7 @@ _NODE1_IS_STRANDED = (
     (1.5, "cut_clients", "node3"),
     (1.5, "isolate", "node1"),
 )
-LONG_OLD_LOG = _kept(
+LONG_OLD_LOG = _scripted(
     "a former leader with a long but old log asks for votes",
     *_NODE1_IS_STRANDED,
     (1.5, "cut", "node2", "node1"),
@@ -112,7 +114,7 @@ LONG_OLD_LOG = _kept(
     pause_seconds=1.0,
     seed=8,
 )
-TWO_CANDIDATES = _kept(
+TWO_CANDIDATES = _scripted(
     "two candidates ask for votes in the same term",
     _NODE1_LEADS,
     (1.2, "cut", "node2", "node3"),
@@ -122,7 +124,7 @@ TWO_CANDIDATES = _kept(
     nodes=5,
     latency=(0.03, 0.04),
 )
-TWO_NEWER_CANDIDATES = _kept(
+TWO_NEWER_CANDIDATES = _scripted(
     "two candidates ask nodes that have missed a whole term",
     (0.7, "change_leader", "node2"),
     (1.5, "part", "node4", "node5"),
@@ -137,7 +139,7 @@ TWO_NEWER_CANDIDATES = _kept(
     nodes=5,
     latency=(0.03, 0.04),
 )
-CONFLICTING_LOG = _kept(
+CONFLICTING_LOG = _scripted(
     "a former leader returns with entries that no other node has",
     *_NODE1_IS_STRANDED,
     (3.0, "kill", "node1"),
@@ -146,7 +148,7 @@ CONFLICTING_LOG = _kept(
     submitters=24,
     pause_seconds=1.0,
 )
-SLOW_REFUSAL = _kept(
+SLOW_REFUSAL = _scripted(
     "a former leader returns with a conflicting log, and its answers are slow",
     *_NODE1_IS_STRANDED,
     (3.0, "kill", "node1"),
@@ -159,7 +161,7 @@ SLOW_REFUSAL = _kept(
     submitters=36,
     pause_seconds=1.0,
 )
-SLOW_CATCH_UP = _kept(
+SLOW_CATCH_UP = _scripted(
     "a former leader with a conflicting log catches up, one entry at a time",
     *_NODE1_IS_STRANDED,
     (3.0, "kill", "node1"),
@@ -169,19 +171,19 @@ SLOW_CATCH_UP = _kept(
     pause_seconds=1.0,
     batch_entries=1,
 )
-LATE_ENTRIES = _kept(
+LATE_ENTRIES = _scripted(
     "the entries of a former leader arrive late",
     _NODE1_LEADS,
     (1.5, "isolate", "node1"),
     (3.0, "heal", "isolate"),
 )
-LEADER_IN_MINORITY = _kept(
+LEADER_IN_MINORITY = _scripted(
     "the leader reaches only one of four followers",
     _NODE1_LEADS,
     (1.5, "part", "node1", "node2"),
     nodes=5,
 )
-FIGURE_8 = _kept(
+FIGURE_8 = _scripted(
     "Figure 8: two leaders die, each with entries that no other node has",
     _NODE1_LEADS,
     (1.5, "isolate", "node1"),

@@ -23,7 +23,7 @@ async def method(lab: Lab) -> None:
     poison = submission(type=POISON)
 
     def halted() -> int:
-        return len({sight.node for sight in lab.observer.sights if sight.is_out})
+        return len({sight.node for sight in lab.observer.observations if sight.is_out_of_service})
 
     async with lab.traffic(clients=6):
         await asyncio.sleep(2)

@@ -50,7 +50,7 @@ async def method(lab: Lab) -> None:
         is_met=len(common) > WATCHED_SECONDS and not differing,
     )
     # Only an index at which several nodes were observed allows a comparison.
-    hashes = [by_node for by_node in hashes_by_index(lab.observer.sights) if len(by_node) > 1]
+    hashes = [by_node for by_node in hashes_by_index(lab.observer.observations) if len(by_node) > 1]
     diverged = sum(len(set(by_node.values())) > 1 for by_node in hashes)
     lab.expect(
         "nodes that have applied the same log have identical states",

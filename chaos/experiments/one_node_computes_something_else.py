@@ -54,8 +54,8 @@ def _is_denied(read: Row) -> bool:
 
 def _noticed_at(lab: Lab) -> float | None:
     """When the node was first seen out of service, or already healed."""
-    for sight in lab.observer.sights:
-        if sight.node == ODD and (sight.is_out or sight.heals):
+    for sight in lab.observer.observations:
+        if sight.node == ODD and (sight.is_out_of_service or sight.heals):
             return sight.at
     return None
 
@@ -82,7 +82,7 @@ async def _expect_equal_states(lab: Lab, since: float) -> None:
     """Compare the state hashes, once all nodes were observed at the same index after *since*."""
 
     def hashes() -> dict[str, str] | None:
-        recent = hashes_by_index(sight for sight in lab.observer.sights if sight.at >= since)
+        recent = hashes_by_index(sight for sight in lab.observer.observations if sight.at >= since)
         return next((by_node for by_node in recent if len(by_node) == len(lab.target.nodes)), None)
 
     await lab.observer.until("all nodes are at the same entry", lambda _views: bool(hashes()))

@@ -195,7 +195,7 @@ class Lab(FaultInjector):
                     await asyncio.gather(*(look(each, node) for each in ids[at : at + AT_ONCE]))
             if left:
                 await asyncio.sleep(LOOK_SECONDS)
-        self.say(account(self.evidence()).told())
+        self.say(account(self.evidence()).describe())
 
     async def _see_events(self) -> None:
         """Make sure that all events so far were read: submit a marker task and await its event."""
@@ -222,7 +222,7 @@ class Lab(FaultInjector):
         return Evidence(
             rows=rows,
             events=[event for _at, event in arrivals],
-            sights=self.observer.sights,
+            observations=self.observer.observations,
             faults=self.faults,
             begun_anew=self.begun_anew,
             restores=self.restores,
@@ -234,7 +234,7 @@ class Lab(FaultInjector):
             workers=self.target.workers,
             worker_runs=worker_runs(arrivals, self.sessions),
             workflows=self.workflows,
-            floor=50,
+            successes_min=50,
         )
 
 

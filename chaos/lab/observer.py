@@ -15,12 +15,12 @@ from typing import Any, Self
 
 import aiohttp
 
-from quorate.chaos.checkers.evidence import Sight
+from quorate.chaos.checkers.evidence import Observation
 from quorate.chaos.lab.history import Row, Type
 from quorate.client.send_once import SentOnce
 from quorate.cluster.raft.disk_copies import SKIPPED_TERMS
 
-Views = Mapping[str, Sight | None]  # Each node's latest view, or None if it did not respond.
+Views = Mapping[str, Observation | None]  # Each node's latest view, or None if it did not respond.
 
 
 def changes(before: Views, after: Views) -> Iterator[str]:
@@ -54,18 +54,18 @@ def term_change(before: int, after: int) -> str:
     )
 
 
-def _troubles(was: Sight | None, now: Sight) -> Iterator[str]:
+def _troubles(was: Observation | None, now: Observation) -> Iterator[str]:
     if was is not None and now.heals > was.heals:
         yield f"{now.node} is healed, and serves again"
     if now.trouble is None or (was is not None and was.trouble == now.trouble):
         return
-    if now.is_out:
+    if now.is_out_of_service:
         yield f"{now.node} has {now.trouble}, and is out of service"
     else:
         yield f"{now.node} finds no majority of nodes that have the same state"
 
 
-def standing(sight: Sight) -> str:
+def standing(sight: Observation) -> str:
     """The node's role in plain English, without its name: `follows node1 in term 3`."""
     if sight.role == "leader":
         return f"leads term {sight.term}"
@@ -84,7 +84,7 @@ def contacts(before: Views, after: Views) -> Iterator[str]:
             yield from _hearing(was, now)
 
 
-def _hearing(was: Sight, now: Sight) -> Iterator[str]:
+def _hearing(was: Observation, now: Observation) -> Iterator[str]:
     missed = [name for name in was.hears if name not in now.hears]
     found = [name for name in now.hears if name not in was.hears]
     if missed and not now.hears:
@@ -123,8 +123,8 @@ class Observer:
         self._clock = clock
         self._watching: list[asyncio.Task[None]] = []
         self._changed = asyncio.Condition()
-        self.newest: dict[str, Sight | None] = dict.fromkeys(urls)
-        self.sights: list[Sight] = []
+        self.newest: dict[str, Observation | None] = dict.fromkeys(urls)
+        self.observations: list[Observation] = []
         self.silences: Counter[str] = Counter()  # How often each node did not answer.
 
     async def __aenter__(self) -> Self:
@@ -180,17 +180,17 @@ class Observer:
             async with self._changed:
                 self.newest[name] = sight
                 if sight is not None:
-                    self.sights.append(sight)
+                    self.observations.append(sight)
                 else:
                     self.silences[name] += 1
                 self._changed.notify_all()
             await asyncio.sleep(INTERVAL_SECONDS)
 
-    async def _look(self, name: str, url: str) -> Sight:
+    async def _look(self, name: str, url: str) -> Observation:
         timeout = aiohttp.ClientTimeout(total=ANSWER_SECONDS)
         async with self._session.get(f"{url}/cluster", timeout=timeout) as answer:
             view: dict[str, Any] = json.loads(await answer.read())
-        return Sight(
+        return Observation(
             self._clock(),
             name,
             view["role"],
@@ -216,7 +216,7 @@ def leader_of(views: Views, among: set[str] | None = None) -> str | None:
     return leaders[0] if leaders else None
 
 
-def hashes_by_index(sights: Iterable[Sight]) -> list[dict[str, str]]:
+def hashes_by_index(sights: Iterable[Observation]) -> list[dict[str, str]]:
     """For each applied index that was observed, return the state hashes by node."""
     hashes: dict[int, dict[str, str]] = {}
     for sight in sights:
@@ -234,5 +234,5 @@ def _heard(node: str, members: Iterable[Mapping[str, Any]]) -> tuple[str, ...]:
     )
 
 
-def _told(sight: Sight | None) -> str:
+def _told(sight: Observation | None) -> str:
     return "no answer" if sight is None else f"{sight.role} in term {sight.term}"

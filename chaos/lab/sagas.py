@@ -8,7 +8,13 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from quorate.chaos.checkers.accounting import FINAL
-from quorate.chaos.checkers.evidence import FunctionCall, SeenStep, StepList, StepResult, Workflows
+from quorate.chaos.checkers.evidence import (
+    FunctionCall,
+    ObservedStep,
+    StepList,
+    StepResult,
+    Workflows,
+)
 from quorate.chaos.lab import saga_tasks
 from quorate.chaos.lab.cluster import TestCluster
 from quorate.chaos.lab.history import Row, Type
@@ -93,5 +99,7 @@ def _printed(logs: Mapping[str, str], wanted: str) -> Iterator[list[Any]]:
 
 
 def _step_list(row: Row) -> StepList:
-    steps = [SeenStep(*(step[name] for name in SeenStep._fields)) for step in row.value["steps"]]
+    steps = [
+        ObservedStep(*(step[name] for name in ObservedStep._fields)) for step in row.value["steps"]
+    ]
     return StepList(row.args["id"], row.index, tuple(steps))

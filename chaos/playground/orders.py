@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from quorate.chaos.checkers.evidence import Sight
+from quorate.chaos.checkers.evidence import Observation
 from quorate.chaos.lab.observer import standing
 from quorate.chaos.targets.local import LocalTarget
 from quorate.chaos.targets.target import apart
@@ -36,7 +36,7 @@ class Playground:
         self,
         target: LocalTarget,
         *,
-        newest: Mapping[str, Sight | None],
+        newest: Mapping[str, Observation | None],
         tell: Callable[[str], None],
         last_lines: Mapping[str, str],
     ) -> None:

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby, pairwise
 from typing import NamedTuple, TypeVar
 
-from quorate.chaos.checkers.evidence import EVERYONE, Evidence, Fault, Sight
+from quorate.chaos.checkers.evidence import EVERYONE, Evidence, Fault, Observation
 from quorate.chaos.lab.history import Row, longest_outage
 from quorate.chaos.lab.worker_runs import PAUSES, UNFINISHED, WorkerRun
 from quorate.chaos.report import chart, marks
@@ -45,15 +45,15 @@ def node_lane(node: str, evidence: Evidence, asked: Sequence[Row], scale: Scale)
 
     The lane also shows when the node was the leader, had a fault, or acknowledged no writes.
     """
-    reigns = [("leads", "leads", span) for span in _reigns(evidence.sights, node)]
+    reigns = [("leads", "leads", span) for span in _reigns(evidence.observations, node)]
     faults = _hurt(node, evidence.faults)
-    outs = [("away", "out of service", each) for each in _outs(evidence.sights, node)]
+    outs = [("away", "out of service", each) for each in _outs(evidence.observations, node)]
     absences = [("away", "no answer", each) for each in _absences(evidence, node)]
     lines = [[*reigns, *absences, *faults]]
     if any(_overlap(reign, fault) for _, _, reign in reigns for _, _, fault in faults):
         # The node still claimed to lead during the fault, so draw the two in separate rows.
         lines = [[*reigns, *absences], faults]
-    lines += filter(None, (outs, list(_clusters(evidence.sights, node))))
+    lines += filter(None, (outs, list(_clusters(evidence.observations, node))))
     parts = [_states(line, scale, at * _STATE) for at, line in enumerate(lines)]
     y = len(lines) * _STATE
     gap = longest_outage(asked)
@@ -171,7 +171,7 @@ def _rows(placed: Sequence[tuple[int, float, float, T]]) -> int:
 
 def _absences(evidence: Evidence, node: str) -> Iterator[Span]:
     """Yield the periods in which *node* reported no status and had no injected fault."""
-    seen = [sight.at for sight in evidence.sights if sight.node == node]
+    seen = [sight.at for sight in evidence.observations if sight.node == node]
     for before, after in pairwise(seen):
         healed = [
             fault.healed
@@ -183,16 +183,16 @@ def _absences(evidence: Evidence, node: str) -> Iterator[Span]:
             yield Span(begin, after)
 
 
-def _outs(sights: Sequence[Sight], node: str) -> Iterator[Span]:
+def _outs(sights: Sequence[Observation], node: str) -> Iterator[Span]:
     """Yield the periods in which *node* reported that it had halted or diverged."""
     own = (sight for sight in sights if sight.node == node)
-    for is_out, group in groupby(own, key=lambda sight: sight.is_out):
+    for is_out, group in groupby(own, key=lambda sight: sight.is_out_of_service):
         if is_out:
             times = [sight.at for sight in group]
             yield Span(times[0], times[-1])
 
 
-def _clusters(sights: Sequence[Sight], node: str) -> Iterator[_Bar]:
+def _clusters(sights: Sequence[Observation], node: str) -> Iterator[_Bar]:
     """If the run had several clusters, yield the periods in which *node* belonged to each."""
     ids = list(dict.fromkeys(sight.cluster_id for sight in sights if sight.cluster_id))
     if len(ids) <= 1:
@@ -204,10 +204,10 @@ def _clusters(sights: Sequence[Sight], node: str) -> Iterator[_Bar]:
         yield age, f"{age} cluster", Span(times[0], times[-1])
 
 
-def _reigns(sights: Sequence[Sight], node: str) -> list[Span]:
+def _reigns(sights: Sequence[Observation], node: str) -> list[Span]:
     """The times at which *node* reported that it was the leader."""
     found: list[Span] = []
-    last: Sight | None = None
+    last: Observation | None = None
     for sight in sights:
         if sight.node != node:
             continue

@@ -7,7 +7,7 @@ import math
 from collections.abc import Mapping
 from typing import Any
 
-from quorate.chaos.checkers.evidence import Entry, Fault, Sight
+from quorate.chaos.checkers.evidence import Entry, Fault, Observation
 from quorate.chaos.lab.history import Row
 from quorate.cluster.state_machine.events import Event
 
@@ -31,7 +31,7 @@ def witness_told(witness: Any) -> str:
                 members["name"] = members.pop("error")
             told = ", ".join(f"{name} {value}" for name, value in members.items() if value)
             return f"entry {witness.index}, term {witness.term}: {witness.kind}, {told}"
-        case Sight():
+        case Observation():
             return (
                 f"{moment(witness.at)} {witness.node} reports: {witness.role}, term {witness.term},"
                 f" applied index {witness.applied_index}, state {witness.state_hash[:16]}…"

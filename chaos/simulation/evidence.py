@@ -13,7 +13,7 @@ from typing import Any
 import msgpack
 
 from quorate.chaos.checkers.accounting import FINAL
-from quorate.chaos.checkers.evidence import Evidence, SeenStep, StepList, Workflows
+from quorate.chaos.checkers.evidence import Evidence, ObservedStep, StepList, Workflows
 from quorate.chaos.lab.history import FOREVER, Row, Type
 from quorate.chaos.simulation.history import Attempt, History, Outcome, RequestKind
 from quorate.chaos.simulation.hosts.cluster import Cluster
@@ -77,7 +77,7 @@ def evidence_of(
         rows=rows,
         events=events,
         logs={name: [log[index] for index in sorted(log)] for name, log in observer.logs.items()},
-        sights=observer.sights,
+        observations=observer.observations,
         faults=observer.faults,
         begun_anew=observer.begun_anew,
         final={} if machine is None else _final(machine, bodies, rows, _purged(attempts, events)),
@@ -257,7 +257,7 @@ def _workflows(
             for old in change.before.values()
             if old.lease_token is not None and old.id in change.after
         },
-        unhurried=frozenset(
+        not_urgent=frozenset(
             event.lease_token or 0
             for change in changes
             for event in change.events
@@ -272,6 +272,6 @@ def _step_list(task_id: str, index: int, page: StepPage) -> StepList:
     for step in page.steps:
         result = None if step.result is None else step.result.decode()
         steps.append(
-            SeenStep(step.name, step.status, result, step.error, step.task_id, step.position)
+            ObservedStep(step.name, step.status, result, step.error, step.task_id, step.position)
         )
     return StepList(task_id, index, tuple(steps))

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import TYPE_CHECKING
 
-from quorate.chaos.checkers.evidence import ENDED, STOPPED, Entry, Fault, Sight
+from quorate.chaos.checkers.evidence import ENDED, STOPPED, Entry, Fault, Observation
 from quorate.chaos.checkers.nodes import STORE_SECONDS
 from quorate.chaos.simulation.hosts.clock import World
 
@@ -20,7 +20,7 @@ class Observer:
     """The simulation's counterpart of `lab.observer`, which polls real nodes."""
 
     def __init__(self, world: World) -> None:
-        self.sights: list[Sight] = []
+        self.observations: list[Observation] = []
         self.logs: dict[str, dict[int, Entry]] = defaultdict(dict)  # The applied entries.
         self.faults: list[Fault] = []  # Restarts and pauses.
         self.begun_anew: list[tuple[str, float]] = []  # See `Evidence`.
@@ -40,8 +40,8 @@ class Observer:
             return
         role = "leader" if engine.is_leader else "follower"
         shown = engine.term, engine.commit_index, applied_index, state_hash.hex()
-        sight = Sight(self._world.now, node.name, role, *shown)
-        self.sights.append(sight._replace(is_only_member=is_only_member))
+        sight = Observation(self._world.now, node.name, role, *shown)
+        self.observations.append(sight._replace(is_only_member=is_only_member))
 
     def applied(self, node: SimulatedNode, entry: Entry, state_hash: bytes) -> None:
         """*node* applied *entry*."""

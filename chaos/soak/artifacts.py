@@ -23,7 +23,7 @@ def keep(soaked: Soaked, folder: Path) -> None:
         write_rows(evidence.rows, file)
     lists: dict[str, Iterable[Any]] = {
         "events": evidence.events,
-        "sights": evidence.sights,
+        "sights": evidence.observations,
         "faults": evidence.faults,
         "schedule": soaked.schedule,
         "story": soaked.story,

@@ -11,7 +11,7 @@ import click
 
 from quorate.chaos import commands
 from quorate.chaos.checkers.verdicts import Status
-from quorate.chaos.commands import port_option, refuse, target_option
+from quorate.chaos.commands import port_option, print_start_error, target_option
 from quorate.chaos.lab.cluster import OutputLine
 from quorate.chaos.lab.healing import run_to_the_end
 from quorate.chaos.lab.runner import ClusterSite
@@ -54,7 +54,7 @@ def soak_command(
     all promises held, 1 if one was broken, 2 if the run was inconclusive.
     """
     seed = secrets.randbelow(SEEDS) if seed is None else seed
-    file = commands.place_for(report, usual=f"quorate-chaos-soak-{seed}.html")
+    file = commands.writable_path(report, default=f"quorate-chaos-soak-{seed}.html")
 
     def narrate(told: OutputLine) -> None:
         if not (as_json or told.is_detail):
@@ -70,14 +70,14 @@ def soak_command(
             soak(narrate, seconds=minutes * 60, seed=seed, place=place, on_cancel=conclude)
         )
     except (QuorateError, TimeoutError) as error:
-        return refuse(error)
+        return print_start_error(error)
     conclude(soaked)
     return int(soaked.status)
 
 
 def _conclude(soaked: Soaked, *, file: Path, as_json: bool) -> None:
     record = of_soak(soaked)
-    commands.write(record, file)
+    commands.write_report(record, file)
     left = {"report": str(file)}
     if soaked.status is not Status.HELD:
         folder = file.with_name(f"quorate-chaos-soak-{soaked.seed}")

@@ -6,13 +6,13 @@ from dataclasses import replace
 
 from quorate.chaos.checkers import Evidence
 from quorate.chaos.checkers.evidence import Fault
-from quorate.chaos.checkers.serving import shown_by_nothing
+from quorate.chaos.checkers.serving import why_ineffective
 
 
 def toothless(evidence: Evidence) -> list[Fault]:
     """Return the faults that had no measured effect, or during which no client sent a request."""
     asked = sorted(row.invoked for row in evidence.rows)
-    return [fault for fault in evidence.faults if shown_by_nothing(fault, asked)]
+    return [fault for fault in evidence.faults if why_ineffective(fault, asked)]
 
 
 def without_toothless(evidence: Evidence) -> Evidence:

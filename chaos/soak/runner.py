@@ -147,7 +147,7 @@ class SoakLab(Lab):
         left = Counter(
             status for status in self.final.values() if status is not None and status not in FINAL
         )
-        self.say(account(self.evidence()).told())
+        self.say(account(self.evidence()).describe())
         if left:
             self.say(f"unfinished tasks: {dict(left)}; workers: {workers}")
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime
 
 from quorate.chaos.checkers import CHECKERS
-from quorate.chaos.checkers.evidence import Evidence, Fault, Sight
+from quorate.chaos.checkers.evidence import Evidence, Fault, Observation
 from quorate.chaos.checkers.verdicts import Status, Verdict, broken, held, inconclusive
 from quorate.chaos.lab.cluster import Expectation, OutputLine
 from quorate.chaos.lab.history import Row, Type
@@ -48,7 +48,7 @@ def rows() -> list[Row]:
     return found
 
 
-def sights() -> list[Sight]:
+def sights() -> list[Observation]:
     """node1 leads term 1 until the fifth second, and node2 leads term 2 after that."""
     found = []
     for tick in range(100):
@@ -56,7 +56,7 @@ def sights() -> list[Sight]:
         for node in NODES:
             leader, term = ("node1", 1) if at < 5 else ("node2", 2)
             role = "leader" if node == leader else "follower"
-            found.append(Sight(at, node, role, term, tick, tick, "ab" * 16))
+            found.append(Observation(at, node, role, term, tick, tick, "ab" * 16))
     return found
 
 
@@ -96,7 +96,7 @@ def held_record() -> Record:
             OutputLine(5.02, "as expected: node1 steps down within 2 s; seen: 1.02 s"),
             OutputLine(7.0, "healed: node1 (cut off from the other nodes; held back: 3401)"),
         ],
-        evidence=Evidence(rows=rows(), sights=sights(), faults=faults, nodes=NODES),
+        evidence=Evidence(rows=rows(), observations=sights(), faults=faults, nodes=NODES),
         logs={"node1": log("node1", "leads term 1", "hears nobody", "follows term 2")},
         began=BEGAN,
     )
@@ -134,7 +134,7 @@ def hostile_record() -> Record:
     asked = {"id": bad, "node": bad}
     told = Row(bad, bad, asked, bad, 1.0, 2.0, Type.FAIL, bad, bad, 7)
     event = Event(1, 0, 1, 1, bad, bad, bad, bad, bad, 1, 1, bad, bad)
-    sight = Sight(1.0, bad, bad, 1, 1, 1, bad)
+    sight = Observation(1.0, bad, bad, 1, 1, 1, bad)
     fault = Fault(bad, bad, 1.0, 2.0, {bad: 1})
     verdicts: dict[str, Verdict] = {
         checker.name: broken(1, bad, told, event, sight, fault, bad) for checker in CHECKERS
@@ -154,7 +154,7 @@ def hostile_record() -> Record:
         verdicts=verdicts,
         expectations=[Expectation(bad, bad, is_met=False)],
         story=[OutputLine(1.0, bad)],
-        evidence=Evidence(rows=[told], sights=[sight], faults=[fault], nodes=(bad,)),
+        evidence=Evidence(rows=[told], observations=[sight], faults=[fault], nodes=(bad,)),
         logs={bad: f"2026-01-31T12:00:01.000Z ERROR {bad}\n{bad}\n{{{bad}\n"},
         began=BEGAN,
     )

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from quorate.chaos.checkers.evidence import Entry, Evidence, Fault, Sight
+from quorate.chaos.checkers.evidence import Entry, Evidence, Fault, Observation
 from quorate.chaos.lab.history import Row, Type
 from quorate.cluster import codec
 from quorate.cluster.state_machine.commands import Command, RaiseVersion, Refused
@@ -54,7 +54,7 @@ class StagedRun:
     rows: list[Row] = field(default_factory=list)
     events: list[Event] = field(default_factory=list)
     log: list[Entry] = field(default_factory=list)
-    sights: list[Sight] = field(default_factory=list)
+    observations: list[Observation] = field(default_factory=list)
     now_ms: int = 0
 
     def __post_init__(self) -> None:
@@ -87,7 +87,9 @@ class StagedRun:
         for node in NODES:
             role = "leader" if node == "node1" else "follower"
             hash_ = self.machine.state_hash.hex()
-            self.sights.append(Sight(self.now_ms / 1_000, node, role, 1, index, index, hash_))
+            self.observations.append(
+                Observation(self.now_ms / 1_000, node, role, 1, index, index, hash_)
+            )
         return tuple(applied.replies)
 
     def ask(self, process: str, f: str, args: dict[str, Any], command: Command[Any]) -> Any:
@@ -260,7 +262,7 @@ class StagedRun:
             "rows": self.rows,
             "events": self.events,
             "logs": {"node1": self.log, "node2": self.log[:-1], "node3": self.log},
-            "sights": self.sights,
+            "sights": self.observations,
             "faults": [Fault("kill", "node2", 0.0, self.healed, {"processes_ended": 1})],
             "final": {task_id: self._status(task_id) for task_id in self.priorities},
             "healed": self.healed,

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from quorate.chaos.checkers import CHECKERS, WORKFLOW_PROMISES, Evidence, check
-from quorate.chaos.checkers.evidence import ENDED, EVERYONE, REPLACED, STOPPED, Fault, Sight
+from quorate.chaos.checkers.evidence import ENDED, EVERYONE, REPLACED, STOPPED, Fault, Observation
 from quorate.chaos.checkers.verdicts import Status, worst
 from quorate.chaos.lab.history import Row, Type
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
@@ -159,17 +159,17 @@ def _key_of_two_tasks(run: Any) -> dict[str, Any]:
 
 
 def _state_differs(run: Any) -> dict[str, Any]:
-    sights = list(run.sights)
+    sights = list(run.observations)
     sights[4] = sights[4]._replace(state_hash="another")
     return {"sights": sights}
 
 
 def _two_leaders(run: Any) -> dict[str, Any]:
-    return {"sights": [*run.sights, run.sights[1]._replace(role="leader")]}
+    return {"sights": [*run.observations, run.observations[1]._replace(role="leader")]}
 
 
 def _term_fell(run: Any) -> dict[str, Any]:
-    return {"sights": [*run.sights, run.sights[0]._replace(term=0)]}
+    return {"sights": [*run.observations, run.observations[0]._replace(term=0)]}
 
 
 def _logs_part(run: Any) -> dict[str, Any]:
@@ -302,9 +302,13 @@ def test_a_fault_that_did_not_bite_leaves_the_run_in_doubt(run: Any) -> None:
 
 @pytest.mark.parametrize(("restored_at", "status"), [(2.0, Status.HELD), (4.0, Status.BROKEN)])
 def test_only_a_restored_cluster_may_use_a_term_again(restored_at, status):
-    sights = [Sight(at, node, "leader", 2, 0, 0, "") for at, node in ((1, "node1"), (3, "node2"))]
+    sights = [
+        Observation(at, node, "leader", 2, 0, 0, "") for at, node in ((1, "node1"), (3, "node2"))
+    ]
 
-    assert KNOWN["raft"].check(Evidence(sights=sights, restores=[restored_at])).status is status
+    assert (
+        KNOWN["raft"].check(Evidence(observations=sights, restores=[restored_at])).status is status
+    )
 
 
 @pytest.mark.parametrize(
@@ -312,15 +316,15 @@ def test_only_a_restored_cluster_may_use_a_term_again(restored_at, status):
     [("halted", Status.HELD), ("diverged", Status.BROKEN), ("disputed", Status.BROKEN)],
 )
 def test_only_the_hash_of_a_halted_node_is_not_compared(trouble, status):
-    sights = [Sight(1.0, node, "follower", 1, 7, 7, "aa") for node in ("node1", "node2")]
-    sights.append(Sight(1.0, "node3", "follower", 1, 7, 7, "bb", trouble=trouble))
+    sights = [Observation(1.0, node, "follower", 1, 7, 7, "aa") for node in ("node1", "node2")]
+    sights.append(Observation(1.0, "node3", "follower", 1, 7, 7, "bb", trouble=trouble))
 
-    assert KNOWN["replicas"].check(Evidence(sights=sights)).status is status
+    assert KNOWN["replicas"].check(Evidence(observations=sights)).status is status
 
 
 def test_a_node_that_was_given_an_empty_disk_may_begin_with_an_older_term(run: Any) -> None:
-    node, at = run.sights[-1].node, run.sights[-1].at
-    sights = [*run.sights, run.sights[-1]._replace(at=at + 2, term=0)]
+    node, at = run.observations[-1].node, run.observations[-1].at
+    sights = [*run.observations, run.observations[-1]._replace(at=at + 2, term=0)]
 
     forgot = KNOWN["raft"].check(run.evidence(sights=sights))
     began_anew = KNOWN["raft"].check(run.evidence(sights=sights, begun_anew=[(node, at + 1)]))
@@ -346,10 +350,10 @@ def test_a_killed_node_may_forget_only_a_term_that_it_had_no_time_to_store(
     role: str, target: str, bite: str, killed_at: float, term_after: int, status: Status
 ) -> None:
     seen = [(1.0, "follower", 4), (10.0, role, 5), (30.0, "follower", term_after)]
-    sights = [Sight(at, "node1", role, term, 0, 0, "") for at, role, term in seen]
+    sights = [Observation(at, "node1", role, term, 0, 0, "") for at, role, term in seen]
     faults = [Fault("fault", target, killed_at, 25.0, {bite: 1})]
 
-    assert KNOWN["raft"].check(Evidence(sights=sights, faults=faults)).status is status
+    assert KNOWN["raft"].check(Evidence(observations=sights, faults=faults)).status is status
 
 
 @pytest.mark.parametrize(
@@ -359,15 +363,15 @@ def test_a_killed_node_may_forget_only_a_term_that_it_had_no_time_to_store(
 def test_a_frozen_node_has_no_time_to_store_its_term(target, frozen_at, status) -> None:
     faults = [Fault("frozen", target, frozen_at, 15.0, {STOPPED: 1}), _kill(15.0)]
 
-    evidence = Evidence(sights=_terms((10.0, 5), (16.0, 4)), faults=faults)
+    evidence = Evidence(observations=_terms((10.0, 5), (16.0, 4)), faults=faults)
 
     assert KNOWN["raft"].check(evidence).status is status
 
 
 def test_the_only_member_may_lead_a_term_that_it_had_no_time_to_store() -> None:
-    leading = Sight(10.0, "node1", "leader", 5, 0, 0, "", is_only_member=True)
+    leading = Observation(10.0, "node1", "leader", 5, 0, 0, "", is_only_member=True)
 
-    evidence = Evidence(sights=[leading, *_terms((10.5, 4))], faults=[_kill(10.1)])
+    evidence = Evidence(observations=[leading, *_terms((10.5, 4))], faults=[_kill(10.1)])
 
     assert KNOWN["raft"].check(evidence).status is Status.HELD
 
@@ -375,7 +379,7 @@ def test_the_only_member_may_lead_a_term_that_it_had_no_time_to_store() -> None:
 def test_a_node_may_be_killed_again_and_again_before_it_stores_a_term() -> None:
     sights = _terms((10.0, 5), (15.0, 5), (20.0, 4))
 
-    evidence = Evidence(sights=sights, faults=[_kill(10.1), _kill(15.1)])
+    evidence = Evidence(observations=sights, faults=[_kill(10.1), _kill(15.1)])
 
     assert KNOWN["raft"].check(evidence).status is Status.HELD
 
@@ -383,13 +387,13 @@ def test_a_node_may_be_killed_again_and_again_before_it_stores_a_term() -> None:
 def test_a_term_that_was_stored_on_a_replaced_disk_may_be_lost_again() -> None:
     sights = _terms((1.0, 5), (15.0, 5), (20.0, 0))
 
-    evidence = Evidence(sights=sights, faults=[_kill(15.1)], begun_anew=[("node1", 10.0)])
+    evidence = Evidence(observations=sights, faults=[_kill(15.1)], begun_anew=[("node1", 10.0)])
 
     assert KNOWN["raft"].check(evidence).status is Status.HELD
 
 
-def _terms(*seen: tuple[float, int]) -> list[Sight]:
-    return [Sight(at, "node1", "follower", term, 0, 0, "") for at, term in seen]
+def _terms(*seen: tuple[float, int]) -> list[Observation]:
+    return [Observation(at, "node1", "follower", term, 0, 0, "") for at, term in seen]
 
 
 def _kill(at: float) -> Fault:
@@ -398,7 +402,7 @@ def _kill(at: float) -> Fault:
 
 @pytest.mark.parametrize("killed_at", [9.0, 11.0])
 def test_a_kill_at_another_time_does_not_excuse_a_lower_term(killed_at: float) -> None:
-    evidence = Evidence(sights=_terms((10.0, 5), (10.5, 4)), faults=[_kill(killed_at)])
+    evidence = Evidence(observations=_terms((10.0, 5), (10.5, 4)), faults=[_kill(killed_at)])
 
     assert KNOWN["raft"].check(evidence).status is Status.BROKEN
 
@@ -406,7 +410,7 @@ def test_a_kill_at_another_time_does_not_excuse_a_lower_term(killed_at: float) -
 def test_a_term_that_was_lost_once_does_not_count_as_stored_later() -> None:
     sights = _terms((10.0, 5), (15.0, 4), (20.0, 5), (25.0, 4))
 
-    evidence = Evidence(sights=sights, faults=[_kill(10.1), _kill(20.1)])
+    evidence = Evidence(observations=sights, faults=[_kill(10.1), _kill(20.1)])
 
     assert KNOWN["raft"].check(evidence).status is Status.HELD
 

@@ -27,7 +27,7 @@ def try_out(tmp_path):
 
 @pytest.mark.parametrize("style", RIGHT)
 def test_a_right_answer_passes(try_out, style):
-    for run in (*LOG.kept, runs.random_run(0)):
+    for run in (*LOG.scripted, runs.random_run(0)):
         assert try_out(RIGHT[style], run)[1] == (), run.title
 
 
@@ -50,7 +50,7 @@ def test_the_replay_ends_at_the_step_with_a_classic_mistake(try_out, mistake, ru
     trial, violations = try_out(WRONG[mistake], run)
 
     last = trial.recording.steps[-1]  # The page opens here.
-    assert run in LOG.kept
+    assert run in LOG.scripted
     assert violations[0].rule == promise
     assert re.match(shown, " ".join([trial.recording.messages[last.message].text, *last.lines]))
     assert re.match(r"node1: append_entries\(.*\) returned \(", last.notes[-1])
@@ -73,7 +73,7 @@ def test_the_replay_ends_at_the_step_with_a_classic_mistake(try_out, mistake, ru
     ],
 )
 def test_another_mistake_fails_in_a_kept_run(try_out, mistake, run, promise):
-    assert run in LOG.kept
+    assert run in LOG.scripted
     assert try_out(WRONG[mistake], run)[1][0].rule == promise
 
 

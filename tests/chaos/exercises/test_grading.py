@@ -29,7 +29,7 @@ def test_a_right_answer_passes(command_line, name, number):
         said = process.stdout.read()
 
         assert process.wait() == 0, said
-    assert said.count("passed  ") == len(EXERCISES[name].kept) + 5
+    assert said.count("passed  ") == len(EXERCISES[name].scripted) + 5
 
 
 @pytest.mark.extended

@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from typing import Any
 
-from quorate.chaos.checkers.evidence import Sight
+from quorate.chaos.checkers.evidence import Observation
 from quorate.chaos.lab.observer import changes, contacts
 
 
-def sight(node: str, **changes: Any) -> Sight:
-    seen = Sight(0.0, node, "follower", 3, 10, 10, "", ("node2", "node3"), "node2")
+def sight(node: str, **changes: Any) -> Observation:
+    seen = Observation(0.0, node, "follower", 3, 10, 10, "", ("node2", "node3"), "node2")
     return seen._replace(**changes)
 
 
-def told(before: Sight | None, after: Sight | None) -> list[str]:
+def told(before: Observation | None, after: Observation | None) -> list[str]:
     return list(changes({"node1": before}, {"node1": after}))
 
 
-def heard(before: Sight | None, after: Sight | None) -> list[str]:
+def heard(before: Observation | None, after: Observation | None) -> list[str]:
     return list(contacts({"node1": before}, {"node1": after}))
 
 

@@ -316,12 +316,12 @@ def test_the_chart_shows_when_a_node_was_out_of_service() -> None:
     record = held_record()
     sights = [
         sight._replace(trouble="halted") if sight.node == "node2" else sight
-        for sight in record.evidence.sights
+        for sight in record.evidence.observations
     ]
 
     assert "out of service" not in page(record)
     assert "out of service" in page(
-        replace(record, evidence=replace(record.evidence, sights=sights))
+        replace(record, evidence=replace(record.evidence, observations=sights))
     )
 
 

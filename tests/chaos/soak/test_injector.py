@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from quorate.chaos.checkers.evidence import Sight
+from quorate.chaos.checkers.evidence import Observation
 from quorate.chaos.soak.injector import Injector
 from quorate.chaos.soak.schedule import Planned, Role
 from quorate.chaos.targets.target import BeyondKernel, Unsupported
@@ -30,9 +30,9 @@ class Target:
 class Observer:
     """An observer that reports node1 as the leader."""
 
-    newest: dict[str, Sight | None] = field(
+    newest: dict[str, Observation | None] = field(
         default_factory=lambda: {
-            name: Sight(0.0, name, "leader" if name == "node1" else "follower", 1, 1, 1, "")
+            name: Observation(0.0, name, "leader" if name == "node1" else "follower", 1, 1, 1, "")
             for name in Target.nodes
         }
     )

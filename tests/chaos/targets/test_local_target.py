@@ -67,7 +67,7 @@ async def test_a_leader_that_is_cut_off_steps_down_and_comes_back(target: LocalT
         )
 
     assert new != old
-    evidence = Evidence(sights=observer.sights, nodes=target.nodes)
+    evidence = Evidence(observations=observer.observations, nodes=target.nodes)
     assert raft(evidence).status is Status.HELD
     assert replicas(evidence).status is Status.HELD
 
