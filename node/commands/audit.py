@@ -9,7 +9,7 @@ import click
 
 from quorate.client.client import Client
 from quorate.client.submissions import without_none
-from quorate.node.commands.calls import hand_down, with_client
+from quorate.node.commands.calls import client_command, hand_down, with_client
 from quorate.node.commands.listings import limit_options, print_pages
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import Row, as_json
@@ -75,18 +75,14 @@ def audit(
     type=click.IntRange(7, 3_660),
     help="Keep records for this many days. Older ones are deleted at once.",
 )
-@client_options
-def retention(*, days: int | None, url: str, patience: float, wants_json: bool) -> int:
+@client_command
+async def retention(client: Client, *, days: int | None, wants_json: bool) -> int:
     """Show or set how long records are kept."""
-
-    async def work(client: Client) -> int:
-        if days is not None:
-            await client.set_audit_retention(days=days)
-        kept = (await client.audit_page(limit=1))["retention_days"]
-        echo(as_json({"days": kept}) if wants_json else f"records are kept for {kept} days")
-        return 0
-
-    return with_client(url, patience, work)
+    if days is not None:
+        await client.set_audit_retention(days=days)
+    kept = (await client.audit_page(limit=1))["retention_days"]
+    echo(as_json({"days": kept}) if wants_json else f"records are kept for {kept} days")
+    return 0
 
 
 def _row(record: types.AuditRecord) -> Row:

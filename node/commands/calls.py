@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import Awaitable, Callable
+from functools import partial, wraps
 from typing import Any, TypeVar
 
 import click
@@ -13,7 +14,7 @@ from click.core import ParameterSource
 from quorate.client.client import Client
 from quorate.client.errors import RequestRefused, TaskUnknown
 from quorate.cluster.constants import OVER_SECONDS_MAX
-from quorate.node.commands.options import Span
+from quorate.node.commands.options import Span, client_options
 from quorate.node.commands.output import as_json
 from quorate.protocol import types
 from quorate.runtime.terminal import echo, echo_progress, escaped_line
@@ -31,6 +32,20 @@ def with_client(url: str, patience: float, work: Callable[[Client], Awaitable[T]
             return await work(client)
 
     return asyncio.run(run())
+
+
+def client_command(command: Callable[..., Awaitable[int]]) -> Callable[..., int]:
+    """Add `client_options` to an async command, and call it with a client as its first argument.
+
+    A command that must check its arguments before it has a client calls `with_client` instead.
+    """
+
+    @client_options
+    @wraps(command)
+    def run(*, url: str, patience: float, **options: Any) -> int:
+        return with_client(url, patience, partial(command, **options))
+
+    return run
 
 
 async def task_if_known(client: Client, task_id: str) -> types.Task | None:

@@ -17,7 +17,7 @@ from quorate.cluster.errors import NoQuorum, QuorateError
 from quorate.cluster.lineage import describe_old, describe_other
 from quorate.cluster.raft import retirement
 from quorate.cluster.raft.membership import LOST_MAJORITY, majority_is_lost
-from quorate.node.commands.calls import ListGroup, hand_down, with_client
+from quorate.node.commands.calls import ListGroup, client_command, hand_down, with_client
 from quorate.node.commands.options import DIRECTORY, client_options
 from quorate.node.commands.output import Row, as_json, print_object, print_table
 from quorate.node.commands.roll import roll
@@ -63,116 +63,96 @@ def cluster(context: click.Context, *, url: str, patience: float, wants_json: bo
 @cluster.command(short_help="Add a running node to the cluster.")
 @click.argument("node_id", metavar="ID")
 @click.argument("raft", metavar="ADDRESS")
-@client_options
-def add(*, node_id: str, raft: str, url: str, patience: float, wants_json: bool) -> int:
+@client_command
+async def add(client: Client, *, node_id: str, raft: str, wants_json: bool) -> int:
     """Add the node with this ID and this Raft ADDRESS (host:port) to the cluster.
 
     Start the new node first, with a --cluster option that lists all members and the new node. The
     node becomes a member once it has caught up. The command shows its progress, and waits for as
     long as there is any.
     """
-
-    async def work(client: Client) -> int:
-        showing = asyncio.create_task(_show_progress(client, node_id))
-        try:
-            await _add(client, node_id, raft)
-        finally:
-            showing.cancel()
-            await asyncio.wait([showing])
-        return await _changed(client, f"{node_id} is a member", wants_json=wants_json)
-
-    return with_client(url, patience, work)
+    showing = asyncio.create_task(_show_progress(client, node_id))
+    try:
+        await _add(client, node_id, raft)
+    finally:
+        showing.cancel()
+        await asyncio.wait([showing])
+    return await _changed(client, f"{node_id} is a member", wants_json=wants_json)
 
 
 @cluster.command()
 @click.argument("node_id", metavar="ID")
-@client_options
-def remove(*, node_id: str, url: str, patience: float, wants_json: bool) -> int:
+@client_command
+async def remove(client: Client, *, node_id: str, wants_json: bool) -> int:
     """Remove the node with this ID from the cluster. Stop its process afterwards."""
-
-    async def work(client: Client) -> int:
-        was_member = any(member["id"] == node_id for member in (await client.cluster())["members"])
-        try:
-            await client.call("remove_member", {"id": node_id})
-        except RequestRefused as error:
-            # If the node was a member before this command and is now unknown, an earlier attempt
-            # removed it and only the response was lost.
-            if error.code != "member_unknown" or not was_member:
-                raise
-        return await _changed(client, f"{node_id} is no longer a member", wants_json=wants_json)
-
-    return with_client(url, patience, work)
+    was_member = any(member["id"] == node_id for member in (await client.cluster())["members"])
+    try:
+        await client.call("remove_member", {"id": node_id})
+    except RequestRefused as error:
+        # If the node was a member before this command and is now unknown, an earlier attempt
+        # removed it and only the response was lost.
+        if error.code != "member_unknown" or not was_member:
+            raise
+    return await _changed(client, f"{node_id} is no longer a member", wants_json=wants_json)
 
 
 @cluster.command(short_help="Change the leader.")
 @click.argument("node_id", metavar="[ID]", required=False)
-@client_options
-def lead(*, node_id: str | None, url: str, patience: float, wants_json: bool) -> int:
+@client_command
+async def lead(client: Client, *, node_id: str | None, wants_json: bool) -> int:
     """Make the node with this ID the leader. By default, choose the most up-to-date follower."""
+    before = (await client.cluster())["leader"]
+    await client.call("change_leader", {} if node_id is None else {"to": node_id})
 
-    async def work(client: Client) -> int:
-        before = (await client.cluster())["leader"]
-        await client.call("change_leader", {} if node_id is None else {"to": node_id})
+    async def led_anew() -> types.Cluster | None:
+        view = await client.cluster()
+        leader = view["leader"]
+        is_new = leader is not None and (leader == node_id or leader != before)
+        return view if is_new else None
 
-        async def led_anew() -> types.Cluster | None:
-            view = await client.cluster()
-            leader = view["leader"]
-            is_new = leader is not None and (leader == node_id or leader != before)
-            return view if is_new else None
-
-        try:
-            view = await wait_until(led_anew, what="a new leader", timeout_seconds=LEAD_SECONDS)
-        except TimeoutError as error:
-            raise NoQuorum(str(error)) from None
-        if wants_json:
-            _show(view, wants_json=True)
-        else:
-            echo(f"{view['leader']} is the leader")
-        priorities = {each["id"]: each.get("priority") or 0 for each in view["members"]}
-        preferred = max(priorities, key=priorities.__getitem__)
-        if priorities[preferred] > priorities.get(view["leader"] or "", 0):
-            echo(f"{preferred} has a higher priority, and will take over again", err=True)
-        return 0
-
-    return with_client(url, patience, work)
+    try:
+        view = await wait_until(led_anew, what="a new leader", timeout_seconds=LEAD_SECONDS)
+    except TimeoutError as error:
+        raise NoQuorum(str(error)) from None
+    if wants_json:
+        _show(view, wants_json=True)
+    else:
+        echo(f"{view['leader']} is the leader")
+    priorities = {each["id"]: each.get("priority") or 0 for each in view["members"]}
+    preferred = max(priorities, key=priorities.__getitem__)
+    if priorities[preferred] > priorities.get(view["leader"] or "", 0):
+        echo(f"{preferred} has a higher priority, and will take over again", err=True)
+    return 0
 
 
 @cluster.command(short_help="Enable a new version's features once all nodes run it.")
-@client_options
-def upgrade(*, url: str, patience: float, wants_json: bool) -> int:
+@client_command
+async def upgrade(client: Client, *, wants_json: bool) -> int:
     """Enable the features of a new version once all nodes run it. This cannot be undone.
 
     The cluster also does this by itself after all nodes have run the new version for an hour.
     """
-
-    async def work(client: Client) -> int:
-        await client.call("upgrade_cluster", {})
-        return await _changed(client, "the cluster is upgraded", wants_json=wants_json)
-
-    return with_client(url, patience, work)
+    await client.call("upgrade_cluster", {})
+    return await _changed(client, "the cluster is upgraded", wants_json=wants_json)
 
 
 @cluster.command("continue-without", short_help="Stop waiting for a member that is gone for good.")
 @click.argument("node_id", metavar="ID")
-@client_options
-def continue_without(*, node_id: str, url: str, patience: float, wants_json: bool) -> int:
+@client_command
+async def continue_without(client: Client, *, node_id: str, wants_json: bool) -> int:
     """Let nodes whose disks were restored from older copies vote without the member ID.
 
     Such a node waits for every other member, because any of them may have the only copy of some
     tasks. Those tasks are lost if you run this command. If the member returns later, it saves them.
     """
-
-    async def work(client: Client) -> int:
-        members = (await client.cluster())["members"]
-        waiting = [each["id"] for each in members if node_id in each.get("waits_for", ())]
-        await client.call("continue_without", {"id": node_id})
-        said = f"no node waits for {node_id}"
-        if waiting:
-            nodes = ", ".join(waiting)
-            said = f"{nodes} stopped waiting for {node_id}. Tasks that only it has are lost"
-        return await _changed(client, said, wants_json=wants_json)
-
-    return with_client(url, patience, work)
+    members = (await client.cluster())["members"]
+    waiting = [each["id"] for each in members if node_id in each.get("waits_for", ())]
+    await client.call("continue_without", {"id": node_id})
+    said = f"no node waits for {node_id}"
+    if waiting:
+        nodes = ", ".join(waiting)
+        said = f"{nodes} stopped waiting for {node_id}. Tasks that only it has are lost"
+    return await _changed(client, said, wants_json=wants_json)
 
 
 @cluster.command(short_help="Let a retired node serve again, if the restore was a mistake.")

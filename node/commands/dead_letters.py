@@ -11,6 +11,7 @@ from quorate.client.client import Client
 from quorate.client.submissions import without_none
 from quorate.node.commands.calls import (
     ListGroup,
+    client_command,
     hand_down,
     is_terminal,
     operated,
@@ -132,22 +133,16 @@ def retry(
 @dlq.command()
 @click.argument("task_ids", metavar="ID...", nargs=-1, required=True)
 @yes_option
-@client_options
-def delete(
-    *, task_ids: tuple[str, ...], yes: bool, url: str, patience: float, wants_json: bool
-) -> int:
+@client_command
+async def delete(client: Client, *, task_ids: tuple[str, ...], yes: bool, wants_json: bool) -> int:
     """Delete the dead letters with these IDs permanently.
 
     Their descendants are deleted too.
     """
-
-    async def work(client: Client) -> int:
-        if not yes:
-            await confirm_children(client, "delete", task_ids)
-        one = partial(removed, delete=client.delete_dead_letter)
-        return await each(task_ids, one, wants_json=wants_json)
-
-    return with_client(url, patience, work)
+    if not yes:
+        await confirm_children(client, "delete", task_ids)
+    one = partial(removed, delete=client.delete_dead_letter)
+    return await each(task_ids, one, wants_json=wants_json)
 
 
 async def _retry_one(client: Client, task_id: str, *, keep_keys: bool | None) -> types.RetriedTask:

@@ -10,7 +10,7 @@ import click
 
 from quorate.client.calls import PAGE_LIMIT
 from quorate.client.client import Client
-from quorate.node.commands.calls import with_client
+from quorate.node.commands.calls import client_command
 from quorate.node.commands.filters import (
     IF_COMPENSATED,
     advised_resume,
@@ -18,7 +18,6 @@ from quorate.node.commands.filters import (
     filter_options,
 )
 from quorate.node.commands.listings import limit_options, note_more_groups
-from quorate.node.commands.options import client_options
 from quorate.node.commands.output import Row, print_table
 from quorate.protocol import types
 from quorate.runtime.terminal import echo
@@ -37,26 +36,20 @@ COLUMNS = ("count", "variant", "types", "tenants", "first_at", "last_at", "group
 )
 @click.option("--children", is_flag=True, help="Group the failed children of workflows instead.")
 @limit_options("groups", default=20, most=PAGE_LIMIT)
-@client_options
-def list_errors(
-    *, filters: Any, url: str, patience: float, wants_json: bool, **options: Any
-) -> int:
+@client_command
+async def list_errors(client: Client, *, filters: Any, wants_json: bool, **options: Any) -> int:
     """Group dead letters by their error, with a row for each step, status code or name in it."""
-
-    async def work(client: Client) -> int:
-        answer = await client.error_groups(**options, **filters)
-        groups = answer["groups"]
-        rows: Iterable[Row] = groups if wants_json else chain.from_iterable(map(_rows, groups))
-        print_table(rows, COLUMNS, wants_json=wants_json)
-        if answer["others"]:
-            note_more_groups(len(groups), tasks=answer["others"], otherwise="add a filter")
-        if groups and not wants_json:
-            words = as_arguments({**filters, "error_group": "GROUP", "error_variant": "VARIANT"})
-            echo("", f"When you have fixed the cause of a row: {advised_resume(*words)}", err=True)
-            echo(IF_COMPENSATED, err=True)
-        return 0
-
-    return with_client(url, patience, work)
+    answer = await client.error_groups(**options, **filters)
+    groups = answer["groups"]
+    rows: Iterable[Row] = groups if wants_json else chain.from_iterable(map(_rows, groups))
+    print_table(rows, COLUMNS, wants_json=wants_json)
+    if answer["others"]:
+        note_more_groups(len(groups), tasks=answer["others"], otherwise="add a filter")
+    if groups and not wants_json:
+        words = as_arguments({**filters, "error_group": "GROUP", "error_variant": "VARIANT"})
+        echo("", f"When you have fixed the cause of a row: {advised_resume(*words)}", err=True)
+        echo(IF_COMPENSATED, err=True)
+    return 0
 
 
 def _rows(group: types.ErrorGroup) -> Iterator[Row]:

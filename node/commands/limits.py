@@ -11,7 +11,7 @@ from quorate.client.client import Client
 from quorate.client.errors import LimitUnknown
 from quorate.client.failover import Object
 from quorate.cluster.constants import COUNT_MAX
-from quorate.node.commands.calls import ListGroup, hand_down, with_client
+from quorate.node.commands.calls import ListGroup, client_command, hand_down, with_client
 from quorate.node.commands.options import client_options, rate
 from quorate.node.commands.output import Row, print_object, print_row, print_table
 from quorate.node.commands.repeats import Filter
@@ -81,43 +81,31 @@ def set_limit(*, name: str, url: str, patience: float, wants_json: bool, **optio
 
 @limits.command()
 @click.argument("name")
-@client_options
-def show(*, name: str, url: str, patience: float, wants_json: bool) -> int:
+@client_command
+async def show(client: Client, *, name: str, wants_json: bool) -> int:
     """Show the limit NAME, and how much of it is in use."""
-
-    async def work(client: Client) -> int:
-        _print(await client.limit(name), wants_json=wants_json)
-        return 0
-
-    return with_client(url, patience, work)
+    _print(await client.limit(name), wants_json=wants_json)
+    return 0
 
 
 @limits.command()
 @click.argument("name")
-@client_options
-def delete(*, name: str, url: str, patience: float, wants_json: bool) -> int:
+@client_command
+async def delete(client: Client, *, name: str, wants_json: bool) -> int:
     """Delete the limit NAME. Tasks that refer to it are no longer limited by it."""
-
-    async def work(client: Client) -> int:
-        await client.delete_limit(name)
-        print_row({"name": name, "change": "deleted"}, wants_json=wants_json)
-        return 0
-
-    return with_client(url, patience, work)
+    await client.delete_limit(name)
+    print_row({"name": name, "change": "deleted"}, wants_json=wants_json)
+    return 0
 
 
 @limits.command()
 @click.argument("name")
 @click.option("--tenant", cls=Filter, help="End only the pause of this tenant.")
-@client_options
-def resume(*, name: str, tenant: str | None, url: str, patience: float, wants_json: bool) -> int:
+@client_command
+async def resume(client: Client, *, name: str, tenant: str | None, wants_json: bool) -> int:
     """End the pauses of the limit NAME that handlers have asked for."""
-
-    async def work(client: Client) -> int:
-        _print(await client.resume_limit(name, tenant=tenant), wants_json=wants_json)
-        return 0
-
-    return with_client(url, patience, work)
+    _print(await client.resume_limit(name, tenant=tenant), wants_json=wants_json)
+    return 0
 
 
 def add_burst(settings: Object, rate_name: str, burst_name: str) -> None:

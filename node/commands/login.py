@@ -25,8 +25,8 @@ from quorate.client.errors import RequestRefused
 from quorate.client.urls import parse_urls
 from quorate.cluster.errors import QuorateError
 from quorate.node import logins
-from quorate.node.commands.calls import with_client
-from quorate.node.commands.options import client_options, url_option_without_login
+from quorate.node.commands.calls import client_command
+from quorate.node.commands.options import url_option_without_login
 from quorate.node.commands.output import as_json
 from quorate.protocol.wire.ids import random_bits
 from quorate.runtime.terminal import echo
@@ -97,26 +97,22 @@ def logout(*, url: str) -> int:
 @click.option(
     "--claims", is_flag=True, help="Also show your token's claims, and the rules that they match."
 )
-@client_options
-def whoami(*, claims: bool, url: str, patience: float, wants_json: bool) -> int:
+@client_command
+async def whoami(client: Client, *, claims: bool, wants_json: bool) -> int:
     """Show the name under which the nodes know you, and your roles with their queues."""
-
-    async def work(client: Client) -> int:
-        access = await client.call("access")
-        if wants_json:
-            echo(as_json(access))
-        elif access["name"] is None:
-            echo("the node needs no token, so everybody may do everything")
-        else:
-            echo(access["name"])
-            for grant in access.get("grants", [access]):
-                queues = ", ".join(grant["queues"] or ["all queues"])
-                echo(f"  {', '.join(grant['roles'])} in {queues}")
-            if claims:
-                _show_claims(access.get("signed"))
-        return 0
-
-    return with_client(url, patience, work)
+    access = await client.call("access")
+    if wants_json:
+        echo(as_json(access))
+    elif access["name"] is None:
+        echo("the node needs no token, so everybody may do everything")
+    else:
+        echo(access["name"])
+        for grant in access.get("grants", [access]):
+            queues = ", ".join(grant["queues"] or ["all queues"])
+            echo(f"  {', '.join(grant['roles'])} in {queues}")
+        if claims:
+            _show_claims(access.get("signed"))
+    return 0
 
 
 def _show_claims(signed: Mapping[str, Any] | None) -> None:

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
-
 import click
 
 from quorate.client.client import Client
 from quorate.cluster.state_machine import new_cluster
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.part import GetMaintenance
-from quorate.node.commands.calls import hand_down, with_client
+from quorate.node.commands.calls import client_command, hand_down, with_client
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json
 from quorate.protocol import types
@@ -27,52 +25,50 @@ def maintenance(context: click.Context, *, url: str, patience: float, wants_json
     """Show whether the cluster is in maintenance mode, and which task types it refuses."""
     if hand_down(context, url=url, patience=patience, wants_json=wants_json):
         return 0
-    return _run(Client.maintenance, url, patience, wants_json=wants_json)
+
+    async def work(client: Client) -> int:
+        return _print_state(await client.maintenance(), wants_json=wants_json)
+
+    return with_client(url, patience, work)
 
 
 @maintenance.command(short_help="Turn the maintenance mode on.")
 @_reason
-@client_options
-def on(*, reason: str | None, url: str, patience: float, wants_json: bool) -> int:
+@client_command
+async def on(client: Client, *, reason: str | None, wants_json: bool) -> int:
     """Hold timers, leases, schedules, running bulk operations and submissions.
 
     Running tasks continue, and their results are stored. You can still read, cancel and delete
     tasks, change settings and members, and make backups.
     """
-    return _run(
-        lambda client: client.begin_maintenance(reason), url, patience, wants_json=wants_json
-    )
+    return _print_state(await client.begin_maintenance(reason), wants_json=wants_json)
 
 
 @maintenance.command(short_help="Turn the maintenance mode off.")
-@client_options
-def off(*, url: str, patience: float, wants_json: bool) -> int:
+@client_command
+async def off(client: Client, *, wants_json: bool) -> int:
     """Resume the cluster. What became due meanwhile happens now. Refused types stay refused."""
-    return _run(Client.end_maintenance, url, patience, wants_json=wants_json)
+    return _print_state(await client.end_maintenance(), wants_json=wants_json)
 
 
 @maintenance.command(short_help="Refuse new tasks of the type TYPE.")
 @_type
 @_reason
-@client_options
-def refuse(
-    *, task_type: str, reason: str | None, url: str, patience: float, wants_json: bool
-) -> int:
+@client_command
+async def refuse(client: Client, *, task_type: str, reason: str | None, wants_json: bool) -> int:
     """Refuse new tasks of the type TYPE, with or without the maintenance mode.
 
     This includes the tasks of schedules, children and notifications. Existing tasks still run.
     """
-    return _run(
-        lambda client: client.refuse_type(task_type, reason), url, patience, wants_json=wants_json
-    )
+    return _print_state(await client.refuse_type(task_type, reason), wants_json=wants_json)
 
 
 @maintenance.command()
 @_type
-@client_options
-def accept(*, task_type: str, url: str, patience: float, wants_json: bool) -> int:
+@client_command
+async def accept(client: Client, *, task_type: str, wants_json: bool) -> int:
     """Accept new tasks of the type TYPE again."""
-    return _run(lambda client: client.accept_type(task_type), url, patience, wants_json=wants_json)
+    return _print_state(await client.accept_type(task_type), wants_json=wants_json)
 
 
 def prepare_maintenance(machine: StateMachine, *, is_asked: bool, date_ms: int) -> None:
@@ -92,26 +88,15 @@ def prepare_maintenance(machine: StateMachine, *, is_asked: bool, date_ms: int) 
         echo(f"the new cluster refuses the type {task_type}")
 
 
-def _run(
-    ask: Callable[[Client], Awaitable[types.Maintenance]],
-    url: str,
-    patience: float,
-    *,
-    wants_json: bool,
-) -> int:
-    async def work(client: Client) -> int:
-        answer = await ask(client)
-        if wants_json:
-            echo(as_json(answer))
-            return 0
-        mode = answer["mode"]
-        state = "off" if mode is None else f"on {_in_words(mode)}"
-        echo(f"maintenance mode is {state}")
-        for each in answer["refused_types"]:
-            echo(f"the type {each['type']} is refused {_in_words(each)}")
+def _print_state(state: types.Maintenance, *, wants_json: bool) -> int:
+    if wants_json:
+        echo(as_json(state))
         return 0
-
-    return with_client(url, patience, work)
+    mode = "off" if state["mode"] is None else f"on {_in_words(state['mode'])}"
+    echo(f"maintenance mode is {mode}")
+    for refusal in state["refused_types"]:
+        echo(f"the type {refusal['type']} is refused {_in_words(refusal)}")
+    return 0
 
 
 def _in_words(stop: types.Stop) -> str:

@@ -5,7 +5,13 @@ from __future__ import annotations
 import click
 
 from quorate.client.client import Client
-from quorate.node.commands.calls import ListGroup, hand_down, number_of_tasks, with_client
+from quorate.node.commands.calls import (
+    ListGroup,
+    client_command,
+    hand_down,
+    number_of_tasks,
+    with_client,
+)
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json, print_table
 from quorate.runtime.terminal import echo
@@ -33,19 +39,15 @@ def operations(context: click.Context, *, url: str, patience: float, wants_json:
 
 @operations.command(short_help="Stop the operation with this ID.")
 @click.argument("operation_id", metavar="ID")
-@client_options
-def cancel(*, operation_id: str, url: str, patience: float, wants_json: bool) -> int:
+@client_command
+async def cancel(client: Client, *, operation_id: str, wants_json: bool) -> int:
     """Stop the operation with this ID. The tasks that it has changed stay changed.
 
     The exit status is 1 if it had finished already.
     """
-
-    async def work(client: Client) -> int:
-        operation = await client.cancel_operation(operation_id)
-        is_cancelled = operation.get("cancelled", False)
-        ending = "was cancelled" if is_cancelled else "had finished already"
-        said = f"{operation_id} {ending}; it has changed {number_of_tasks(operation['done'])}"
-        echo(as_json(operation) if wants_json else said)
-        return 0 if is_cancelled else 1
-
-    return with_client(url, patience, work)
+    operation = await client.cancel_operation(operation_id)
+    is_cancelled = operation.get("cancelled", False)
+    ending = "was cancelled" if is_cancelled else "had finished already"
+    said = f"{operation_id} {ending}; it has changed {number_of_tasks(operation['done'])}"
+    echo(as_json(operation) if wants_json else said)
+    return 0 if is_cancelled else 1

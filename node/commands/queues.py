@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
 from typing import Any
 
 import click
@@ -12,6 +11,7 @@ from quorate.cluster.constants import LENGTH_MAX, WEIGHT_MAX
 from quorate.node.commands.calls import (
     ListGroup,
     check_strict,
+    client_command,
     cluster_name,
     confirm,
     hand_down,
@@ -124,18 +124,22 @@ def set_queue(
 
 @queues.command()
 @click.argument("name")
-@client_options
-def pause(*, name: str, url: str, patience: float, wants_json: bool) -> int:
+@client_command
+async def pause(client: Client, *, name: str, wants_json: bool) -> int:
     """Pause the queue NAME: its waiting tasks do not start. Running tasks continue."""
-    return _change_pause(name, Client.pause_queue, url, patience, wants_json=wants_json)
+    await client.pause_queue(name)
+    print_object(await client.queue(name), wants_json=wants_json)
+    return 0
 
 
 @queues.command()
 @click.argument("name")
-@client_options
-def resume(*, name: str, url: str, patience: float, wants_json: bool) -> int:
+@client_command
+async def resume(client: Client, *, name: str, wants_json: bool) -> int:
     """Resume the paused queue NAME."""
-    return _change_pause(name, Client.resume_queue, url, patience, wants_json=wants_json)
+    await client.resume_queue(name)
+    print_object(await client.queue(name), wants_json=wants_json)
+    return 0
 
 
 @queues.command(short_help="Delete all waiting tasks of the queue NAME.")
@@ -169,21 +173,5 @@ def purge(
         return await operated(
             client, operation_id, "deleted", waits=waits, wants_json=wants_json, is_strict=is_strict
         )
-
-    return with_client(url, patience, work)
-
-
-def _change_pause(
-    name: str,
-    change: Callable[[Client, str], Awaitable[None]],
-    url: str,
-    patience: float,
-    *,
-    wants_json: bool,
-) -> int:
-    async def work(client: Client) -> int:
-        await change(client, name)
-        print_object(await client.queue(name), wants_json=wants_json)
-        return 0
 
     return with_client(url, patience, work)

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Mapping
 
 import click
 
 from quorate.client.client import Client
 from quorate.client.failover import Object
 from quorate.cluster.errors import ConfigurationError
-from quorate.node.commands.calls import ListGroup, hand_down, with_client
+from quorate.node.commands.calls import ListGroup, client_command, hand_down, with_client
 from quorate.node.commands.options import client_options
-from quorate.node.commands.output import Row, print_object, print_row, print_table
+from quorate.node.commands.output import print_object, print_row, print_table
 from quorate.protocol import types
 from quorate.worker.loading.declared import load_schedules
 from quorate.worker.schedules import Stated
@@ -52,51 +52,49 @@ def schedules(context: click.Context, *, url: str, patience: float, wants_json: 
 
 @schedules.command()
 @click.argument("name")
-@client_options
-def show(*, name: str, url: str, patience: float, wants_json: bool) -> int:
+@client_command
+async def show(client: Client, *, name: str, wants_json: bool) -> int:
     """Show the schedule NAME, with its next five due times."""
-    return _print(lambda client: client.schedule(name), url, patience, wants_json=wants_json)
+    print_object(await client.schedule(name), wants_json=wants_json)
+    return 0
 
 
 @schedules.command()
 @click.argument("name")
 @click.option("--note", help="Why the schedule is paused.")
-@client_options
-def pause(*, name: str, note: str | None, url: str, patience: float, wants_json: bool) -> int:
+@client_command
+async def pause(client: Client, *, name: str, note: str | None, wants_json: bool) -> int:
     """Pause the schedule NAME: it submits no tasks until it is resumed."""
-    return _print(
-        lambda client: client.pause_schedule(name, note=note), url, patience, wants_json=wants_json
-    )
+    print_object(await client.pause_schedule(name, note=note), wants_json=wants_json)
+    return 0
 
 
 @schedules.command()
 @click.argument("name")
-@client_options
-def resume(*, name: str, url: str, patience: float, wants_json: bool) -> int:
+@client_command
+async def resume(client: Client, *, name: str, wants_json: bool) -> int:
     """Resume the paused schedule NAME."""
-    return _print(lambda client: client.resume_schedule(name), url, patience, wants_json=wants_json)
+    print_object(await client.resume_schedule(name), wants_json=wants_json)
+    return 0
 
 
 @schedules.command()
 @click.argument("name")
-@client_options
-def run(*, name: str, url: str, patience: float, wants_json: bool) -> int:
+@client_command
+async def run(client: Client, *, name: str, wants_json: bool) -> int:
     """Submit a task of the schedule NAME now, and show the task."""
-    return _print(lambda client: client.run_schedule(name), url, patience, wants_json=wants_json)
+    print_object(await client.run_schedule(name), wants_json=wants_json)
+    return 0
 
 
 @schedules.command()
 @click.argument("name")
-@client_options
-def delete(*, name: str, url: str, patience: float, wants_json: bool) -> int:
+@client_command
+async def delete(client: Client, *, name: str, wants_json: bool) -> int:
     """Delete the schedule NAME. Its tasks are kept."""
-
-    async def work(client: Client) -> int:
-        await client.delete_schedule(name)
-        print_row({"name": name, "change": "deleted"}, wants_json=wants_json)
-        return 0
-
-    return with_client(url, patience, work)
+    await client.delete_schedule(name)
+    print_row({"name": name, "change": "deleted"}, wants_json=wants_json)
+    return 0
 
 
 @schedules.command()
@@ -162,13 +160,3 @@ def _row(schedule: types.Schedule) -> Object:
         "last_at": last and last["at"],
         "last_status": last and last["status"],
     }
-
-
-def _print(
-    call: Callable[[Client], Awaitable[Row]], url: str, patience: float, *, wants_json: bool
-) -> int:
-    async def work(client: Client) -> int:
-        print_object(await call(client), wants_json=wants_json)
-        return 0
-
-    return with_client(url, patience, work)

@@ -10,9 +10,9 @@ import click
 from quorate.client.calls import PAGE_LIMIT
 from quorate.client.client import Client
 from quorate.gateway.statistics.window import RANGES
-from quorate.node.commands.calls import with_client
+from quorate.node.commands.calls import client_command
 from quorate.node.commands.listings import limit_options, note_more_groups
-from quorate.node.commands.options import client_options, combine
+from quorate.node.commands.options import combine
 from quorate.node.commands.output import Row, print_table
 from quorate.node.commands.repeats import Filter
 from quorate.runtime.terminal import echo
@@ -37,50 +37,38 @@ _selecting = combine(
 @click.command()
 @_selecting
 @limit_options("types", default=100, most=PAGE_LIMIT)
-@client_options
-def types(
-    *, name: str | None, url: str, patience: float, wants_json: bool, **selection: Any
-) -> int:
+@client_command
+async def types(client: Client, *, name: str | None, wants_json: bool, **selection: Any) -> int:
     """List the busiest task types, and what has changed with their newest code version.
 
     With NAME, list the code versions of that type. `wait` and `run` are medians. The failure rate
     counts attempts, also those that were retried. `refused_starts` counts the runs whose data or
     saved steps were incompatible with the worker's code.
     """
-
-    async def work(client: Client) -> int:
-        answer = await client.type_statistics(name, **selection)
-        rows: Sequence[Row] = answer["types"]
-        columns = ["type", *FIGURES]
-        if name is not None and rows and not wants_json:
-            newest, *older = rows[0]["versions"] or rows
-            rows = [{**newest, "change": rows[0]["change"]}, *older]
-            columns[:1] = "code_version", "first_seen"
-        if any(row.get("change") for row in rows):
-            columns.append("change")
-        _print(answer, rows, columns, wants_json=wants_json)
-        _note_others(answer, len(answer["types"]), selection["limit"])
-        return 0
-
-    return with_client(url, patience, work)
+    answer = await client.type_statistics(name, **selection)
+    rows: Sequence[Row] = answer["types"]
+    columns = ["type", *FIGURES]
+    if name is not None and rows and not wants_json:
+        newest, *older = rows[0]["versions"] or rows
+        rows = [{**newest, "change": rows[0]["change"]}, *older]
+        columns[:1] = "code_version", "first_seen"
+    if any(row.get("change") for row in rows):
+        columns.append("change")
+    _print(answer, rows, columns, wants_json=wants_json)
+    _note_others(answer, len(answer["types"]), selection["limit"])
+    return 0
 
 
 @click.command("list", short_help="List the busiest, or show one. This is the default command.")
 @_selecting
 @limit_options("tenants", default=100, most=PAGE_LIMIT)
-@client_options
-def tenants(
-    *, name: str | None, url: str, patience: float, wants_json: bool, **selection: Any
-) -> int:
+@client_command
+async def tenants(client: Client, *, name: str | None, wants_json: bool, **selection: Any) -> int:
     """List the busiest tenants, or show the tenant NAME. `wait` and `run` are medians."""
-
-    async def work(client: Client) -> int:
-        answer = await client.tenant_statistics(name, **selection)
-        _print(answer, answer["tenants"], ("tenant", *FIGURES), wants_json=wants_json)
-        _note_others(answer, len(answer["tenants"]), selection["limit"])
-        return 0
-
-    return with_client(url, patience, work)
+    answer = await client.tenant_statistics(name, **selection)
+    _print(answer, answer["tenants"], ("tenant", *FIGURES), wants_json=wants_json)
+    _note_others(answer, len(answer["tenants"]), selection["limit"])
+    return 0
 
 
 def _print(answer: Row, rows: Sequence[Row], columns: Sequence[str], *, wants_json: bool) -> None:

@@ -13,6 +13,7 @@ from quorate.client.store import Entry
 from quorate.cluster.state_machine.store.commands import TTL_SECONDS_MAX
 from quorate.node.commands.calls import (
     ListGroup,
+    client_command,
     cluster_name,
     confirm,
     hand_down,
@@ -57,22 +58,18 @@ def store(context: click.Context, *, url: str, patience: float, wants_json: bool
 @store.command("keys")
 @click.argument("bucket")
 @click.option("--prefix", cls=Filter, default="", help="Only keys that begin with this text.")
-@client_options
-def list_keys(*, bucket: str, prefix: str, url: str, patience: float, wants_json: bool) -> int:
+@client_command
+async def list_keys(client: Client, *, bucket: str, prefix: str, wants_json: bool) -> int:
     """List the keys of BUCKET with their values."""
-
-    async def work(client: Client) -> int:
-        rows = []
-        async for entry in client.bucket(bucket).entries(prefix):
-            if wants_json:
-                echo(as_json(_fields(entry)))
-            else:
-                value = truncated(as_json(entry.value), VALUE_CHARACTERS_MAX)
-                rows.append(_fields(entry) | {"value": value})
-        print_table(rows, COLUMNS, wants_json=wants_json)
-        return 0
-
-    return with_client(url, patience, work)
+    rows = []
+    async for entry in client.bucket(bucket).entries(prefix):
+        if wants_json:
+            echo(as_json(_fields(entry)))
+        else:
+            value = truncated(as_json(entry.value), VALUE_CHARACTERS_MAX)
+            rows.append(_fields(entry) | {"value": value})
+    print_table(rows, COLUMNS, wants_json=wants_json)
+    return 0
 
 
 @store.command()
@@ -85,18 +82,14 @@ def list_keys(*, bucket: str, prefix: str, url: str, patience: float, wants_json
     metavar="SECONDS",
     help="Wait for a missing key.",
 )
-@client_options
-def get(*, bucket: str, key: str, wait: float, url: str, patience: float, wants_json: bool) -> int:
+@client_command
+async def get(client: Client, *, bucket: str, key: str, wait: float, wants_json: bool) -> int:
     """Print the value of KEY as JSON. With --json, print its version and options too."""
-
-    async def work(client: Client) -> int:
-        entry = await client.bucket(bucket).get(key, wait=wait)
-        if entry is None:
-            return _failed(f"there is no key {key} in {bucket}")
-        echo(as_json(_fields(entry) if wants_json else entry.value))
-        return 0
-
-    return with_client(url, patience, work)
+    entry = await client.bucket(bucket).get(key, wait=wait)
+    if entry is None:
+        return _failed(f"there is no key {key} in {bucket}")
+    echo(as_json(_fields(entry) if wants_json else entry.value))
+    return 0
 
 
 @store.command()
@@ -136,20 +129,16 @@ def put(
 @click.argument("bucket")
 @click.argument("key")
 @version_option
-@client_options
-def delete(
-    *, bucket: str, key: str, if_version: int | None, url: str, patience: float, wants_json: bool
+@client_command
+async def delete(
+    client: Client, *, bucket: str, key: str, if_version: int | None, wants_json: bool
 ) -> int:
     """Delete KEY."""
-
-    async def work(client: Client) -> int:
-        if not await client.bucket(bucket).delete(key, if_version=if_version):
-            version = "" if if_version is None else f" with version {if_version}"
-            return _failed(f"there is no key {key}{version} in {bucket}")
-        print_row({"key": key, "change": "deleted"}, wants_json=wants_json)
-        return 0
-
-    return with_client(url, patience, work)
+    if not await client.bucket(bucket).delete(key, if_version=if_version):
+        version = "" if if_version is None else f" with version {if_version}"
+        return _failed(f"there is no key {key}{version} in {bucket}")
+    print_row({"key": key, "change": "deleted"}, wants_json=wants_json)
+    return 0
 
 
 @store.command()
@@ -172,19 +161,13 @@ def clear(*, bucket: str, yes: bool, url: str, patience: float, wants_json: bool
 @store.command()
 @click.argument("bucket")
 @click.argument("keys", metavar="KEY...", nargs=-1, required=True)
-@client_options
-def watch(
-    *, bucket: str, keys: tuple[str, ...], url: str, patience: float, wants_json: bool
-) -> int:
+@client_command
+async def watch(client: Client, *, bucket: str, keys: tuple[str, ...], wants_json: bool) -> int:
     """Print each KEY now, and again when it changes."""
-
-    async def work(client: Client) -> int:
-        async for entry in client.bucket(bucket).watch(*keys):
-            value = f"{entry.version}  {as_json(entry.value)}" if entry.version else "missing"
-            echo(as_json(_fields(entry)) if wants_json else f"{entry.key}  {value}")
-        return 0
-
-    return with_client(url, patience, work)
+    async for entry in client.bucket(bucket).watch(*keys):
+        value = f"{entry.version}  {as_json(entry.value)}" if entry.version else "missing"
+        echo(as_json(_fields(entry)) if wants_json else f"{entry.key}  {value}")
+    return 0
 
 
 def _fields(entry: Entry) -> Object:

@@ -7,7 +7,7 @@ from itertools import count, islice
 import click
 
 from quorate.client.client import Client
-from quorate.node.commands.calls import with_client
+from quorate.node.commands.calls import client_command, with_client
 from quorate.node.commands.options import client_options, json_value
 from quorate.node.commands.output import as_json
 from quorate.runtime.terminal import echo
@@ -37,21 +37,15 @@ def publish(*, topic: str, data: str | None, url: str, patience: float, wants_js
 @click.command("subscribe")
 @click.argument("prefix", default="")
 @click.option("--limit", type=click.IntRange(1, 1 << 53), help="Exit after this many messages.")
-@client_options
-def subscribe(
-    *, prefix: str, limit: int | None, url: str, patience: float, wants_json: bool
-) -> int:
+@client_command
+async def subscribe(client: Client, *, prefix: str, limit: int | None, wants_json: bool) -> int:
     """Print the new messages of all topics that begin with PREFIX, one per line."""
-
-    async def work(client: Client) -> int:
-        messages = await client.subscribe(
-            prefix, on_gap=lambda: echo("quorate: messages may be missing here", err=True)
-        )
-        echo("quorate: waiting for messages", err=True)
-        for _ in islice(count(), limit):
-            message = await anext(messages)
-            topic, data = message
-            echo(as_json(message._asdict()) if wants_json else f"{topic} {as_json(data)}")
-        return 0
-
-    return with_client(url, patience, work)
+    messages = await client.subscribe(
+        prefix, on_gap=lambda: echo("quorate: messages may be missing here", err=True)
+    )
+    echo("quorate: waiting for messages", err=True)
+    for _ in islice(count(), limit):
+        message = await anext(messages)
+        topic, data = message
+        echo(as_json(message._asdict()) if wants_json else f"{topic} {as_json(data)}")
+    return 0

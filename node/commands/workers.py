@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from quorate.client.client import Client
-from quorate.node.commands.calls import ListGroup, hand_down, with_client
+from quorate.node.commands.calls import ListGroup, client_command, hand_down, with_client
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json, print_table
 from quorate.runtime.terminal import echo
@@ -40,18 +40,14 @@ def workers(
 
 @workers.command()
 @click.argument("worker_id", metavar="ID")
-@client_options
-def drain(*, worker_id: str, url: str, patience: float, wants_json: bool) -> int:
+@client_command
+async def drain(client: Client, *, worker_id: str, wants_json: bool) -> int:
     """Give the worker with this ID no new tasks. It finishes its running tasks."""
-
-    async def work(client: Client) -> int:
-        running = (await client.drain(worker_id))["current_tasks"]
-        if wants_json:
-            echo(as_json({"id": worker_id, "current_tasks": running}))
-            return 0
-        count = len(running)
-        tasks = "1 task" if count == 1 else f"{count} tasks"
-        echo(f"{worker_id} gets no new tasks; {tasks} still running")
+    running = (await client.drain(worker_id))["current_tasks"]
+    if wants_json:
+        echo(as_json({"id": worker_id, "current_tasks": running}))
         return 0
-
-    return with_client(url, patience, work)
+    count = len(running)
+    tasks = "1 task" if count == 1 else f"{count} tasks"
+    echo(f"{worker_id} gets no new tasks; {tasks} still running")
+    return 0

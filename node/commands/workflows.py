@@ -13,7 +13,7 @@ from quorate.client.client import Client
 from quorate.client.failover import Object
 from quorate.client.submissions import Submission
 from quorate.cluster.state_machine.step_values import BEGUN_PREFIX, DEPENDENCY_PREFIX
-from quorate.node.commands.calls import LOOKUPS_MAX, task_if_known, with_client
+from quorate.node.commands.calls import LOOKUPS_MAX, client_command, task_if_known, with_client
 from quorate.node.commands.listings import limit_options, note_more_groups
 from quorate.node.commands.options import client_options, json_value
 from quorate.node.commands.output import Row, as_json, print_table, truncated
@@ -36,27 +36,23 @@ DETAIL_CHARACTERS_MAX = 100
 @click.option("--queue", cls=Filter, help="Only tasks in this queue.")
 @click.option("--type", cls=Filter, help="Only tasks of this type.")
 @limit_options("groups", default=100, most=PAGE_LIMIT)
-@client_options
-def list_waits(*, url: str, patience: float, wants_json: bool, **selection: Any) -> int:
+@client_command
+async def list_waits(client: Client, *, wants_json: bool, **selection: Any) -> int:
     """Count the blocked tasks of each type by the step at which they wait.
 
     The largest group comes first. The task `first_task_id` has waited longest, since `first_at`.
     The next of the waits ends by itself at `until`.
     """
-
-    async def work(client: Client) -> int:
-        answer = await client.waits(**selection)
-        waits = answer["waits"]
-        if waits or wants_json:
-            print_table(waits, WAIT_COLUMNS, least_first=WAIT_LEAST_FIRST, wants_json=wants_json)
-        else:
-            echo("no workflow is blocked")
-        if answer["others"]:
-            advice = "add a filter, or list the tasks with `quorate tasks --status blocked --all`"
-            note_more_groups(len(waits), tasks=answer["others"], otherwise=advice)
-        return 0
-
-    return with_client(url, patience, work)
+    answer = await client.waits(**selection)
+    waits = answer["waits"]
+    if waits or wants_json:
+        print_table(waits, WAIT_COLUMNS, least_first=WAIT_LEAST_FIRST, wants_json=wants_json)
+    else:
+        echo("no workflow is blocked")
+    if answer["others"]:
+        advice = "add a filter, or list the tasks with `quorate tasks --status blocked --all`"
+        note_more_groups(len(waits), tasks=answer["others"], otherwise=advice)
+    return 0
 
 
 @click.command("signal")
