@@ -27,25 +27,25 @@ class Planted(NamedTuple):
     patch: Patch
     # A workload profile that exposes the bug quickly, or None if runs without a profile find it.
     profile: str | None
-
-    @property
-    def group(self) -> str:
-        """The name of its file in `bugs`, or of its folder in `workloads`."""
-        if isinstance(self.patch, partial):  # It does not know the module that has made it.
-            return str(self.profile)
-        return self.patch.__module__.split(".")[4].replace("_", "-")
+    # The name of its file in `bugs`, or of its folder in `workloads`. Empty outside the catalogue.
+    group: str = ""
 
 
 PLANTED: dict[str, Planted] = {}
 
 
-def planted(name: str, removes: str, *, profile: str | None = None) -> Callable[[Patch], Patch]:
-    """Return a decorator that adds a patch function to the catalogue, under a new *name*."""
+def planted(
+    name: str, removes: str, *, profile: str | None = None, group: str | None = None
+) -> Callable[[Patch], Patch]:
+    """Return a decorator that adds a patch function to the catalogue, under a new *name*.
+
+    The *group* defaults to that of the module in which the patch function is defined.
+    """
 
     def enter(patch: Patch) -> Patch:
         if name in PLANTED:
             raise ValueError(f"two planted bugs have the name {name!r}")
-        PLANTED[name] = Planted(name, removes, patch, profile)
+        PLANTED[name] = Planted(name, removes, patch, profile, group or _group_of(patch))
         return patch
 
     return enter
@@ -101,6 +101,11 @@ def skip_sections(stack: ExitStack, name: str) -> None:
 def constant(value: Any) -> Callable[[Any], Any]:
     """Return an argument for `replace` that makes the replaced function always return *value*."""
     return lambda _original: lambda *_args, **_named: value
+
+
+def _group_of(patch: Patch) -> str:
+    _package, group, *_ = patch.__module__.removeprefix("quorate.chaos.simulation.").split(".")
+    return group.replace("_", "-")
 
 
 def _check_interpreted() -> None:

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
+from quorate.chaos import simulation
 from quorate.chaos.simulation.bugs.catalogue import bugs
 from quorate.chaos.simulation.bugs.patching import planted
 from quorate.chaos.simulation.campaign import seeds_until_caught
@@ -29,6 +32,15 @@ def test_a_second_bug_with_the_same_name_is_refused() -> None:
         planted("gaps-hidden", removes="another rule")(lambda _stack: None)
 
     assert bugs()["gaps-hidden"] is first
+
+
+def test_a_bug_is_in_the_group_that_plants_it() -> None:
+    root = Path(simulation.__file__).parent
+
+    for bug in bugs().values():
+        name = bug.group.replace("-", "_")
+        files = [*root.glob(f"bugs/{name}.py"), *root.glob(f"workloads/{name}/*bugs.py")]
+        assert any(f'"{bug.name}"' in file.read_text() for file in files), bug.name
 
 
 def test_a_bug_is_looked_for_under_a_theme_that_exists() -> None:

@@ -14,8 +14,8 @@ from quorate.cluster.state_machine.workflows.records import Deletion
 
 PROFILE = "pruning"
 
-bug_in = partial(workflows.bug_in, profile=PROFILE)
-skip_bug = partial(workflows.skip_bug, profile=PROFILE)
+bug_in = partial(workflows.bug_in, profile=PROFILE, group="descendants")
+skip_bug = partial(workflows.skip_bug, profile=PROFILE, group="descendants")
 
 # Bulk actions.
 

@@ -128,4 +128,4 @@ _BUGS: tuple[tuple[str, str, Patch], ...] = (
     ),
 )
 for _name, _rule, _patch in _BUGS:
-    planted(_name, _rule, profile="uploads")(_patch)
+    planted(_name, _rule, profile="uploads", group="uploads")(_patch)

@@ -59,17 +59,19 @@ from quorate.cluster.state_machine.workflows import (
 from quorate.cluster.state_machine.workflows.commands import AddSteps, Restart, Signal, Suspend
 
 PROFILE = "workflows"
+GROUP = "workflows"  # Another workload that uses `bug_in` or `skip_bug` passes its own group.
 
 _Wrapper = Callable[..., Any]  # Gets the original function, and then that function's arguments.
 
 
 def bug_in(
-    owner: Any, function: str, name: str, removes: str, profile: str = PROFILE
+    owner: Any, function: str, name: str, removes: str, profile: str = PROFILE, group: str = GROUP
 ) -> Callable[[_Wrapper], _Wrapper]:
     """Return a decorator that plants a wrapper around a *function* of a module or a class."""
 
     def enter(wrapper: _Wrapper) -> _Wrapper:
-        planted(name, removes, profile=profile)(lambda stack: wrap(stack, owner, function, wrapper))
+        register = planted(name, removes, profile=profile, group=group)
+        register(lambda stack: wrap(stack, owner, function, wrapper))
         return wrapper
 
     return enter
@@ -87,9 +89,11 @@ def handler_bug(
     return enter
 
 
-def skip_bug(owner: Any, function: str, name: str, removes: str, profile: str = PROFILE) -> None:
+def skip_bug(
+    owner: Any, function: str, name: str, removes: str, profile: str = PROFILE, group: str = GROUP
+) -> None:
     """Plant a bug that skips a *function*: it does nothing, and returns None."""
-    bug_in(owner, function, name, removes, profile)(lambda *_args, **_kwargs: None)
+    bug_in(owner, function, name, removes, profile, group)(lambda *_args, **_kwargs: None)
 
 
 def field_bug(
