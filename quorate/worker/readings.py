@@ -39,7 +39,7 @@ _SINGLE_VALUES = (
     *(NoneType, str, bytes, int, float, Decimal, Enum),
     *(date, time, timedelta, UUID, PurePath),
 )
-_UNTYPED = (Any, object, Parameter.empty)
+_ANY = (Any, object, Parameter.empty)
 _MENTIONS_CONTEXT = re.compile(r"context|ctx", re.IGNORECASE)
 
 log = logging.getLogger(__name__)
@@ -180,9 +180,7 @@ class Reading:
         if self._main is None or self.only:
             return self._main
         hint = self.annotation_of(self._main).hint
-        return (
-            self._main if self._required and hint not in _UNTYPED and may_be_object(hint) else None
-        )
+        return self._main if self._required and hint not in _ANY and may_be_object(hint) else None
 
     def _needed_by_position(self, wrapper: Signature, count: int, kwargs: Arguments) -> list[str]:
         """The fewest of *kwargs* that must follow *count* arguments for *wrapper* to take the call.
@@ -285,7 +283,7 @@ class Reading:
             return False
         if not (has_object or _admits(annotation, data)):
             return False
-        may_fit = may_be_object(annotation.hint) if has_object else annotation.hint in _UNTYPED
+        may_fit = may_be_object(annotation.hint) if has_object else annotation.hint in _ANY
         if may_fit and not declares_key(annotation.shape, only):
             text = annotation.note(
                 f'gets all of the data {{"{only}": …}}. If it should get the member, send only the'
@@ -306,9 +304,7 @@ class Reading:
         if data is None:
             return bool(self._required) and NoneType in get_args(hint)
         # Such a list is meant as arguments by position, and `Annotation` would let it pass.
-        takes_no_list = hint in (str, int, float, bool) or (
-            self.var_positional and hint in _UNTYPED
-        )
+        takes_no_list = hint in (str, int, float, bool) or (self.var_positional and hint in _ANY)
         return not (isinstance(data, list) and takes_no_list)
 
 
@@ -359,9 +355,8 @@ class TwoReadings:
         except Mismatch as error:
             if not self._is_open or self._first in kwargs:
                 raise
-            raise self._join_errors(
-                error, _mismatch(self._released.declared, args, kwargs)
-            ) from None
+            released_error = _mismatch(self._released.declared, args, kwargs)
+            raise self._join_errors(error, released_error) from None
         return self.encode_arguments(arguments)
 
     def encode_arguments(self, arguments: Arguments) -> Sent:

@@ -179,8 +179,9 @@ def _check_annotations(name: str, function: Callable[..., Any]) -> None:
                 )
             elif param.annotation is param.empty and _escapes_keyword(param.name):
                 warn(
-                    f"{name}: the parameter {param.name!r} gets the context, because its name begins"
-                    " with `_`. If it is for data, write @task(context=False); if not, context=True"
+                    f"{name}: the parameter {param.name!r} gets the context, because its name"
+                    " begins with `_`. If it is for data, write @task(context=False); if not,"
+                    " context=True"
                 )
         elif role != "context" and _CONTEXT_WORD.search(text):
             kinds = _kinds_of(param.annotation, function)

@@ -311,12 +311,10 @@ def options_of(handlers: Mapping[str, Handler[..., Any]]) -> dict[str, dict[str,
     return {type_: of_type for type_, of_type in options.items() if of_type}
 
 
-def check_options(
-    owner: str, options: Mapping[str, object], decorator_options: Sequence[str]
-) -> None:
-    """Raise `TypeError` for unknown options. *decorator_options* are for hints."""
+def check_options(owner: str, options: Mapping[str, object], extra_names: Sequence[str]) -> None:
+    """Raise `TypeError` for unknown options. *extra_names* are the decorator's, for hints."""
     if unknown := sorted(options.keys() - TaskOptions.__annotations__.keys()):
-        advice = _advice_for_options(unknown, decorator_options)
+        advice = _advice_for_options(unknown, extra_names)
         raise TypeError(f"unknown options for {owner}: {', '.join(unknown)}{advice}")
 
 

@@ -423,7 +423,7 @@ class _Runner(SessionDriver):
         """Return how many handlers still run without a lease. If there are too many, restart."""
         with self._lock:
             blocked = self._session.blocked
-            self._blocked.look(blocked)
+            self._blocked.update(blocked)
             if self._blocked.is_restart_due and not self._session.is_draining:
                 log.warning("too many slots are blocked: the worker restarts")
                 self.wants_restart = True

@@ -119,7 +119,7 @@ def on_threads():
     def on_event(role, frame, event, _argument):
         if event == "call" and (name := name_of(frame)):
             samples[-1][role, name] += 1
-        is_answer = event == "return" and frame.f_code.co_qualname == "WorkerConnection._on_answer"
+        is_answer = event == "return" and frame.f_code.co_qualname == "WorkerConnection._on_reply"
         if is_answer and frame.f_locals["ask"].name == "complete":
             answered.release()
 

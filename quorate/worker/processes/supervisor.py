@@ -127,9 +127,8 @@ class _Supervisor:
     async def _stop(self, child: Child) -> None:
         if self._stopping.is_set():
             systemd.ask_for_time(self._stop_seconds)
-        if not await unless_set(
-            self._second_signal, child.stop(timeout_seconds=self._stop_seconds)
-        ):
+        stopping = child.stop(timeout_seconds=self._stop_seconds)
+        if not await unless_set(self._second_signal, stopping):
             await child.kill()
         status = await _wait(child)
         if status not in {0, -signal.SIGTERM}:  # That signal ends a worker that still imports.

@@ -38,10 +38,7 @@ TICK_SECONDS = 0.25  # The interval between calls of `Session.tick`.
 STALL_SECONDS = 1.0  # So long without a tick is a stall.
 _INVALID = 422
 _FULL = 429
-_FAILED = 500
-_FAILOVER_STATUS_MIN = (
-    500  # Calls that get this status or a higher one are repeated on another node.
-)
+_FAILED = 500  # Calls that get this status or a higher one are repeated on another node.
 _SESSION_OVER = frozenset({"worker_unknown", "worker_lost"})
 
 
@@ -199,9 +196,7 @@ class Session:
         """Handle the response to a call. If there was no response, *status* is 503."""
         if ask.connection != self.calls.connection or not self.calls.is_connected:
             return
-        if status >= _FAILOVER_STATUS_MIN and not (
-            status == _FAILED and self.leases.breaks_nodes(ask)
-        ):
+        if status >= _FAILED and not (status == _FAILED and self.leases.breaks_nodes(ask)):
             self.calls.actions.append(MoveOn(value.get("detail", f"HTTP status {status}")))
         elif status == _FULL and ask.name != "progress":
             self._ask_again(ask)

@@ -87,7 +87,7 @@ def name_that_begins_at(url: str, urls: tuple[str, ...]) -> str:
     """Find a worker name that makes the worker try *url* before the other *urls*."""
 
     class Deaf:
-        on_open = on_closed = on_pushed = on_answer = lambda *_: None
+        on_open = on_closed = on_pushed = on_reply = lambda *_: None
 
     names = (f"worker{number}" for number in range(1_000))
     return next(

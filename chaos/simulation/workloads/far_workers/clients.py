@@ -116,7 +116,7 @@ class FarWorker(Client):
         for reply in ({"heartbeat_seconds": self._interval_seconds}, {"arriving_after": True}):
             ask = session.take_actions()[-1]
             assert isinstance(ask, Ask)
-            session.answered(ask, 200, reply)
+            session.replied(ask, 200, reply)
         return session
 
     async def _beat(self, link: _Link, replica: Replica) -> None:
