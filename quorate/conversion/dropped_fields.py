@@ -62,7 +62,7 @@ def drops_key(shape: Shape | None, key: str) -> bool:
         return bool(options) and all(drops_key(option, key) for option in options)
     if not isinstance(shape, Record) or has_custom_init(shape):
         return False
-    return not (shape.is_root or handles_unknown_keys(shape) or declares_key(shape, key))
+    return not (shape.is_root or handles_extra_keys(shape) or declares_key(shape, key))
 
 
 def _dropped(shape: Shape, value: Any) -> Iterator[Dropped]:
@@ -88,7 +88,7 @@ def may_take(shape: Shape, value: Any) -> bool:
     """Whether the plain *value* has the tags and the required fields of the type."""
     if not shape.may_be(value):
         return False
-    if not isinstance(shape, Record) or shape.is_root or handles_unknown_keys(shape):
+    if not isinstance(shape, Record) or shape.is_root or handles_extra_keys(shape):
         return True
     required = (member for member, _ in _members(shape) if member.is_required)
     return all(
@@ -98,7 +98,7 @@ def may_take(shape: Shape, value: Any) -> bool:
 
 
 def _of_record(record: Record, value: Any) -> Iterator[Dropped]:
-    if handles_unknown_keys(record):
+    if handles_extra_keys(record):
         return
     if record.is_root:
         yield from _dropped(record.members[0][1], value)
@@ -116,7 +116,7 @@ def _of_object(record: Record | Items, value: dict[Any, Any]) -> Iterator[Droppe
 
 
 @lru_cache(maxsize=4_096)
-def handles_unknown_keys(record: Record) -> bool:
+def handles_extra_keys(record: Record) -> bool:
     """Whether the class keeps unknown fields, or has code that may read or write them."""
     if config_of(record.kind).get("extra") == "allow":
         return True

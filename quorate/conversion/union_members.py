@@ -13,7 +13,7 @@ from functools import lru_cache
 from typing import Any, NamedTuple, get_args
 
 from quorate.conversion.dropped_fields import (
-    handles_unknown_keys,
+    handles_extra_keys,
     has_custom_init,
     may_take,
     shapes_by_key,
@@ -100,7 +100,7 @@ def _in_object(options: list[Shape], data: dict[str, Any], value: Any) -> Iterat
                 yield from doubts(inner, *pair)
         return
     chosen = min(held, key=lambda record: len(record.members))
-    if handles_unknown_keys(chosen) or has_custom_init(chosen):
+    if handles_extra_keys(chosen) or has_custom_init(chosen):
         return
     chosen_shapes = shapes_by_key(chosen)
     if not data.keys() <= chosen_shapes.keys():

@@ -30,7 +30,7 @@ class Changed(Exception):
 class Shape:
     """A type that says nothing about its values, such as `Any`. Subclasses are the other types."""
 
-    has_own_keys = False  # Whether pydantic chooses the keys of its plain form.
+    has_pydantic_keys = False  # Whether pydantic chooses the keys of its plain form.
 
     def __init__(self, hint: Any) -> None:
         self.hint = hint
@@ -60,7 +60,7 @@ class Shape:
     @cached_property
     def has_models(self) -> bool:
         """Whether `trimmed` can change any data."""
-        return any(shape.has_own_keys for shape in self.walk())
+        return any(shape.has_pydantic_keys for shape in self.walk())
 
     @property
     def is_irregular(self) -> bool:

@@ -39,7 +39,7 @@ class Record(Composite):
         super().__init__(hint, shape_of)
         self.is_pydantic = hasattr(self.kind, "__pydantic_serializer__")
         self.is_dict = is_typed_dict(self.kind)
-        self.has_own_keys = self.is_pydantic or shape_of.alias_generator is not None
+        self.has_pydantic_keys = self.is_pydantic or shape_of.alias_generator is not None
         self._class: Any = dict if self.is_dict else self.kind
         self.is_model = is_model(self.kind)
         self.is_root = getattr(self.kind, "__pydantic_root_model__", False)

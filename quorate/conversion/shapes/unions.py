@@ -99,7 +99,7 @@ class Choice(Composite):
         records = [shape for shape in options if isinstance(shape, Record) and shape.knows(data)]
         # A dataclass that gets its aliases from the model around it cannot be tried alone.
         # Pydantic also reads an object as a NamedTuple.
-        is_untried = any(shape.has_own_keys and not shape.is_pydantic for shape in records)
+        is_untried = any(shape.has_pydantic_keys and not shape.is_pydantic for shape in records)
         has_tuple = any(hasattr(shape.hint, "_fields") for shape in self.options)
         if (len(records) > 1 and (is_untried or not found)) or (is_untried and has_tuple):
             raise ValueError("several classes of the union have these fields")
