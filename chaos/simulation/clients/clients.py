@@ -110,10 +110,10 @@ class Client(Caller):
         proposed = self.as_proposed(command)
         lingers = isinstance(command, Complete | CompleteBatch)  # As if nothing waited for it.
 
-        async def propose(replica: Replica) -> Any:
+        async def operation(replica: Replica) -> Any:
             return await replica.propose_nowait(proposed, may_linger=lingers)
 
-        return await self._carry_out(attempt, node, propose)
+        return await self._carry_out(attempt, node, operation)
 
     def as_proposed(self, command: Command[Any]) -> Command[Any]:
         """The form in which *command* is sent. It must have the same effect."""
@@ -134,6 +134,10 @@ class Client(Caller):
                 break
             await self.rest(0.2)
         return attempt
+
+    async def propose(self, command: Command[Any]) -> Attempt:
+        """Like `write_until_known`, for a command that does not contain the attempt's tag."""
+        return await self.write_until_known(lambda _tag: command)
 
     async def read(self, query: Query[Any], *, kind: RequestKind = RequestKind.READ) -> Attempt:
         """Send a query to a random node."""

@@ -46,27 +46,26 @@ class Steward(Client):
     async def _pause(self) -> None:
         queue = self.rng.choice(QUEUES)
         self._paused.append(queue)
-        await self.write_until_known(lambda _tag: PauseQueue(queue))
+        await self.propose(PauseQueue(queue))
 
     async def _resume(self) -> None:
         queue = self._paused.pop()
-        await self.write_until_known(lambda _tag: ResumeQueue(queue))
+        await self.propose(ResumeQueue(queue))
 
     async def _purge(self) -> None:
         operation, queue = self._operation(), self.rng.choice(QUEUES)
-        await self.write_until_known(lambda _tag: PurgeQueue(operation, queue))
+        await self.propose(PurgeQueue(operation, queue))
 
     async def _retry_dead(self) -> None:
         operation, queue = self._operation(), self.rng.choice((None, *QUEUES))
-        await self.write_until_known(lambda _tag: RetryDead(operation, queue))
+        await self.propose(RetryDead(operation, queue))
 
     async def _retry_checked(self) -> None:
         """Retry the dead letters of a while ago, as a node does after checking them for a token."""
         reach = await self._answer(CountReach(OperationKind.RETRY))
         if reach is not None and self.knows(CHILD_RETRIES_FROM):
             await self.rest(self.plan.pause_seconds)
-            command = RetryDead(self._operation(), ended_by=reach.arrival)
-            await self.write_until_known(lambda _tag: command)
+            await self.propose(RetryDead(self._operation(), ended_by=reach.arrival))
 
     async def _act_on_tasks(self) -> None:
         operation, action = self._operation(), self.rng.choice(ACTIONS)
@@ -75,27 +74,27 @@ class Steward(Client):
             queue=self.rng.choice(QUEUES),
             text=MARK if self.plan.body_bytes else None,
         )
-        await self.write_until_known(lambda _tag: ActOnTasks(operation, action, wanted))
+        await self.propose(ActOnTasks(operation, action, wanted))
 
     async def _remove_dead(self) -> None:
         page = await self._answer(ListDead(limit=10))
         if page is not None and page.tasks:
             task_id = self.rng.choice(page.tasks).id
-            await self.write_until_known(lambda _tag: RemoveDead(task_id))
+            await self.propose(RemoveDead(task_id))
 
     async def _drain(self) -> None:
         page = await self._answer(ListWorkers())
         active = [w.id for w in page.workers if w.status is WorkerStatus.ACTIVE] if page else []
         if active:
             worker_id = self.rng.choice(active)
-            await self.write_until_known(lambda _tag: Drain(worker_id))
+            await self.propose(Drain(worker_id))
 
     async def _touch_a_task(self) -> None:
         page = await self._answer(ListTasks(limit=10))
         if page is not None and page.tasks:
             acts = (Cancel, Retry, DeleteTask) if self.knows(4) else (Cancel, Retry)
             task_id, act = self.rng.choice(page.tasks).id, self.rng.choice(acts)
-            await self.write_until_known(lambda _tag: act(task_id))
+            await self.propose(act(task_id))
 
     async def _answer(self, query: Query[Any]) -> Any:
         """Send *query* to a random node; return its answer, or None if the request failed."""

@@ -102,7 +102,7 @@ class Worker(Client):
             if _is_over(heartbeat):
                 return
             if isinstance(heartbeat.value, Renewed) and heartbeat.value.drain:
-                await self.write_until_known(lambda _tag: Leave(worker_id))
+                await self.propose(Leave(worker_id))
                 return
             if heartbeat.outcome is not Outcome.OK:
                 home = self.pick()  # The worker connects to another node.
@@ -159,7 +159,7 @@ class Worker(Client):
         """Set the options of the task types, as a worker does after a deployment."""
         options = tuple(TypeOptions(type_, self.rng.choice(QUEUES)) for type_ in TYPES)
         stated = options[self.rng.choice((0, 0, 0, 1)) :]
-        await self.write_until_known(lambda _tag: SetTypeOptions(TYPES, stated))
+        await self.propose(SetTypeOptions(TYPES, stated))
 
     async def _heartbeat(
         self, worker_id: str, leases: tuple[Lease, ...], home: SimulatedNode

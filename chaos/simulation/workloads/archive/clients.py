@@ -85,10 +85,10 @@ class Historian(Submitter):
             await self._read_rows(task.id)
         await self._send((task,))
         if rng.random() < 0.5:
-            await self._propose(Cancel(task.id))
+            await self.propose(Cancel(task.id))
 
     async def _expire_keys(self) -> None:
-        await self._propose(SetKeyRetention(2_000))  # The leader soon restores its own setting.
+        await self.propose(SetKeyRetention(2_000))  # The leader soon restores its own setting.
 
     def _new_id(self) -> str:
         random_id = str(UUID(int=self.rng.getrandbits(128), version=4))
@@ -107,7 +107,7 @@ class Historian(Submitter):
             await self._read_rows(task.id)
         remove = self.rng.choice((RemoveDead, DeleteTask))
         if kind := self.rng.choice((None, None, None, Retry, Retry, Cancel, remove)):
-            await self._propose(kind(task.id))
+            await self.propose(kind(task.id))
         else:
             await self._send((task,))
 
@@ -133,7 +133,7 @@ class Historian(Submitter):
         rng, name = self.rng, f"{self.name}-{next(self._operations)}"
         task_filter = TaskFilter(queue=rng.choice(QUEUES), meta=rng.choice(_LABELS))
         action = rng.choice((OperationKind.RETRY, OperationKind.DELETE))
-        await self._propose(ActOnTasks(name, action, task_filter))
+        await self.propose(ActOnTasks(name, action, task_filter))
 
     async def _repeat_removal(self) -> None:
         removals = [
@@ -145,7 +145,4 @@ class Historian(Submitter):
             if isinstance(command, RemoveArchived)
         ]
         if removals:
-            await self._propose(self.rng.choice(removals))
-
-    async def _propose(self, command: Command[Any]) -> None:
-        await self.write_until_known(lambda _tag: command)
+            await self.propose(self.rng.choice(removals))

@@ -28,13 +28,10 @@ class Auditor(Client):
         while True:
             await self.rest(self.plan.pause_seconds)
             if self.knows(AUDIT_FROM):
-                await self._send(self._draw())
+                await self.propose(self._draw())
                 await self.read(ReadTrail(5))
             if self.knows(MESSAGES_FROM) and self.rng.random() < 0.2:
                 await self.write(_message)
-
-    async def _send(self, command: Command[Any]) -> None:
-        await self.write_until_known(lambda _tag: command)
 
     def _draw(self) -> Command[Any]:
         rng = self.rng

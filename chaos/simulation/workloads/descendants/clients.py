@@ -43,14 +43,14 @@ class Pruner(Client):
         name = f"{self.name}-at-{len(self.history.attempts)}"
         if added.steps[0].compensates:
             task_filter = TaskFilter(queue=added.tasks[0].spec.queue)
-            await self._send(ActOnTasks(name, OperationKind.CANCEL, task_filter))
+            await self.propose(ActOnTasks(name, OperationKind.CANCEL, task_filter))
             return
         task = (await self.read(GetTask(added.task_id), kind=RequestKind.STALE)).value
         parent = task and task.extras and task.extras.parent
         if parent and self.rng.random() < 0.5:
-            await self._send(DeleteTask(parent, descendants_in=_EVERYWHERE))
+            await self.propose(DeleteTask(parent, descendants_in=_EVERYWHERE))
         elif self.rng.random() < 0.1:
-            await self._send(ActOnTasks(name, OperationKind.CANCEL, TaskFilter()))
+            await self.propose(ActOnTasks(name, OperationKind.CANCEL, TaskFilter()))
 
     async def _prune(self) -> None:
         count = 0
@@ -58,7 +58,7 @@ class Pruner(Client):
             await self.rest(0.8)
             count += 1
             if self.knows(TREES_FROM) and (command := await self._choose(f"{self.name}-{count}")):
-                await self._send(command)
+                await self.propose(command)
 
     async def _choose(self, name: str) -> Command[Any] | None:
         rng = self.rng
@@ -80,6 +80,3 @@ class Pruner(Client):
         task = rng.choice(parents)
         is_dead = task.status is TaskStatus.FAILED and not task.spec.is_child
         return (RemoveDead if is_dead else DeleteTask)(task.id, descendants_in=queues)
-
-    async def _send(self, command: Command[Any]) -> None:
-        await self.write_until_known(lambda _tag: command)

@@ -41,7 +41,7 @@ class Dropper(Client):
         home = self.pick()
         register = partial(Register, worker_id, queues=(self.name,), types=(), tags=(), slots=1)
         await self.write_until_known(partial(register, node=home.name), node=home)
-        await self.write_until_known(lambda _tag: Offer(worker_id, 1, 1, is_standing=True))
+        await self.propose(Offer(worker_id, 1, 1, is_standing=True))
         is_over = False
         while not is_over:
             await asyncio.sleep(self.plan.lease_seconds / 2)

@@ -102,7 +102,7 @@ class FarWorker(Client):
                     if home.starts == starts:
                         await self.ask(home, partial(self._beat, link))
         link.is_closed = True
-        await self.write_until_known(lambda _tag: Leave(worker_id))
+        await self.propose(Leave(worker_id))
 
     @property
     def _interval_seconds(self) -> float:

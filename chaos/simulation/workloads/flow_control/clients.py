@@ -10,7 +10,6 @@ from typing import Any
 
 from quorate.chaos.simulation.clients.clients import LIMITS, QUEUES, TENANTS, Client
 from quorate.cluster.constants import DEFAULT_QUEUE
-from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.flow_control.commands import (
     DeleteLimit,
     ResumeLimit,
@@ -44,14 +43,14 @@ class LimitAdmin(Client):
         while not self.knows(FLOW_CONTROL_FROM):
             await self.rest(self.plan.pause_seconds)
         for name in LIMITS:
-            await self._send(SetLimit(name, self._limit()))
+            await self.propose(SetLimit(name, self._limit()))
         while True:
             await self.rest(5 * self.plan.pause_seconds)
             name, queue = self.rng.choice(LIMITS), self.rng.choice(QUEUES)
             commands = SetLimit(name, self._limit()), SetQueue(queue, self._queue(queue))
-            await self._send(self.rng.choice((*commands * 4, DeleteLimit(name))))
+            await self.propose(self.rng.choice((*commands * 4, DeleteLimit(name))))
             if self.plan.chosen_retries and self.knows(PAUSES_FROM):
-                await self._send(ResumeLimit(LIMITS[0], self.rng.choice((None, *TENANTS))))
+                await self.propose(ResumeLimit(LIMITS[0], self.rng.choice((None, *TENANTS))))
 
     async def _choose_names(self) -> None:
         while not self.knows(DUPLICATE_SCOPES_FROM):
@@ -59,12 +58,12 @@ class LimitAdmin(Client):
         while True:
             await self.rest(self.plan.pause_seconds)
             task = self._named_task()
-            await self._send(Submit((task,), visible=(task.spec.queue,)))
+            await self.propose(Submit((task,), visible=(task.spec.queue,)))
             if self.rng.random() < 0.3:
-                await self._send(Cancel(task.id))
+                await self.propose(Cancel(task.id))
             if self.rng.random() < 0.05:
                 # The leader soon restores its own setting, but the older keys are gone by then.
-                await self._send(SetKeyRetention(1_000))
+                await self.propose(SetKeyRetention(1_000))
 
     def _named_task(self) -> NewTask:
         self._tasks += 1
@@ -77,9 +76,6 @@ class LimitAdmin(Client):
         )
         task_id, queue = f"{self.name}-{self._tasks}", rng.choice(QUEUES)
         return NewTask.of(task_id, "echo", b"", "text/plain", queue=queue, delay_ms=500, **name)
-
-    async def _send(self, command: Command[Any]) -> None:
-        await self.write_until_known(lambda _tag: command)
 
     def _limit(self) -> LimitSettings:
         return LimitSettings(self.rng.choice((2, 3, None)), self._rate(), self.rng.random() < 0.3)

@@ -42,7 +42,7 @@ class Emitter(Worker):
     async def _send(self, batch: Emit | KeepLogs) -> None:
         for _ in range(2 if self.rng.random() < REPEATED else 1):
             await self.rest(self.rng.choice((0.02,) * 9 + (1.5,)))
-            await self.write_until_known(lambda _tag: batch)
+            await self.propose(batch)
 
 
 class Follower(Client):

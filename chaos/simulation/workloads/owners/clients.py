@@ -31,10 +31,7 @@ class Deployer(Client):
             await self.rest(self.plan.pause_seconds)
         while True:
             await self.rest(self.plan.pause_seconds)
-            await self._send(draw_change(self.rng))
-
-    async def _send(self, command: Command[Any]) -> None:
-        await self.write_until_known(lambda _tag: command)
+            await self.propose(draw_change(self.rng))
 
 
 def draw_change(rng: Random) -> Command[Any]:

@@ -41,7 +41,7 @@ class Prefetcher(Client):
         register = partial(Register, worker_id, queues=(worker_id,), types=(), tags=(), slots=1)
         await self.write_until_known(partial(register, node=home.name), node=home)
         offer = Offer(worker_id, 1, 1, is_standing=True, ahead=((TYPE, 3),), ahead_timeouts=True)
-        await self.write_until_known(lambda _tag: offer)
+        await self.propose(offer)
         while (held := await self.read(HeldLeases(worker_id))).outcome is Outcome.OK and held.value:
             fate = self.rng.choice(("completes", "completes", "hangs", "kills"))
             if fate == "kills":

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any
 
 from quorate.chaos.simulation.clients.clients import QUEUES, TYPES, Client
-from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.new_task import Policy, TaskSpec
 from quorate.cluster.state_machine.rule_versions import SCHEDULES_FROM
 from quorate.cluster.state_machine.schedules.commands import (
@@ -36,18 +34,15 @@ class ScheduleAdmin(Client):
         while not self.knows(SCHEDULES_FROM):
             await self.rest(self.plan.pause_seconds)
         for name in NAMES:
-            await self._send(self._put(name))
+            await self.propose(self._put(name))
         while True:
             await self.rest(3 * self.plan.pause_seconds)
             name = self.rng.choice(NAMES)
             command = self.rng.choice(makes)(name)
-            await self._send(command)
+            await self.propose(command)
             if isinstance(command, PauseSchedule):
                 await asyncio.sleep(PAUSED_SECONDS)
-                await self._send(ResumeSchedule(name))
-
-    async def _send(self, command: Command[Any]) -> None:
-        await self.write_until_known(lambda _tag: command)
+                await self.propose(ResumeSchedule(name))
 
     def _put(self, name: str) -> PutSchedule:
         rng = self.rng

@@ -12,7 +12,6 @@ from random import Random
 from typing import Any
 
 from quorate.chaos.simulation.clients.clients import ALL_LEFT_OUT, QUEUES, Submitter
-from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.new_task import NewTask, Policy, TaskSpec, TypeOptions
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
@@ -97,7 +96,7 @@ class Maximizer(Submitter):
         options = TypeOptions(
             _TYPE, UNSERVED, ttl_ms=up_to(rng, 3_000), requires=tags(rng), meta=meta(rng)
         )
-        await self._propose(SetTypeOptions((_TYPE,), (options,)))
+        await self.propose(SetTypeOptions((_TYPE,), (options,)))
 
     async def _submit_large(self) -> None:
         await self._send((large_task(self.rng, self._name(), self.rng.choice(QUEUES)),))
@@ -118,26 +117,23 @@ class Maximizer(Submitter):
         spec = TaskSpec(_TYPE, "text/plain", left_out=ALL_LEFT_OUT, schedule=self.name)
         payload = self.rng.randbytes(up_to(self.rng, BODY_BYTES_MAX))
         timing = Timing(every_ms=8_000)
-        await self._propose(PutSchedule(self.name, Definition(timing, payload, spec)))
+        await self.propose(PutSchedule(self.name, Definition(timing, payload, spec)))
 
     async def _touch_some(self) -> None:
         """Delete or retry a few tasks, so that several blocks are due for a rewrite at once."""
         acts = (DeleteTask, DeleteTask, Retry)
         chosen = self.rng.choices(self._tiny, k=4)
-        await asyncio.gather(*(self._propose(self.rng.choice(acts)(id_)) for id_ in chosen))
+        await asyncio.gather(*(self.propose(self.rng.choice(acts)(id_)) for id_ in chosen))
 
     async def _act_on_many(self) -> None:
         action = self.rng.choice((OperationKind.RETRY, OperationKind.DELETE))
-        await self._propose(ActOnTasks(self._name(), action, TaskFilter(queue=UNSERVED)))
+        await self.propose(ActOnTasks(self._name(), action, TaskFilter(queue=UNSERVED)))
 
     async def _delete_damaged(self) -> None:
         """No fault damages a body on all nodes, so this must delete nothing."""
         if self.knows(DAMAGED_FROM):
             task_filter = TaskFilter(is_damaged=True)
-            await self._propose(ActOnTasks(self._name(), OperationKind.DELETE, task_filter))
+            await self.propose(ActOnTasks(self._name(), OperationKind.DELETE, task_filter))
 
     def _name(self) -> str:
         return f"{self.name}-{next(self._numbers)}"
-
-    async def _propose(self, command: Command[Any]) -> None:
-        await self.write_until_known(lambda _tag: command)

@@ -11,7 +11,6 @@ from quorate.chaos.simulation.clients.clients import TENANTS, Client
 from quorate.chaos.simulation.clients.worker import Worker
 from quorate.chaos.simulation.hosts.clock import seeded_rng
 from quorate.chaos.simulation.workloads.uploads.clients import Uploading
-from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, ResumeLimit, SetLimit
 from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.new_task import NewTask
@@ -48,23 +47,20 @@ class AgentUser(Client):
         while not self.knows(STEP_LIMITS_FROM):
             await self.rest(0.1)
         for name in RATES:
-            await self._send(self._setting(name))
+            await self.propose(self._setting(name))
         for number in count():
             await self.rest(self.plan.pause_seconds)
             await self._submit(f"{self.name}-{number}", self.rng.choice(TENANTS))
             if self.rng.random() < DISTURBED:
-                await self._send(Cancel(f"{self.name}-{self.rng.randint(0, number)}", force=True))
+                await self.propose(Cancel(f"{self.name}-{self.rng.randint(0, number)}", force=True))
             if self.rng.random() < DISTURBED:
                 name = self.rng.choice([*RATES])
-                await self._send(self.rng.choice((DeleteLimit, ResumeLimit, ResumeLimit))(name))
-                await self._send(self._setting(name))
+                await self.propose(self.rng.choice((DeleteLimit, ResumeLimit, ResumeLimit))(name))
+                await self.propose(self._setting(name))
 
     async def _submit(self, task_id: str, tenant: str | None) -> None:
         new = partial(NewTask.of, task_id, AGENT, b"", "text/plain", tenant=tenant)
         await self.write_until_known(lambda tag: Submit((new(submitted_by=tag),)))
-
-    async def _send(self, command: Command[Any]) -> None:
-        await self.write_until_known(lambda _tag: command)
 
     def _setting(self, name: str) -> SetLimit:
         rate = self.rng.choice(RATES[name])
@@ -106,7 +102,7 @@ class AgentWorker(Worker, Uploading):
                 await asyncio.sleep(step.starts_in_ms / 1_000)
                 return await self._end_call(lease, name, attempt)
         waiting = Suspend(lease.task_id, lease.token, ((name,),), replay=THIRD_REPLAY)
-        await self.write_until_known(lambda _tag: waiting)
+        await self.propose(waiting)
         return False
 
     async def _end_call(self, lease: Lease, name: str, attempt: NewAttempt) -> bool:
@@ -124,7 +120,7 @@ class AgentWorker(Worker, Uploading):
 
     async def _add(self, lease: Lease, step: NewStep) -> bool:
         command = AddSteps(lease.task_id, lease.token, (step,), replay=THIRD_REPLAY)
-        return isinstance((await self.write_until_known(lambda _tag: command)).value, Accepted)
+        return isinstance((await self.propose(command)).value, Accepted)
 
     async def _step(self, lease: Lease, name: str) -> StepView | None:
         page = (await self.read(GetSteps(lease.task_id))).value

@@ -41,7 +41,7 @@ class StoreUser(Client):
             versions.update((view.key, view.version) for view in attempt.value.views)
 
     async def _send(self, write: Write) -> None:
-        reply = (await self.write_until_known(lambda _tag: write)).value
+        reply = (await self.propose(write)).value
         if isinstance(write, PutKey) and isinstance(reply, Receipt) and write.bucket in BUCKETS:
             self._versions[write.bucket][write.key] = reply.version
 

@@ -42,7 +42,7 @@ class Uploading(Client):
         return tickets[0 if self.makes_mistake() else -1] if tickets else None
 
     async def send(self, command: AddChunk | DropUpload | Submit | Complete) -> object:
-        return (await self.write_until_known(lambda _tag: command)).value
+        return (await self.propose(command)).value
 
     def makes_mistake(self) -> bool:
         return self.rng.random() < MISTAKES

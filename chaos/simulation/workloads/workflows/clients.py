@@ -17,7 +17,6 @@ from quorate.chaos.simulation.workloads.workflows.programs import (
     new_workflow,
     some_limits,
 )
-from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.erasing.erasures import EraseTenant
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import NewTask, Notify, TypeOptions, Unique, UniqueAmong
@@ -62,7 +61,7 @@ class WorkflowUser(Client):
             await self.rest(0.2)
         # The cluster must ignore this option for the delivery tasks that it submits itself.
         options = TypeOptions(DELIVERY, notify=Notify(DELIVERY))
-        await self._send(SetTypeOptions((DELIVERY,), (options,)))
+        await self.propose(SetTypeOptions((DELIVERY,), (options,)))
         pauses = {self._submit: 0.7, self._signal: 0.25, self._cancel: 0.9, self._retry: 0.7}
         pauses[self._wake] = 0.8
         if self.plan.knobs["has_trees"]:
@@ -95,17 +94,17 @@ class WorkflowUser(Client):
             )
             tasks.append(task)
             earlier_ids.append(task.id)
-        await self._send(Submit(tuple(tasks)))
+        await self.propose(Submit(tuple(tasks)))
 
     async def _signal(self) -> None:
         if self._signals and self.rng.random() < REPEATED:
-            await self._send(self.rng.choice(self._signals))
+            await self.propose(self.rng.choice(self._signals))
             return
         for task_id in await self._some_task(_UNFINISHED):
             name = self._new_name()
             signal = Signal(task_id, self.rng.choice(SIGNALS), self.body(name), signal_id=name)
             self._signals.append(signal)
-            await self._send(signal)
+            await self.propose(signal)
             kind = self.rng.choice((GetSteps, GetOutput))
             await self.read(kind(task_id), kind=RequestKind.STALE)
 
@@ -114,20 +113,20 @@ class WorkflowUser(Client):
             return
         if self.rng.random() < 0.2:
             selection = TaskFilter(TaskStatus.BLOCKED, self.rng.choice(QUEUES))
-            await self._send(ActOnTasks(self._new_name(), OperationKind.WAKE, selection))
+            await self.propose(ActOnTasks(self._new_name(), OperationKind.WAKE, selection))
             return
         for task_id in await self._some_task(_UNFINISHED):
-            await self._send(Wake(task_id))
+            await self.propose(Wake(task_id))
 
     async def _cancel(self) -> None:
         # The children of steps that were just discarded may still be undoing their work.
         recent = [attempt.asked for attempt in self.history.attempts[-100:]]
         discarding = [sent for sent in recent if isinstance(sent, Restart | Retry)]
         if discarding and self.rng.random() < 0.3:
-            await self._send(Cancel(self.rng.choice(discarding).task_id, force=True))
+            await self.propose(Cancel(self.rng.choice(discarding).task_id, force=True))
             return
         for task_id in await self._some_task(_UNFINISHED):
-            await self._send(Cancel(task_id, force=self.rng.random() < 0.3))
+            await self.propose(Cancel(task_id, force=self.rng.random() < 0.3))
 
     async def _retry(self) -> None:
         has_trees = self.plan.knobs["has_trees"]
@@ -141,7 +140,7 @@ class WorkflowUser(Client):
             retry = Retry(task_id, from_step=start, discards_signals=discards)
             if self.plan.newest_replay >= THIRD_REPLAY and self.knows(THIRD_REPLAY_FROM):
                 retry = await self._with_choices(retry)
-            await self._send(retry)
+            await self.propose(retry)
 
     async def _resume_forward(self) -> None:
         if not self.knows(FORWARD_RESUME_FROM):
@@ -150,7 +149,7 @@ class WorkflowUser(Client):
             page = (await self.read(GetSteps(task_id))).value
             if page is not None and page.steps:
                 start = self.rng.choice(page.steps).name
-                await self._send(Retry.resuming(task_id, start, keeps_keys=True))
+                await self.propose(Retry.resuming(task_id, start, keeps_keys=True))
 
     async def _with_choices(self, retry: Retry) -> Retry:
         """Add random options: restart the children that the task's error names, or keep keys."""
@@ -168,11 +167,11 @@ class WorkflowUser(Client):
             return
         is_alone = self.rng.random() < 0.2
         if self.rng.random() < 0.2:
-            await self._send(self._bulk_retry())
+            await self.propose(self._bulk_retry())
         if self.rng.random() < 0.3:
             await self._resume_forward()
         for task_id in await self._some_task(_RETRYABLE):
-            await self._send(await self._with_choices(Retry(task_id, may_be_alone=is_alone)))
+            await self.propose(await self._with_choices(Retry(task_id, may_be_alone=is_alone)))
 
     def _bulk_retry(self) -> ActOnTasks | RetryDead:
         keeps_keys = self.knows(BULK_KEYS_FROM) and self.rng.random() < 0.6
@@ -184,11 +183,11 @@ class WorkflowUser(Client):
 
     async def _erase(self) -> None:
         if self.knows(CHILD_RETRIES_FROM) and (tenant := self.rng.choice(TENANTS)):
-            await self._send(EraseTenant(self._new_name(), tenant))
+            await self.propose(EraseTenant(self._new_name(), tenant))
 
     async def _delete(self) -> None:
         for task_id in await self._some_task(_RETRYABLE):
-            await self._send(DeleteTask(task_id))
+            await self.propose(DeleteTask(task_id))
 
     async def _some_task(self, statuses: tuple[TaskStatus | None, ...]) -> list[str]:
         """A list with the id of one workflow that has one of the *statuses*, or an empty list."""
@@ -202,9 +201,6 @@ class WorkflowUser(Client):
         page = (await self.read(ListTasks(selection, limit=30), kind=RequestKind.STALE)).value
         roots = [] if page is None else [task.id for task in page.tasks if not task.spec.is_child]
         return [self.rng.choice(roots)] if roots else []
-
-    async def _send(self, command: Command[Any]) -> None:
-        await self.write_until_known(lambda _tag: command)
 
     def _new_name(self) -> str:
         self._count += 1
