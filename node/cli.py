@@ -31,9 +31,9 @@ def main() -> None:
 
 def prepare_process() -> None:
     """Tie this process to its parent if that asked for it, and let it find the user's modules."""
-    from quorate.runtime.child_process import attach_to_parent  # noqa: PLC0415 - A slow import.
+    from quorate.runtime.child_process import hold_on_to_parent  # noqa: PLC0415 - A slow import.
 
-    attach_to_parent()
+    hold_on_to_parent()
     _put_working_directory_last()
 
 

@@ -28,7 +28,7 @@ ANNOUNCE_VARIABLE = "QUORATE_ANNOUNCE"  # The pipe's file descriptor. Set by `Ch
 _announce_to: int | None = None  # The pipe's file descriptor, or None if no parent listens.
 
 
-def attach_to_parent() -> None:
+def hold_on_to_parent() -> None:
     """Take over the pipe for `announce`, and end with the parent, if the parent requested that.
 
     The child does this itself because a `preexec_fn` is unsafe in a parent with threads.

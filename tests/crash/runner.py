@@ -28,7 +28,7 @@ from quorate.cluster.state_machine.archive.records import ArchiveSettings
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.logs import configure_logging
-from quorate.runtime.child_process import attach_to_parent
+from quorate.runtime.child_process import hold_on_to_parent
 from quorate.runtime.event_loop import run
 
 logger = logging.getLogger(__name__)
@@ -161,7 +161,7 @@ def _kind(body: object) -> str:
 
 
 def main() -> int:
-    attach_to_parent()
+    hold_on_to_parent()
     crash_points.arm_from_environment(os.environ)
     options = json.loads(sys.argv[1])
     configure_logging(options["node_id"])

@@ -29,7 +29,7 @@ from quorate.conversion.scrubbing import RunSecrets, run_secrets
 from quorate.conversion.values import simplified
 from quorate.logs import configure_logging
 from quorate.protocol.wire import timestamps
-from quorate.runtime.child_process import attach_to_parent
+from quorate.runtime.child_process import hold_on_to_parent
 from quorate.runtime.signals import ignore_sigterm
 from quorate.runtime.terminal import prepare_log_output
 from quorate.worker.context import Context, NotStarted
@@ -65,7 +65,7 @@ def main(descriptor: int, process_name: str, level: str) -> None:
     # A service manager may send SIGTERM to all processes. Ignore it, because the worker decides
     # when this process ends.
     ignore_sigterm()
-    attach_to_parent()
+    hold_on_to_parent()
     prepare_log_output()
     adopt_parent_cluster()
     configure_logging(f"{process_name}/{os.getpid()}", level=level)

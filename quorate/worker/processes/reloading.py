@@ -16,7 +16,7 @@ from collections.abc import Iterable
 from quorate.cluster.system import signals
 from quorate.cluster.system.children import Process, start_python
 from quorate.cluster.system.descendants import kill_with_descendants
-from quorate.runtime.child_process import PARENT_VARIABLE, attach_to_parent
+from quorate.runtime.child_process import PARENT_VARIABLE, hold_on_to_parent
 from quorate.runtime.event_loop import unless_set
 from quorate.runtime.signals import forward_user_signals, stop_signals
 from quorate.runtime.source_changes import SourceChanges, watched
@@ -32,7 +32,7 @@ def run_reloading(modules: Iterable[str] = ()) -> int | None:
     is watched, and so are the packages of *modules*.
     """
     if has_reloader():
-        attach_to_parent()
+        hold_on_to_parent()
         return None
 
     async def run() -> int:

@@ -16,7 +16,7 @@ from quorate.cluster.system.descendants import kill, suspend_descendants
 from quorate.cluster.system.process_status import children_by_parent, has_parent
 from quorate.cluster.system.processes import reap
 from quorate.runtime import systemd
-from quorate.runtime.child_process import Child, announce, attach_to_parent
+from quorate.runtime.child_process import Child, announce, hold_on_to_parent
 from quorate.runtime.event_loop import unless_set
 from quorate.runtime.signals import forward_user_signals, stop_signals
 
@@ -36,7 +36,7 @@ def worker_number() -> int | None:
     """The number of this worker, if a supervisor has started it. It then ends with that process."""
     if os.environ.pop(_SUPERVISED_VARIABLE, None) is None:
         return None
-    attach_to_parent()
+    hold_on_to_parent()
     return int(os.environ[NUMBER_VARIABLE])
 
 
