@@ -76,7 +76,7 @@ class _Child(NamedTuple):
     forwards_output: bool = False
 
 
-def _read_child(value: object) -> _Child:
+def _child_of(value: object) -> _Child:
     """Refuse the options that a child cannot have. `submissions.py` checks the others."""
     if not isinstance(value, dict):
         raise field_types.refused(f"must be an object, not {field_types.format_value(value)}")
@@ -104,9 +104,7 @@ RESULT = Field("result", field_types.anything, "The result of a function; 1 MiB,
 ERROR = Field("error", check_error, "The error of a function; it is shortened to 1 MiB.")
 SLEEP = Field("sleep", check_seconds, "Seconds until the step completes.")
 UNTIL = Field("until", field_types.instant, "The time at which the step completes.")
-TASK = Field(
-    "task", Check(_read_child, CHILD_TASK.schema), "A child task, whose end ends the step."
-)
+TASK = Field("task", Check(_child_of, CHILD_TASK.schema), "A child task, whose end ends the step.")
 TASK_ID = Field(
     "task_id",
     field_types.uuid,

@@ -40,7 +40,7 @@ from quorate.gateway.resources.polls import (
     Poll,
     cursor_field,
     poll_of,
-    poll_query,
+    query_with,
     read_change,
 )
 from quorate.gateway.resources.tasks import TASK_ID
@@ -217,7 +217,7 @@ CHANGE_CURSOR = cursor_field(
     "/{id}/watch",
     roles=READ + SUBMIT,
     scope=OWN_QUEUES,
-    query=poll_query(CHANGE_CURSOR),
+    query=query_with(CHANGE_CURSOR),
     problems=["task_unknown"],
 )
 async def watch_task(call: Call, task_id: str, poll: Poll) -> Reply[types.TaskChange]:

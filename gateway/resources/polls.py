@@ -49,7 +49,7 @@ def cursor_field(pattern: str, description: str) -> Field[str]:
     return Field("cursor", check_cursor(pattern), description)
 
 
-def poll_query(cursor: Field[str]) -> queries.QueryParser[Poll]:
+def query_with(cursor: Field[str]) -> queries.QueryParser[Poll]:
     """The query of a long poll: its *cursor*, `wait`, and how fresh the read must be."""
     return queries.query_of(
         lambda fields: poll_of(fields, cursor), cursor, WAIT, *queries.FRESHNESS

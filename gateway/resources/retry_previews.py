@@ -115,9 +115,7 @@ async def restrict(service: Service, command: Bulk) -> Bulk:
 
 def serialize(retry: Retry, preview: RetryPreview, new_keys: list[str]) -> types.RetryPreview:
     """Build the response. Unusual children come before the failed ones that are simply resumed."""
-    children = [
-        child for child in preview.children if not child.is_completed or child.status == "erased"
-    ]
+    children = [c for c in preview.children if not c.is_completed or c.status == "erased"]
     children.sort(key=lambda child: (child.status, child.action) == ("failed", "resume"))
     return {
         "summary": _summary(retry, preview, children),

@@ -51,37 +51,35 @@ class _Request(NamedTuple):
     reading: Reading
 
 
-def _query_of(
-    table: str, name: Field[str] | None = None, limit: int = 100
-) -> QueryParser[_Request]:
+def _parser(table: str, name: Field[str] | None = None, limit: int = 100) -> QueryParser[_Request]:
     def convert(fields: FieldValues) -> _Request:
-        named = None if name is None else fields.get(name, None)
-        query = GetStatistics(table, fields[RANGE], fields.get(QUEUE, None), named)
+        value = None if name is None else fields.get(name, None)
+        query = GetStatistics(table, fields[RANGE], fields.get(QUEUE, None), value)
         return _Request(query, queries.limit_of(fields, limit), queries.reading_of(fields))
 
     filters = (QUEUE,) if name is None else (QUEUE, name)
     return queries.query_of(convert, RANGE, *filters, queries.LIMIT, *queries.FRESHNESS)
 
 
-@_get("", query=_query_of("queues", limit=10))
+@_get("", query=_parser("queues", limit=10))
 async def get_statistics(call: Call, request: _Request) -> Reply[types.Statistics]:
     """Get how many tasks came, waited, ran and ended over time, and the busiest queues."""
     return await _respond(call, request, throughput.summarize)
 
 
-@_get("/types", query=_query_of("types", TYPE))
+@_get("/types", query=_parser("types", TYPE))
 async def get_type_statistics(call: Call, request: _Request) -> Reply[types.TypeStatistics]:
     """Get the failures and durations of the busiest task types, by code version."""
     return await _respond(call, request, breakdowns.by_type)
 
 
-@_get("/tenants", query=_query_of("tenants", TENANT))
+@_get("/tenants", query=_parser("tenants", TENANT))
 async def get_tenant_statistics(call: Call, request: _Request) -> Reply[types.TenantStatistics]:
     """Get the failures and durations of the busiest tenants."""
     return await _respond(call, request, breakdowns.by_tenant)
 
 
-@_get("/queues", query=_query_of("types", TYPE))
+@_get("/queues", query=_parser("types", TYPE))
 async def get_queue_statistics(call: Call, request: _Request) -> Reply[types.QueueStatistics]:
     """Get the failures and durations of the busiest queues."""
     return await _respond(call, request, breakdowns.by_queue)

@@ -85,7 +85,7 @@ AFTER = polls.cursor_field(
     "/{id}/steps",
     roles=MONITOR + SUBMIT + WORK,
     scope=OWN_QUEUES,
-    query=polls.poll_query(AFTER),
+    query=polls.query_with(AFTER),
     problems=["task_unknown", "upgrade_pending"],
 )
 async def get_steps(call: Call, task_id: str, poll: Poll) -> Reply[types.StepPage]:
@@ -122,11 +122,9 @@ async def get_steps(call: Call, task_id: str, poll: Poll) -> Reply[types.StepPag
     body=ADDING,
     problems=[*LEASE_PROBLEMS, "cluster_full", "upload_unknown", "not_encrypted"],
 )
-async def add_steps(
-    call: Call, task_id: str, command_for: AddStepsFactory
-) -> Reply[types.StepPage]:
+async def add_steps(call: Call, task_id: str, factory: AddStepsFactory) -> Reply[types.StepPage]:
     """Add up to 1,000 steps to a running task. A child also needs the role `submit`."""
-    command = command_for(task_id)
+    command = factory(task_id)
     if command.tasks and (caller := renewed_caller()) is not None:
         caller.check_roles(SUBMIT)
     for step in command.steps:
@@ -211,14 +209,14 @@ def _restart_of(body: Body) -> tuple[FieldValues, Format]:
     return problems.parse(RESTART, body.value), body.format
 
 
-def _with_progress(checkpoint: object, page: StepPage | None, written_in: Format) -> bytes | None:
+def _with_progress(checkpoint: object, page: StepPage | None, body_format: Format) -> bytes | None:
     """The checkpoint together with the progress so far, or alone if both are too large."""
-    alone = None if checkpoint is None else encode({CHECKPOINT.name: checkpoint}, written_in)
+    alone = None if checkpoint is None else encode({CHECKPOINT.name: checkpoint}, body_format)
     report = None if page is None else stored(page.progress, page.progress_content_type)
     progress = None if report is None else split_progress(report)[0]
     if progress is not None:
         value = decode_stored(progress.payload, progress.content_type)
-        both = encode({"progress": value, CHECKPOINT.name: checkpoint}, written_in)
+        both = encode({"progress": value, CHECKPOINT.name: checkpoint}, body_format)
         if len(both) <= PAYLOAD_BYTES_MAX:
             return both
     return alone and bounded(alone, CHECKPOINT.name)
@@ -257,11 +255,11 @@ async def restart(
     call: Call, task_id: str, request: tuple[FieldValues, Format]
 ) -> Reply[types.Settled]:
     """End a run, and queue the task with no steps but its dependencies and unread signals."""
-    fields, written_in = request
+    fields, body_format = request
     page = (await call.service.read(GetSteps(task_id, limit=0), FRESH)).value
-    progress = _with_progress(fields[CHECKPOINT], page, written_in)
+    progress = _with_progress(fields[CHECKPOINT], page, body_format)
     read = tuple(fields[SIGNALS_READ].items())
-    command = Restart(task_id, fields[LEASE_TOKEN], progress, str(written_in), read)
+    command = Restart(task_id, fields[LEASE_TOKEN], progress, str(body_format), read)
     return settled_reply(await call.service.propose(command))
 
 

@@ -64,7 +64,7 @@ _is_key = re.compile(_KEY_PATTERN).fullmatch
 _DOTS = [".", ".."]  # No URL can have these as a part of its path.
 
 
-def _read_key(value: object) -> str:
+def _key_of(value: object) -> str:
     if isinstance(value, str) and _is_key(value) and value not in _DOTS:
         return value
     raise field_types.refused(
@@ -74,7 +74,7 @@ def _read_key(value: object) -> str:
 
 
 check_key = Check(
-    _read_key, {"type": "string", "pattern": f"^{_KEY_PATTERN}$", "not": {"enum": _DOTS}}
+    _key_of, {"type": "string", "pattern": f"^{_KEY_PATTERN}$", "not": {"enum": _DOTS}}
 )
 check_version = field_types.integer(0, (1 << 53) - 1)
 KEY = path_name(check_key, "key")

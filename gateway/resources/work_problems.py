@@ -54,16 +54,16 @@ _SCRAPE_SECONDS = 5.0  # Half of the time for which Prometheus waits by default.
 
 
 @_get("/problems", query=queries.fields_query(queries.LIMIT, *queries.FRESHNESS))
-async def list_work_problems(call: Call, members: FieldValues) -> Reply[types.WorkProblems]:
+async def list_work_problems(call: Call, fields: FieldValues) -> Reply[types.WorkProblems]:
     """List the problems of tasks, queues, schedules and workers, the most serious first."""
-    return await _reply(call, members, _find_problems, queries.limit_of(members, LIMIT))
+    return await _reply(call, fields, _find_problems, queries.limit_of(fields, LIMIT))
 
 
 @_get("/waiting", query=queries.fields_query(QUEUE, queries.LIMIT, *queries.FRESHNESS))
-async def get_waiting_tasks(call: Call, members: FieldValues) -> Reply[types.WaitingTasks]:
+async def get_waiting_tasks(call: Call, fields: FieldValues) -> Reply[types.WaitingTasks]:
     """Count the pending tasks by what they wait for, and by tenant."""
-    limit = queries.limit_of(members, LIMIT)
-    return await _reply(call, members, _count_waiting, members.get(QUEUE, None), limit)
+    limit = queries.limit_of(fields, LIMIT)
+    return await _reply(call, fields, _count_waiting, fields.get(QUEUE, None), limit)
 
 
 @resource.metrics
@@ -87,9 +87,9 @@ async def observe_progress(service: Service) -> None:
 
 
 async def _reply(
-    call: Call, members: FieldValues, compute: Callable[..., Awaitable[T]], *arguments: object
+    call: Call, fields: FieldValues, compute: Callable[..., Awaitable[T]], *arguments: object
 ) -> Reply[T]:
-    reading = queries.reading_of(members)
+    reading = queries.reading_of(fields)
     start = await call.service.read(GetEventSpan(), reading)
     response = await _compute_shared(call.service, reading, compute, *arguments)
     return Reply(response, headers=read_headers(start, reading))

@@ -238,11 +238,9 @@ class Route:
         wrapper = self._redacting if Role.MONITOR in self.roles else self.wrapper
         return handle if wrapper is None else wrapper(handle)
 
-    async def _check_unlisted(
-        self, call: Call, problem: Problem, arguments: Sequence[object]
-    ) -> None:
+    async def _check_unlisted(self, call: Call, problem: Problem, args: Sequence[object]) -> None:
         if self.path_names and self.roles != WORK:  # A worker acts on the 404.
-            await check_unlisted(call.service.replica, problem, str(arguments[0]))
+            await check_unlisted(call.service.replica, problem, str(args[0]))
 
     def _redacting(self, handler: Handler) -> Handler:
         """Wrap *handler*, so that its replies to the role `monitor` have no content."""

@@ -133,7 +133,7 @@ class _Template:
 
     def task(
         self,
-        unshared: dict[str, Any],
+        options: dict[str, Any],
         data: object,
         key: str | None,
         trace: str | None,
@@ -141,35 +141,35 @@ class _Template:
     ) -> NewTask:
         """Build a task. The caller must check the size of the payload.
 
-        *unshared* has the validated unshared options. *key* and *trace* are from headers.
+        *options* has the validated unshared options. *key* and *trace* are from headers.
         """
-        task_id = unshared.get("id") or new_id()
+        task_id = options.get("id") or new_id()
         payload = encode(data, self.body_format)
         spec = self.spec
         if spec.is_large:
             check_null(DATA.name, data)
-            payload = unshared[UPLOAD.name]
+            payload = options[UPLOAD.name]
             _, data = read_ticket(payload)  # Its digest stands for the data in comparisons.
         if self.is_plain and key is None and trace is None and by is None:
             return _new(NewTask, (task_id, payload, spec, 0, None, None, None))
         for name, place in self.in_spec:
-            spec = _with_value(spec, place, unshared[name])
+            spec = _with_value(spec, place, options[name])
         extras = None
         if self.in_extras or trace is not None or by is not None:
-            if "unique" in unshared:
-                unshared = unshared | {"unique": _unique_of(unshared, spec.type, data)}
+            if "unique" in options:
+                options = options | {"unique": _unique_of(options, spec.type, data)}
             values: list[Any] = [*NO_EXTRAS]
             values[_TRACEPARENT], values[_SUBMITTED_BY] = trace, by
             for name, place in self.in_extras:
-                values[place] = unshared[name]
+                values[place] = options[name]
             extras = _new(Extras, values)
             if extras == NO_EXTRAS:
                 extras = None
-        delay_ms, run_at_ms = unshared.get("delay", 0), unshared.get("run_at")
+        delay_ms, run_at_ms = options.get("delay", 0), options.get("run_at")
         new = _new(NewTask, (task_id, payload, spec, delay_ms, run_at_ms, extras, None))
-        key = unshared.get("idempotency_key", key)
-        if "debounce" in unshared:
-            return _with_debounce(new, unshared, key, data)
+        key = options.get("idempotency_key", key)
+        if "debounce" in options:
+            return _with_debounce(new, options, key, data)
         return new if key is None else _with_key(new, key, data)
 
 
@@ -444,22 +444,22 @@ def _with_key(new: NewTask, key: str, data: object) -> NewTask:
 
 
 def _with_debounce(
-    new: NewTask, unshared: Mapping[str, Any], key: str | None, data: object
+    new: NewTask, options: Mapping[str, Any], key: str | None, data: object
 ) -> NewTask:
     """Complete the option `debounce`. *key* is the idempotency key."""
-    options = Debounce(
-        unshared["debounce"], unshared.get("debounce_max"), unshared.get("debounce_version")
+    settings = Debounce(
+        options["debounce"], options.get("debounce_max"), options.get("debounce_version")
     )
-    ordering_key = debounce.ordering_key(new.spec.type, unshared, data)
-    extras = (new.extras or NO_EXTRAS)._replace(key=ordering_key, debounce=options)
-    made_us = unshared.get("debounce_at")
-    if key is None and "id" in unshared and made_us is None and options.version is None:
+    ordering_key = debounce.ordering_key(new.spec.type, options, data)
+    extras = (new.extras or NO_EXTRAS)._replace(key=ordering_key, debounce=settings)
+    made_us = options.get("debounce_at")
+    if key is None and "id" in options and made_us is None and settings.version is None:
         key = debounce.KEY_PREFIX + new.id  # Nothing else would tell a repetition from a change.
     if key is not None:  # A repeated call sends a later time, and may have another origin.
-        shared_key = debounce.ordering_key(new.spec.type, {**unshared, "origin_tenant": None}, data)
+        shared_key = debounce.ordering_key(new.spec.type, {**options, "origin_tenant": None}, data)
         new = _with_key(new._replace(extras=extras._replace(key=shared_key)), key, data)
-    extras = extras._replace(debounce=options._replace(made_us=made_us))
-    return new._replace(delay_ms=options.wait_ms, extras=extras)
+    extras = extras._replace(debounce=settings._replace(made_us=made_us))
+    return new._replace(delay_ms=settings.wait_ms, extras=extras)
 
 
 def _unique_of(unshared: Mapping[str, Any], type_: str, data: object) -> Unique:
