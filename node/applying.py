@@ -88,9 +88,8 @@ async def apply_declarations(
     declared = declared_in(modules)
     plan = _Plan(await _read_existing(client), options, modules)
     for key, declaration in declared.items():
-        plan.declare(
-            key, declaration, is_change=await _is_change(client, key, declaration, plan.existing)
-        )
+        is_change = await _is_change(client, key, declaration, plan.existing)
+        plan.declare(key, declaration, is_change=is_change)
     steps = plan.finish()
     await _check_token(client, steps)
     # First, because the data of a changed schedule must fit the rule of its type.
@@ -163,7 +162,7 @@ def _application_of(owner: str) -> str:
 def renamed_schedules(
     schedules: Iterable[Mapping[str, Any]], modules: Modules, options: ApplyOptions
 ) -> set[str]:
-    """The names of those *schedules* that `apply_declarations` would replace by one with another name."""
+    """The names of the *schedules* that applying would replace by one with another name."""
     existing = {Key("schedule", schedule["name"]): {**schedule} for schedule in schedules}
     plan = _Plan(existing, options, modules)
     for key, declared in declared_in(modules).items():
@@ -365,9 +364,7 @@ async def _read_existing(client: Client) -> dict[Key, Object]:
     return {
         **{Key("limit", limit["name"]): {**limit} for limit in await client.limits()},
         **{Key("queue", queue["name"]): queue for queue in queues if not unset.matches(queue)},
-        **{
-            Key("schedule", schedule["name"]): {**schedule} for schedule in await client.schedules()
-        },
+        **{Key("schedule", item["name"]): {**item} for item in await client.schedules()},
     }
 
 

@@ -117,9 +117,7 @@ class RegularBackups:
         self._saved = sorted(backup for backup in backups if backup.made_ms <= now_ms)
 
     async def _back_up(self) -> None:
-        await self._clean(
-            self._folder.remove_drafts, lambda name: self._parse_name(name) is not None
-        )
+        await self._clean(self._folder.remove_drafts, lambda name: bool(self._parse_name(name)))
         async with self._replica.copy(timeout_seconds=LEADER_SECONDS) as copy:
             self._saved.append(await self._save(copy, wall_ms()))
         # Incomplete backups never push out whole ones: `keep` whole backups always stay.
@@ -141,9 +139,8 @@ class RegularBackups:
         try:
             await copies.save(copy.parts(), target)
         except BackupIncomplete as error:
-            _log.error(
-                "saved %s (last good backup: %s): %s", target.name, self._format_age(), error
-            )
+            age_text = self._format_age()
+            _log.error("saved %s (last good backup: %s): %s", target.name, age_text, error)
         return _Saved(made_ms, name, is_whole=False)
 
     async def _clean(self, remove: Callable[..., None], which: object) -> None:

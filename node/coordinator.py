@@ -83,8 +83,6 @@ _log = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeSettings:
-    """The settings of one node process."""
-
     replica: ReplicaSettings
     http: Address
     defaults: SubmitDefaults
@@ -292,9 +290,8 @@ async def run_gateway(
     asked_to_stop = stop_signal()
     _check_aiohttp()
     with explained(str(http), "--http"):
-        limit = connection_limit(
-            files_per_client=2
-        )  # Each client may need its own connection to a node.
+        # Each client may need its own connection to a node.
+        limit = connection_limit(files_per_client=2)
         proxy = create_proxy(urls, allowed_hosts=allowed_hosts, trust=trust)
         runner = await serve(proxy, http.host, http.port, limit=limit, tls=tls)
     try:

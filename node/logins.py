@@ -103,9 +103,8 @@ async def ask(urls: Sequence[str], path: str, body: Mapping[str, str] | None = N
                 ):
                     value = await response.json()
             except (aiohttp.ClientError, OSError, ValueError) as error:
-                reasons.append(
-                    f"{without_password(url)}: {why_not(error, seconds=TIMEOUT_SECONDS)}"
-                )
+                reason = why_not(error, seconds=TIMEOUT_SECONDS)
+                reasons.append(f"{without_password(url)}: {reason}")
                 continue
             if response.ok:
                 return value

@@ -102,7 +102,7 @@ class S3Object(Target):
         return _Upload(self._path)
 
     def is_taken(self) -> bool:
-        with _as_storage_error(f"cannot look for {self.name}"), closing(_client()) as client:
+        with _connected(f"cannot look for {self.name}") as client:
             query = {"Bucket": self._path.bucket, "Prefix": self._path.key}
             listing = _with_retries(partial(client.list_objects_v2, **query, MaxKeys=1))
         return any(item["Key"] == self._path.key for item in listing.get("Contents", ()))
@@ -117,14 +117,14 @@ class S3Folder:
         self._has_warned = False
 
     def names(self) -> list[str]:
-        with _as_storage_error(f"cannot list {self._path}"), closing(_client()) as client:
+        with _connected(f"cannot list {self._path}") as client:
             return list(dict(self._list(client, "list_objects_v2", "Contents")))
 
     def target(self, name: str) -> Target:
         return S3Object(self._child(name))
 
     def remove(self, names: Iterable[str]) -> None:
-        with _as_storage_error(f"cannot delete in {self._path}"), closing(_client()) as client:
+        with _connected(f"cannot delete in {self._path}") as client:
             for name in names:
                 response = _with_retries(partial(client.delete_object, **self._child(name).address))
                 if response.get("DeleteMarker") and not self._has_warned:
@@ -137,10 +137,7 @@ class S3Folder:
                     )
 
     def remove_drafts(self, is_own: Callable[[str], bool]) -> None:
-        with (
-            _as_storage_error(f"cannot abort uploads in {self._path}"),
-            closing(_client()) as client,
-        ):
+        with _connected(f"cannot abort uploads in {self._path}") as client:
             find = partial(self._list, client, "list_multipart_uploads", "Uploads")
             if not (uploads := find()):
                 # MinIO finds none by a prefix (minio#20989). Others may allow only the prefix.
@@ -216,11 +213,10 @@ class _Upload:
         self._failure = f"cannot write {path}"
         self._path = path
         self._mark = new_id()
-        with _as_storage_error(self._failure), closing(_client()) as client:
-            metadata = {"Metadata": {_MARK: self._mark}}
-            upload = _with_retries(
-                partial(client.create_multipart_upload, **path.address, **metadata)
-            )
+        with _connected(self._failure) as client:
+            metadata = {_MARK: self._mark}
+            create = partial(client.create_multipart_upload, **path.address, Metadata=metadata)
+            upload = _with_retries(create)
             # The time limit for connecting is also the one for sending.
             self._client = _client(connect_seconds=SILENCE_SECONDS)
         self._address = path.address | {"UploadId": upload["UploadId"]}
@@ -271,9 +267,7 @@ class _Upload:
             if _is_transient(error):
                 raise
             return False
-        return any(
-            name.lower() == _MARK and value == self._mark for name, value in metadata.items()
-        )
+        return any(key.lower() == _MARK and value == self._mark for key, value in metadata.items())
 
     def _send(self) -> None:
         content, number = self._part.getvalue(), len(self._parts) + 1  # This makes no copy.
@@ -339,6 +333,12 @@ def _client(*, connect_seconds: float | None = None) -> Any:
     )
     region = os.environ.get("AWS_REGION") or None  # The `aws` command reads it; boto3 does not.
     return boto3.Session(region_name=region).client("s3", config=config)
+
+
+@contextmanager
+def _connected(failure: str) -> Iterator[Any]:
+    with _as_storage_error(failure), closing(_client()) as client:
+        yield client
 
 
 @contextmanager

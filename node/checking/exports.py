@@ -55,11 +55,7 @@ class _Contents(TypedDict):
 
 
 def write_export(saved: SavedTask, path: Path) -> None:
-    """Write the file, whole or not at all. Only its owner may read it.
-
-    Raises:
-        ConfigurationError: it cannot be written.
-    """
+    """Write the file atomically, readable only by its owner, or raise `ConfigurationError`."""
     contents = {"format": FORMAT, "version": VERSION, "task": saved.task, "steps": saved.page}
     text = msgspec.json.format(encode(contents, Format.JSON)) + b"\n"
     try:
@@ -85,18 +81,16 @@ def read_export(path: str | os.PathLike[str]) -> SavedTask:
         text = as_utf8(Path(path).read_bytes())
     except OSError as error:
         raise ConfigurationError(f"cannot read {path}: {describe_error(error)}") from None
-    not_an_export = ConfigurationError(
-        f"{path} is not a file that `quorate task ID --export` has written"
-    )
+    not_an_export = f"{path} is not a file that `quorate task ID --export` has written"
     try:
         contents: Any = decode(text, Format.JSON, around=_LEVELS)
     except Undecodable as error:
         # UTF-16 that ends within a character still has its zero bytes.
         if f'"{FORMAT}"'.encode() not in text[:200].replace(b"\0", b""):
-            raise not_an_export from None
+            raise ConfigurationError(not_an_export) from None
         raise ConfigurationError(f"{path} is cut off or damaged: {error}") from None
     if not isinstance(contents, dict) or contents.get("format") != FORMAT:
-        raise not_an_export
+        raise ConfigurationError(not_an_export)
     if (version := contents.get("version")) != VERSION:
         raise ConfigurationError(
             f"{path} has the format version {version!r}, but this Quorate reads version {VERSION}"

@@ -249,9 +249,8 @@ class _Comparison:
             place = f", only after the wait for {waits}"
         else:
             place = ", which the saved run did not have"
-        return Finding(
-            "late_step", f"would start the new {new}{place}{self._rename_warning(start)}"
-        )
+        warning = self._rename_warning(start)
+        return Finding("late_step", f"would start the new {new}{place}{warning}")
 
     def _rename_warning(self, start: Start) -> str:
         """The warning for a new step that may be an unused one with another name and other inputs.

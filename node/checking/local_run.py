@@ -115,7 +115,6 @@ class LocalRun:
         """Drop the progress."""
 
     def on_outcome(self, token: int, outcome: Outcome) -> None:  # noqa: ARG002
-        """Keep the outcome."""
         self.outcome = outcome
         self._ended.set()
 

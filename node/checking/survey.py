@@ -83,9 +83,8 @@ class Survey:
         readable = queues_with(access, Role.READ)  # A further grant may list other queues too.
         if readable is not None:
             self.leftovers.add_unseen("the token is not valid for all queues")
-        queues = [
-            queue for queue in await self._client.queues() if matches(readable, queue["name"])
-        ]
+        all_queues = await self._client.queues()
+        queues = [queue for queue in all_queues if matches(readable, queue["name"])]
         schedules: list[Object] = [
             {**schedule}
             for schedule in await self._client.schedules()

@@ -29,9 +29,8 @@ def default_sources(function: Callable[..., Any]) -> dict[str, ast.expr | None]:
     for node in _nodes_of(function):
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
             args = node.args
-            last = zip(
-                reversed(args.posonlyargs + args.args), reversed(args.defaults), strict=False
-            )
+            positional = args.posonlyargs + args.args
+            last = zip(reversed(positional), reversed(args.defaults), strict=False)
             named = zip(args.kwonlyargs, args.kw_defaults, strict=True)
             return {arg.arg: source for arg, source in (*last, *named)}
     return {}
@@ -53,9 +52,8 @@ def public_default(value: object, source: ast.expr | None, schema: Schema) -> ob
 
 def is_public_field(owner: type, name: str, value: object) -> bool:
     """Whether the class spells this default out, and the field is not encrypted."""
-    declared = next(
-        (fields[name] for fields in map(_fields_of, owner.__mro__) if name in fields), None
-    )
+    by_class = map(_fields_of, owner.__mro__)
+    declared = next((fields[name] for fields in by_class if name in fields), None)
     if declared is None:
         return value is None
     is_encrypted = "Encrypted" in ast.unparse(declared.annotation)

@@ -46,7 +46,6 @@ _BOUNDS = {
 
 
 def typescript_of(catalogue: Schema) -> str:
-    """Return the text of the module."""
     writer = _Writer(catalogue["$defs"])
     definitions = {writer.names[key]: schema for key, schema in catalogue["$defs"].items()}
     types = [
@@ -134,9 +133,8 @@ class _Writer:
             tags = " | ".join(map(json.dumps, [*self._tags_of(schema), *schema.get(TAGS, ())]))
             return f"quorate.Tagged<{name}, {tags}>" if tags else name
         if "anyOf" in outline:
-            return " | ".join(
-                dict.fromkeys(self.type_of(part, indent) for part in outline["anyOf"])
-            )
+            options = (self.type_of(option, indent) for option in outline["anyOf"])
+            return " | ".join(dict.fromkeys(options))
         if "enum" in outline:
             return " | ".join(map(json.dumps, outline["enum"])) or "never"
         kind = outline.get("type", "unknown")

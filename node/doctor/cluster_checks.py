@@ -88,9 +88,8 @@ def _links(node: Node, survey: Survey) -> Iterator[Finding]:
         advice = "Add it with `quorate cluster add`, or stop it."
         yield Finding(Level.WARNING, "is not a member", advice, (node.id,))
         return
-    if lost := [
-        id_ for id_, member in members.items() if id_ in answering and not member["reachable"]
-    ]:
+    unreachable = (id_ for id_, member in members.items() if not member["reachable"])
+    if lost := [id_ for id_ in unreachable if id_ in answering]:
         advice = "Check the network, --cluster, and that all nodes have the same secret and CA."
         yield Finding(Level.ERROR, f"is not connected to {', '.join(lost)}", advice, (node.id,))
     for other in members[node.id].get("waits_for", ()):
@@ -131,9 +130,8 @@ def _new_disks(survey: Survey) -> list[str]:
 def quorum(survey: Survey) -> Iterator[Finding]:
     """There is a leader, and the cluster can lose a node."""
     leaderless = tuple(node.id for node in survey.answering if not node.view["quorum"])
-    if survivors := ", ".join(
-        node.id for node in survey.answering if node.view.get("majority_lost")
-    ):
+    survivors = ", ".join(node.id for node in survey.answering if node.view.get("majority_lost"))
+    if survivors:
         advice = f"Waiting does not help. Keep the data of {survivors}, and follow {LOST_MAJORITY}."
         yield Finding(Level.ERROR, majority_is_lost(_new_disks(survey)), advice)
     elif len(leaderless) == len(survey.answering):

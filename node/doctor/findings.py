@@ -15,8 +15,6 @@ _DURATIONS = (("days", 86_400), ("hours", 3_600), ("minutes", 60))
 
 
 class Level(StrEnum):
-    """How bad a finding is."""
-
     OK = "ok"
     UNKNOWN = "unknown"  # It could not be checked.
     NOTICE = "notice"  # It may be intended.
@@ -25,8 +23,6 @@ class Level(StrEnum):
 
 
 class Finding(NamedTuple):
-    """One result of a check."""
-
     level: Level
     message: str
     advice: str | None = None

@@ -186,9 +186,8 @@ def protection(survey: Survey) -> Iterator[Finding]:
 
 def _http_findings(node: Node, flags: dict[str, bool | None]) -> Iterator[Finding]:
     # For a node that listens on all addresses, `node.url` has the host of its Raft address.
-    bound = next(
-        (member["http"] for member in node.view["members"] if member["id"] == node.id), None
-    )
+    members = node.view["members"]
+    bound = next((member["http"] for member in members if member["id"] == node.id), None)
     is_exposed = any(map(_is_exposed, filter(None, (bound, node.url))))
     if flags["tokens"] is False and not flags.get("client_certificates"):
         who = "who can reach it" if is_exposed else "on its host"

@@ -81,7 +81,6 @@ class Survey:
 
     @property
     def views(self) -> list[Object]:
-        """The views of the answering nodes."""
         return [node.view for node in self.answering]
 
     @property

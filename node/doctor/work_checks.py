@@ -41,9 +41,8 @@ def tasks(survey: Survey) -> Iterator[Finding]:
 def _findings(report: Object, *, of_workers: bool) -> Iterator[Finding]:
     for problem in report["problems"]:
         if (problem["kind"] in _OF_WORKERS) == of_workers:
-            detail = ": ".join(
-                filter(None, (problem["subject"], problem["error"], problem.get("key")))
-            )
+            parts = problem["subject"], problem["error"], problem.get("key")
+            detail = ": ".join(filter(None, parts))
             yield _finding(problem, problem["summary"], problem["advice"], detail)
     for problem in report["omitted"]:
         if (problem["kind"] in _OF_WORKERS) == of_workers:

@@ -32,10 +32,8 @@ class Application:
             self._narrator.say("app_failed", f"The application cannot run:\n{report['broken']}")
             return False
         self.example = report["example"]
-        changes = report["changes"]
-        self._print_changes(
-            [row for row in changes if prints_unchanged or row["change"] != "unchanged"]
-        )
+        changed = [row for row in report["changes"] if row["change"] != "unchanged"]
+        self._print_changes(report["changes"] if prints_unchanged else changed)
         if reason := report.get("unapplied"):
             self._narrator.say("schedules_failed", f"The declarations were not applied: {reason}")
         return True

@@ -364,11 +364,7 @@ class LocalCluster:
 
 
 def _log_file(data: Path, name: str) -> Path:
-    """Create the process's log file if necessary, and return its path.
-
-    Raises:
-        ConfigurationError: the file cannot be written.
-    """
+    """Create the process's log file if necessary, and return its path."""
     file = data / "logs" / f"{name}.log"
     try:
         file.parent.mkdir(parents=True, exist_ok=True)

@@ -66,9 +66,8 @@ def example_task(
 def _data_for(handler: Handler[..., Any]) -> Iterator[object]:
     """Yield data that the handler accepts, if any can be made up."""
     is_single = len(handler.parameters) == 1
-    needed = [
-        param.name for param in handler.parameters if is_single or param.default is param.empty
-    ]
+    params = handler.parameters
+    needed = [param.name for param in params if is_single or param.default is param.empty]
     try:
         if handler.takes_encrypted or handler.open_parameter:
             return
@@ -120,11 +119,11 @@ def _required_fields(hint: Any) -> dict[str, Any] | None:
         return get_type_hints(hint)
     if not dataclasses.is_dataclass(hint):
         return None
-    hints, missing = get_type_hints(hint), dataclasses.MISSING
+    hints = get_type_hints(hint)
     return {
         field.name: hints[field.name]
         for field in dataclasses.fields(hint)
-        if field.init and field.default is missing and field.default_factory is missing
+        if field.init and field.default is field.default_factory is dataclasses.MISSING
     }
 
 

@@ -246,11 +246,7 @@ def _data_directory(settings: UpSettings, narrator: Narrator) -> Iterator[Path]:
 
 
 def _prepare(data: Path, *, nodes: int) -> None:
-    """Create the directory, or check that it was created for the same number of nodes.
-
-    Raises:
-        ConfigurationError: the directory cannot be used, or has a different number of nodes.
-    """
+    """Create the directory, or check that it was created for the same number of nodes."""
     size_file = data / _SIZE_FILE
     try:
         data.mkdir(parents=True, exist_ok=True)

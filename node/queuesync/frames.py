@@ -72,11 +72,7 @@ def hello() -> Frame:
 
 
 def send(peer: socket.socket, frame: Frame) -> None:
-    """Send a frame.
-
-    Raises:
-        OSError: the connection is lost, or the peer did not read the frame in time.
-    """
+    """Send a frame. Raises `OSError` if the connection is lost, or the peer reads too slowly."""
     body = _HEAD.pack(frame.kind, bytes.fromhex(frame.id.replace("-", ""))) + frame.content
     peer.settimeout(FRAME_SECONDS)
     peer.sendall(_LENGTH.pack(len(body)) + body)
@@ -110,7 +106,6 @@ def receive(peer: socket.socket, *, silence_seconds: float) -> Frame | None:
 
 
 def _format_id(id_bytes: bytes) -> str:
-    """Format the 16 bytes of a UUID in its canonical form."""
     digits = id_bytes.hex()
     return "-".join((digits[:8], digits[8:12], digits[12:16], digits[16:20], digits[20:]))
 

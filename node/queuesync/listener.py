@@ -32,11 +32,7 @@ class ConnectionAcceptor:
     def __init__(
         self, host: str, port: int, *, clients_max: int, serve: Serve, updates: Updates
     ) -> None:
-        """Start listening. *serve* is called for each client after the HELLO frames.
-
-        Raises:
-            OSError: cannot bind the address.
-        """
+        """*serve* is called for each client after the handshake. Raises `OSError` if bind fails."""
         self._listener = _listen(host, port, backlog=clients_max)
         self._wake_sender, self._wake_receiver = socket.socketpair()
         self._wake_sender.setblocking(False)

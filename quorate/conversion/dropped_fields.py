@@ -135,12 +135,8 @@ def has_custom_init(record: Record) -> bool:
 
 def _decorators(kind: type) -> list[Any]:
     """What pydantic knows about the validators and serializers of a class, also of a plain one."""
-    if (decorators := getattr(kind, "__pydantic_decorators__", None)) is not None:
-        groups = (
-            decorators.model_serializers,
-            decorators.model_validators,
-            decorators.field_validators,
-        )
+    if (found := getattr(kind, "__pydantic_decorators__", None)) is not None:
+        groups = found.model_serializers, found.model_validators, found.field_validators
         return [decorator.info for group in groups for decorator in group.values()]
     attributes = (value for base in kind.__mro__ for value in vars(base).values())
     proxies = (value for value in attributes if type(value).__name__ == "PydanticDescriptorProxy")

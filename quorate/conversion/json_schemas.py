@@ -120,18 +120,13 @@ class _PlainForms(GenerateJsonSchema):
         return {"type": "union", "choices": [bare, serialized], **reference}
 
     def model_fields_schema(self, schema: Any) -> Schema:
-        fields = {
-            name: self._as_sent(name, self._mark_public(name, field))
-            for name, field in schema["fields"].items()
-        }
+        fields = {name: self._as_sent(name, field) for name, field in schema["fields"].items()}
         return super().model_fields_schema(schema | {"fields": fields})
 
     def dataclass_args_schema(self, schema: Any) -> Schema:
         is_result = self.mode == "serialization"
         kept = [field for field in schema["fields"] if not (is_result and field.get("init_only"))]
-        fields = [
-            self._as_sent(field["name"], self._mark_public(field["name"], field)) for field in kept
-        ]
+        fields = [self._as_sent(field["name"], field) for field in kept]
         return super().dataclass_args_schema(schema | {"fields": fields})
 
     def _mark_public(self, name: str, field: Any) -> Any:
@@ -141,7 +136,8 @@ class _PlainForms(GenerateJsonSchema):
         return field
 
     def _as_sent(self, name: str, field: Any) -> Any:
-        """Of the names under which a field is read, choose the one that `Record.trimmed` writes."""
+        """Mark a public default, and choose the alias that `Record.trimmed` writes."""
+        field = self._mark_public(name, field)
         if self.mode == "serialization" or not (self._owner and field.get("validation_alias")):
             return field
         member = next((item for item in members_of(self._owner) if item.name == name), None)

@@ -39,7 +39,6 @@ class ResultType:
 
     @cached_property
     def has_sets(self) -> bool:
-        """Whether a converted value may contain a set."""
         return self.annotation.has_sets
 
     def read(self, value: Any) -> Any:

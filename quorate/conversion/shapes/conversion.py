@@ -33,14 +33,8 @@ _encode = msgspec.msgpack.Encoder().encode
 
 
 class Conversion:
-    """The conversion of one annotation's values."""
-
     def __init__(self, hint: Any, *, is_result: bool) -> None:
-        """Prepare the conversion.
-
-        Raises:
-            Exception: pydantic does not support the type.
-        """
+        """If pydantic does not support the type, this may raise any exception."""
         self.shape = shape_of(hint, is_result=is_result)
         self._is_result = is_result
         self._adapter = adapter_of(hint, classes_in(self.shape))

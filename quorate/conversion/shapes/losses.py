@@ -158,9 +158,8 @@ class Losses:
 
     def _in_container(self, shape: Shape, value: Any) -> None:
         if isinstance(shape, Items) and isinstance(value, COLLECTIONS):
-            self._in_parts(
-                count(), shape.parts if shape.is_fixed else repeat(shape.parts[0]), value
-            )
+            shapes = shape.parts if shape.is_fixed else repeat(shape.parts[0])
+            self._in_parts(count(), shapes, value)
         elif isinstance(shape, Entries) and isinstance(value, Mapping):
             keys, values = shape.parts
             if type(value) is not dict:

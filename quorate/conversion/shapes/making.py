@@ -21,7 +21,7 @@ def shape_of(hint: Any, *, is_result: bool = False) -> Shape:
 
 
 class _Shapes:
-    """Makes the shapes of one annotation."""
+    """Makes the shapes of one annotation. It implements `ShapeOf`."""
 
     def __init__(self, *, is_result: bool) -> None:
         self.is_result = is_result

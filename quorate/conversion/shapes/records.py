@@ -47,7 +47,6 @@ class Record(Composite):
 
     @cached_property
     def members(self) -> list[tuple[Member, Shape]]:
-        """The fields, each with its shape."""
         shape_of = self._shape_of.within(self.kind) if self.is_pydantic else self._shape_of
         members = members_of(self.hint, shape_of.alias_generator)
         return [(member, shape_of(member.hint)) for member in members]

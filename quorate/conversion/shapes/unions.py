@@ -27,12 +27,10 @@ class Choice(Composite):
         else:
             names = dict(zip(self.kind.__type_params__, get_args(self.hint), strict=False))
             hints = (substituted(value_of_alias(self.kind), names),)
-        shapes = map(self._shape_of, hints)
-        return [
-            part
-            for shape in shapes
-            for part in (shape.parts if isinstance(shape, Choice) else [shape])
-        ]
+        parts: list[Shape] = []
+        for shape in map(self._shape_of, hints):
+            parts += shape.parts if isinstance(shape, Choice) else [shape]
+        return parts
 
     @cached_property
     def options(self) -> list[Shape]:
@@ -77,9 +75,8 @@ class Choice(Composite):
         if len(options) == 1 and not self._is_mixed:
             return options[0].prepared(data)
         if type(data) is dict:
-            options = [
-                part for part in options if not isinstance(part, Record) or part.knows(data)
-            ] or options
+            fitting = [part for part in options if not isinstance(part, Record) or part.knows(data)]
+            options = fitting or options
         # Results and strings always have their complete plain form. Other data may lack fields.
         if self._shape_of.is_result or type(data) is str:
             return self._by_plain_form(data, options)
@@ -142,11 +139,8 @@ class Choice(Composite):
             return  # In a union with `str`, text stays text.
         held = [shape for shape in self.parts if shape.holds(sent)]
         if not held and type(sent) is type(arrived):  # Some of its items are to be converted.
-            held = [
-                part
-                for part in self.parts
-                if isinstance(part, Items | Entries) and part.holds(arrived)
-            ]
+            containers = [part for part in self.parts if isinstance(part, Items | Entries)]
+            held = [shape for shape in containers if shape.holds(arrived)]
         if held and not any(passes(shape, sent, arrived) for shape in held[1:]):
             try:
                 held[0].check(sent, arrived)
