@@ -206,7 +206,7 @@ def heal_runs(*, down: bool) -> int:
             echo(f"process {leftovers.runner.pid}: run still in progress, nothing changed")
             continue
         try:
-            lines = heal(leftovers, is_going=down)
+            lines = heal(leftovers, removes_containers=down)
         except QuorateError as error:
             is_all_undone = False
             echo(f"process {leftovers.runner.pid}: faults not undone: {error}", err=True)

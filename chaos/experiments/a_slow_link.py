@@ -18,9 +18,9 @@ async def method(lab: Lab) -> None:
     leader = await lab.observer.leader()
     term = await _newest_term(lab)
     lab.say(f"steady state: {leader} leads term {term}")
-    narrowing = lab.target.throttle(permutations(lab.target.nodes, 2), BYTES_PER_SECOND)
+    throttling = lab.target.throttle(permutations(lab.target.nodes, 2), BYTES_PER_SECOND)
     async with lab.traffic(clients=3, pause=0.2):
-        async with lab.impaired("links of 2 Mbit/s", "all nodes", narrowing):
+        async with lab.impaired("links of 2 Mbit/s", "all nodes", throttling):
             await asyncio.sleep(1)
             lab.say(f"a client submits a task of {TASK_BYTES // 1000} KB")
             began = lab.now()
@@ -33,7 +33,7 @@ async def method(lab: Lab) -> None:
 
 
 async def _newest_term(lab: Lab) -> int:
-    return max(sight.term or 0 for sight in (await lab.observer.look()).values() if sight)
+    return max(view.term or 0 for view in (await lab.observer.next_poll()).values() if view)
 
 
 SHEET = Sheet(

@@ -9,7 +9,7 @@ from quorate.chaos.checkers.evidence import EVERYONE
 from quorate.chaos.experiments.sheet import PROMISES_OF_RESTORES, Sheet
 from quorate.chaos.lab.history import Row, Type
 from quorate.chaos.lab.lab import START_SECONDS, Lab, submission
-from quorate.chaos.lab.observer import told
+from quorate.chaos.lab.observer import format_reply
 from quorate.chaos.lab.recording_client import Process
 from quorate.chaos.lab.setting import POISON, Setting
 from quorate.node.local.cluster import wait_until
@@ -22,15 +22,17 @@ async def method(lab: Lab) -> None:
     lab.say(f"steady state: {leader} leads; clients write through every node")
     poison = submission(type=POISON)
 
-    def halted() -> int:
-        return len({sight.node for sight in lab.observer.observations if sight.is_out_of_service})
+    def count_halted() -> int:
+        return len({view.node for view in lab.observer.observations if view.is_out_of_service})
 
     async with lab.traffic(clients=6):
         await asyncio.sleep(2)
-        async with lab.bug_set_off(EVERYONE, halted):
+        async with lab.bug_set_off(EVERYONE, count_halted):
             lab.say(f"a client submits a task of the type {POISON}, for which every node has a bug")
             row = await lab.client.ask(Process("culprit"), "submit", poison, node=leader)
-            lab.expect("the task is not acknowledged", told(row), is_met=row.type is not Type.OK)
+            lab.expect(
+                "the task is not acknowledged", format_reply(row), is_met=row.type is not Type.OK
+            )
             index = await _expect_halt(lab, "all nodes halt at the same log entry")
             await asyncio.gather(*map(lab.restart, lab.target.nodes))
             await _expect_halt(lab, "after a restart, they halt there again", at=index)
@@ -39,7 +41,7 @@ async def method(lab: Lab) -> None:
         row = await _repeat(lab, poison)
         lab.expect(
             "the client repeats its task, and the cluster refuses it",
-            told(row),
+            format_reply(row),
             is_met=row.value == "type_refused",
         )
         await asyncio.sleep(2)
@@ -48,19 +50,23 @@ async def method(lab: Lab) -> None:
 async def _expect_halt(lab: Lab, expected: str, *, at: int | None = None) -> int:
     """Wait until every node has halted, and return the index of the entry that raised."""
 
-    async def troubles() -> list[Any]:
+    async def read_troubles() -> list[Any]:
         try:
-            found = [(await lab.page(node, "/cluster"))["trouble"] for node in lab.target.nodes]
+            troubles = [(await lab.page(node, "/cluster"))["trouble"] for node in lab.target.nodes]
         except TimeoutError:
             return []  # A node is still starting.
-        return found if all(found) else []
+        return troubles if all(troubles) else []
 
-    found = await wait_until(troubles, what="every node to halt", timeout_seconds=START_SECONDS)
-    index: int = at or found[0]["index"]
+    troubles = await wait_until(
+        read_troubles, what="every node to halt", timeout_seconds=START_SECONDS
+    )
+    index: int = at or troubles[0]["index"]
     lab.expect(
         expected,
-        "; ".join(sorted({each["message"].partition(". ")[0] for each in found})),
-        is_met=all((each["kind"], each["index"]) == ("halted", index) for each in found),
+        "; ".join(sorted({trouble["message"].partition(". ")[0] for trouble in troubles})),
+        is_met=all(
+            (trouble["kind"], trouble["index"]) == ("halted", index) for trouble in troubles
+        ),
     )
     return index
 

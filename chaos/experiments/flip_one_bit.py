@@ -7,14 +7,14 @@ import asyncio
 from quorate.chaos.experiments.sheet import Sheet
 from quorate.chaos.lab.history import Type
 from quorate.chaos.lab.lab import Lab
-from quorate.chaos.lab.observer import told
+from quorate.chaos.lab.observer import format_reply
 from quorate.chaos.lab.recording_client import Process
 from quorate.chaos.lab.setting import Setting
 from quorate.node.local.cluster import wait_until
 
 PATIENCE_SECONDS = 60.0
 DAMAGED = "is damaged at byte"  # Part of the error that a node logs for a damaged file.
-GOES_ON = "started"
+STARTED = "started"
 
 
 async def method(lab: Lab) -> None:
@@ -29,14 +29,16 @@ async def method(lab: Lab) -> None:
             )
             await lab.target.revive(victim)
             lab.say(f"{victim} is started with the damaged log")
-            complaint = await _complaint(lab, victim)
+            error = await _start_error(lab, victim)
             lab.expect(
                 f"{victim} refuses to start and names the file",
-                complaint or "it started",
-                is_met=complaint is not None and place.partition(",")[0] in complaint,
+                error or "it started",
+                is_met=error is not None and place.partition(",")[0] in error,
             )
             row = await lab.submit(Process("majority"), leader)
-            lab.expect("the other nodes continue to serve", told(row), is_met=row.type is Type.OK)
+            lab.expect(
+                "the other nodes continue to serve", format_reply(row), is_met=row.type is Type.OK
+            )
         await lab.observer.until(
             f"{victim} answers again",
             lambda views: views[victim] is not None,
@@ -46,17 +48,17 @@ async def method(lab: Lab) -> None:
         await asyncio.sleep(2)
 
 
-async def _complaint(lab: Lab, node: str) -> str | None:
+async def _start_error(lab: Lab, node: str) -> str | None:
     """Return the error with which *node* refuses to start, or None if it starts."""
 
     async def outcome() -> str | None:
         lines = lab.target.logs()[node].splitlines()
         damaged = next((line for line in reversed(lines) if DAMAGED in line), None)
-        return damaged or (GOES_ON if lab.observer.newest[node] is not None else None)
+        return damaged or (STARTED if lab.observer.newest[node] is not None else None)
 
     what = f"{node} to start or to report damage"
-    seen = await wait_until(outcome, what=what, timeout_seconds=PATIENCE_SECONDS)
-    return None if seen == GOES_ON else seen
+    result = await wait_until(outcome, what=what, timeout_seconds=PATIENCE_SECONDS)
+    return None if result == STARTED else result
 
 
 SHEET = Sheet(

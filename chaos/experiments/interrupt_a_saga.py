@@ -52,7 +52,7 @@ async def _order(lab: Lab, customers: Sequence[Customer]) -> None:
             approval_seconds=PATIENCE_SECONDS,
             last_step_seconds=LAST_STEP_SECONDS,
         )
-    await _all_reach(lab, customers, "blocked")
+    await _wait_for_all(lab, customers, "blocked")
     lab.say(f"{ORDERS} sagas have reserved their goods, and wait for approval without a worker")
 
 
@@ -66,23 +66,25 @@ async def _approve_and_kill(lab: Lab, customers: Sequence[Customer]) -> None:
             await approving
             await lab.seen(lambda event: event.kind == "worker_lost")
             lab.say(f"the new leader declares {worker} lost, and returns its sagas to the queue")
-            await _all_reach(lab, customers, "completed")
+            await _wait_for_all(lab, customers, "completed")
             lab.say(f"all {ORDERS} sagas have completed")
     finally:
         approving.cancel()
 
 
 async def _worker_in_last_step(lab: Lab) -> str:
-    async def found() -> str | None:
+    async def find_worker() -> str | None:
         for name, log in lab.target.logs().items():
             if any(call.step != "reserve#1" for call in function_calls({name: log})):
                 return name
         return None
 
-    return await wait_until(found, what="a saga's last step", timeout_seconds=PATIENCE_SECONDS)
+    return await wait_until(
+        find_worker, what="a saga's last step", timeout_seconds=PATIENCE_SECONDS
+    )
 
 
-async def _all_reach(lab: Lab, customers: Sequence[Customer], kind: str) -> None:
+async def _wait_for_all(lab: Lab, customers: Sequence[Customer], kind: str) -> None:
     for customer in customers:
         await lab.seen(partial(is_task_event, kind, customer.task_id))
         await customer.read_steps()

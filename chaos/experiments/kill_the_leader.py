@@ -30,7 +30,7 @@ async def method(lab: Lab) -> None:
         # Keep the clients running until there is a leader, so that the whole outage is measured.
         await lab.observer.until(
             "a node leads",
-            lambda views: any(sight and sight.role == "leader" for sight in views.values()),
+            lambda views: any(view and view.role == "leader" for view in views.values()),
             timeout_seconds=START_SECONDS,
         )
         await asyncio.sleep(2)

@@ -8,7 +8,7 @@ from contextlib import AsyncExitStack
 from quorate.chaos.experiments.sheet import Sheet
 from quorate.chaos.lab.history import Type
 from quorate.chaos.lab.lab import Lab
-from quorate.chaos.lab.observer import told
+from quorate.chaos.lab.observer import format_reply
 from quorate.chaos.lab.recording_client import Process
 from quorate.chaos.lab.setting import Setting
 
@@ -19,26 +19,26 @@ async def method(lab: Lab) -> None:
     lab.say(f"steady state: {leader} leads; clients write through every node")
     async with lab.traffic(clients=6), AsyncExitStack() as killed:
         await asyncio.sleep(2)
-        known = await lab.submit(Process("before"), survivor)
+        earlier = await lab.submit(Process("before"), survivor)
         for node in (leader, *followers):
             await killed.enter_async_context(
                 lab.killed(node, is_disk_kept=lab.setting.are_disks_kept)
             )
         await lab.observer.until(
             f"{survivor} knows of no leader",
-            lambda views: (sight := views[survivor]) is not None and sight.role != "leader",
+            lambda views: (view := views[survivor]) is not None and view.role != "leader",
         )
         row = await lab.submit(Process("during"), survivor)
         lab.expect(
             f"{survivor} does not confirm a write: it answers 503 (not written) or 504 (unknown)",
-            told(row),
+            format_reply(row),
             is_met=row.type is not Type.OK,
         )
-        asked = {"id": known.args["id"], "stale": True}
-        stale = await lab.client.ask(Process("reader"), "task", asked, node=survivor)
+        args = {"id": earlier.args["id"], "stale": True}
+        stale = await lab.client.ask(Process("reader"), "task", args, node=survivor)
         lab.expect(
             f"{survivor} still answers clients that accept stale reads",
-            told(stale),
+            format_reply(stale),
             is_met=stale.type is Type.OK and stale.value.get("status") is not None,
         )
 

@@ -7,7 +7,7 @@ import asyncio
 from quorate.chaos.experiments.sheet import Sheet
 from quorate.chaos.lab.history import Type
 from quorate.chaos.lab.lab import Lab
-from quorate.chaos.lab.observer import told
+from quorate.chaos.lab.observer import format_reply
 from quorate.chaos.lab.recording_client import Process
 from quorate.chaos.lab.setting import Setting
 from quorate.chaos.targets.target import alone
@@ -24,25 +24,27 @@ async def method(lab: Lab) -> None:
             in_flight = asyncio.create_task(lab.submit(Process("in-flight"), old))
             new = await lab.observer.leader(among=others)
             lab.say(f"{new} serves its clients in a new term")
-            sight = lab.observer.newest[old]
-            if sight is not None and sight.role == "leader":
-                lab.say(f"two nodes claim to lead: {old} in term {sight.term}, and {new}")
+            view = lab.observer.newest[old]
+            if view is not None and view.role == "leader":
+                lab.say(f"two nodes claim to lead: {old} in term {view.term}, and {new}")
             await lab.expect_deposed(old, cut_at)
             first = await in_flight
             lab.expect(
                 "the write in flight may have happened (504) or did not happen (503)",
-                told(first),
+                format_reply(first),
                 is_met=first.type is not Type.OK,
             )
             later = await lab.submit(Process("later"), old)
             lab.expect(
                 "a later write on the minority's side did not happen (503 no_quorum)",
-                told(later),
+                format_reply(later),
                 is_met=(later.type, later.value) == (Type.FAIL, "no_quorum"),
             )
-            here = await lab.submit(Process("majority"), new)
+            write = await lab.submit(Process("majority"), new)
             lab.expect(
-                "a write on the majority's side succeeds", told(here), is_met=here.type is Type.OK
+                "a write on the majority's side succeeds",
+                format_reply(write),
+                is_met=write.type is Type.OK,
             )
         await asyncio.sleep(2)
 

@@ -17,7 +17,7 @@ from quorate.chaos.lab.setting import Setting
 WATCHED_SECONDS = 4.0
 PAGE_ENTRIES = 1_000
 PATIENCE_SECONDS = 60.0
-SHOWN = 6
+PRINTED_ENTRIES = 6
 
 
 async def method(lab: Lab) -> None:
@@ -26,20 +26,18 @@ async def method(lab: Lab) -> None:
     first = lab.target.nodes[0]
     async with lab.traffic(clients=3):
         await asyncio.sleep(WATCHED_SECONDS)
-        mine = await lab.submit(Process("learner"), first, type="echo", data="Hello, log")
-        lab.say(f"task {mine.args['id']} is acknowledged at index {mine.index}")
+        row = await lab.submit(Process("learner"), first, type="echo", data="Hello, log")
+        lab.say(f"task {row.args['id']} is acknowledged at index {row.index}")
         async with within(PATIENCE_SECONDS, "the task is completed"):
-            await lab.seen(partial(is_task_event, "completed", mine.args["id"]))
+            await lab.seen(partial(is_task_event, "completed", row.args["id"]))
         await lab.observer.until(
             "every node has applied the task's log entry",
-            lambda views: all(
-                sight and sight.applied_index > mine.index for sight in views.values()
-            ),
+            lambda views: all(view and view.applied_index > row.index for view in views.values()),
         )
-        logs = {node: await _log(lab, node) for node in lab.target.nodes}
-    for index in range(mine.index, mine.index + SHOWN):
+        logs = {node: await _read_log(lab, node) for node in lab.target.nodes}
+    for index in range(row.index, row.index + PRINTED_ENTRIES):
         if index in logs[first]:
-            lab.say(f"log index {index}: {_operations(logs[first][index])}")
+            lab.say(f"log index {index}: {_format_operations(logs[first][index])}")
     common = set.intersection(*(set(log) for log in logs.values()))
     differing = [
         index for index in common if any(log[index] != logs[first][index] for log in logs.values())
@@ -59,7 +57,7 @@ async def method(lab: Lab) -> None:
     )
 
 
-async def _log(lab: Lab, node: str) -> dict[int, Any]:
+async def _read_log(lab: Lab, node: str) -> dict[int, Any]:
     """Return the log entries from *node*'s `/cluster/log`, by index.
 
     `commit_seconds` is cleared, because only the leader that committed an entry knows that value.
@@ -69,7 +67,7 @@ async def _log(lab: Lab, node: str) -> dict[int, Any]:
     return {entry["index"]: entry | {"commit_seconds": None} for entry in page["entries"]}
 
 
-def _operations(entry: Any) -> str:
+def _format_operations(entry: Any) -> str:
     return ", ".join(command["op"] for command in entry["commands"])
 
 

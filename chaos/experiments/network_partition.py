@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from quorate.chaos.experiments.sheet import Sheet
 from quorate.chaos.lab.history import Type, duration, outage
 from quorate.chaos.lab.lab import Lab
-from quorate.chaos.lab.observer import told
+from quorate.chaos.lab.observer import format_reply
 from quorate.chaos.lab.recording_client import Process
 from quorate.chaos.lab.setting import Setting
 from quorate.chaos.targets.target import alone, apart
@@ -22,59 +22,65 @@ async def method(lab: Lab) -> None:
     async with lab.traffic(clients=2 * len(lab.target.nodes)):
         await asyncio.sleep(1.5)
         follower = next(node for node in lab.target.nodes if node != leader)
-        await _one_is_cut_off(lab, leader, follower)
+        await _cut_off_follower(lab, leader, follower)
         await lab.observer.until(
             "every node reaches all others",
             lambda views: all(
-                sight and len(sight.hears) + 1 == len(views) for sight in views.values()
+                view and len(view.hears) + 1 == len(views) for view in views.values()
             ),
         )
         leader = await lab.observer.leader()
         others = [node for node in lab.target.nodes if node != leader]
         half = len(lab.target.nodes) // 2
-        await _halves(lab, [leader, *others[: half - 1]], others[half - 1 :])
+        await _split_cluster(lab, [leader, *others[: half - 1]], others[half - 1 :])
         await asyncio.sleep(1)
 
 
-async def _one_is_cut_off(lab: Lab, leader: str, follower: str) -> None:
+async def _cut_off_follower(lab: Lab, leader: str, follower: str) -> None:
     cut = lab.cut("cut off from all other nodes", follower, alone(follower, lab.target.nodes))
     async with cut:
-        here, there = await asyncio.gather(
+        majority, minority = await asyncio.gather(
             lab.submit(Process("majority"), leader), lab.submit(Process("cut-off"), follower)
         )
         lab.expect(
-            f"the other nodes continue without {follower}", told(here), is_met=here.type is Type.OK
+            f"the other nodes continue without {follower}",
+            format_reply(majority),
+            is_met=majority.type is Type.OK,
         )
         lab.expect(
             f"{follower}'s clients get an error: the write did not happen, or may have happened",
-            told(there),
-            is_met=there.type is not Type.OK,
+            format_reply(minority),
+            is_met=minority.type is not Type.OK,
         )
-        asked = {"id": here.args["id"], "stale": True}
-        stale = await lab.client.ask(Process("reader"), "task", asked, node=follower)
+        args = {"id": majority.args["id"], "stale": True}
+        stale = await lab.client.ask(Process("reader"), "task", args, node=follower)
         lab.expect(
             f"{follower} answers a stale read, and does not know the newest task",
-            told(stale),
+            format_reply(stale),
             is_met=stale.type is Type.OK and stale.value.get("status") is None,
         )
 
 
-async def _halves(lab: Lab, one: Sequence[str], other: Sequence[str]) -> None:
-    sides = f"{' '.join(one)} | {' '.join(other)}"
-    async with lab.cut("network partition", sides, apart(one, other)):
+async def _split_cluster(
+    lab: Lab, with_leader: Sequence[str], without_leader: Sequence[str]
+) -> None:
+    sides = f"{' '.join(with_leader)} | {' '.join(without_leader)}"
+    async with lab.cut("network partition", sides, apart(with_leader, without_leader)):
         since = lab.now()
         await asyncio.sleep(RECOVERY_SECONDS)
-        took = outage([row for row in lab.recorder.rows if row.args["node"] in other], since)
+        took = outage(
+            [row for row in lab.recorder.rows if row.args["node"] in without_leader], since
+        )
         lab.expect(
             f"the side without the leader elects one and writes within {RECOVERY_SECONDS:g} s",
             duration(took),
             is_met=took <= RECOVERY_SECONDS,
         )
-        there = await lab.submit(Process("smaller-half"), one[0])
+        write = await lab.submit(Process("smaller-half"), with_leader[0])
         lab.expect(
             "the side with the old leader accepts no writes",
-            told(there),
-            is_met=there.type is not Type.OK,
+            format_reply(write),
+            is_met=write.type is not Type.OK,
         )
 
 

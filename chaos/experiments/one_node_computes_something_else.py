@@ -7,61 +7,67 @@ import asyncio
 from quorate.chaos.experiments.sheet import PROMISES, Sheet
 from quorate.chaos.lab.history import Row, Type
 from quorate.chaos.lab.lab import Lab
-from quorate.chaos.lab.observer import hashes_by_index, leader_of, told
+from quorate.chaos.lab.observer import format_reply, hashes_by_index, leader_of
 from quorate.chaos.lab.recording_client import Process
 from quorate.chaos.lab.setting import POISON, Setting
 
 # The lab reads the events from the first node, and those of a diverged node would be wrong.
-ODD, HEALTHY = "node3", "node1"
+BUGGY_NODE, HEALTHY = "node3", "node1"
 OUT_SECONDS = 5.0
 HEAL_SECONDS = 60.0
-BUGGY = Setting(bug="id-reversed", buggy_node=ODD)
+BUGGY = Setting(bug="id-reversed", buggy_node=BUGGY_NODE)
 
 
 async def method(lab: Lab) -> None:
-    await lab.operate("change_leader", to=ODD)
-    await lab.observer.until(f"{ODD} leads", lambda views: leader_of(views) == ODD)
-    lab.say(f"steady state: {ODD} leads; clients write through every node")
+    await lab.operate("change_leader", to=BUGGY_NODE)
+    await lab.observer.until(f"{BUGGY_NODE} leads", lambda views: leader_of(views) == BUGGY_NODE)
+    lab.say(f"steady state: {BUGGY_NODE} leads; clients write through every node")
     reads: list[Row] = []
 
-    def signs() -> int:
-        return sum(map(_is_denied, reads)) + (_noticed_at(lab) is not None)
+    def count_symptoms() -> int:
+        return sum(map(_is_task_unknown, reads)) + (_noticed_at(lab) is not None)
 
     async with lab.traffic(clients=6):
         await asyncio.sleep(2)
-        async with lab.bug_set_off(ODD, signs):
+        async with lab.bug_set_off(BUGGY_NODE, count_symptoms):
             since = lab.now()
             # No worker serves this queue, so the task changes nothing for other tasks.
             row = await lab.submit(Process("learner"), HEALTHY, type=POISON, queue="unserved")
             task = {"id": row.args["id"]}
-            lab.say(f"{HEALTHY} acknowledges a task, which {ODD} stores under a wrong id")
+            lab.say(f"{HEALTHY} acknowledges a task, which {BUGGY_NODE} stores under a wrong id")
             reads.append(
-                await lab.client.ask(Process("early"), "task", task | {"stale": True}, node=ODD)
+                await lab.client.ask(
+                    Process("early"), "task", task | {"stale": True}, node=BUGGY_NODE
+                )
             )
-            lab.say(f"at once, {ODD} is asked for the task: {told(reads[-1])}")
+            lab.say(f"at once, {BUGGY_NODE} is asked for the task: {format_reply(reads[-1])}")
             await _expect_out_and_healed(lab, since)
             healed_at = lab.now()
-            reads.append(await lab.client.ask(Process("reader"), "task", task, node=ODD))
-            lab.expect(f"{ODD} knows the task", told(reads[-1]), is_met=not _is_denied(reads[-1]))
+            reads.append(await lab.client.ask(Process("reader"), "task", task, node=BUGGY_NODE))
+            lab.expect(
+                f"{BUGGY_NODE} knows the task",
+                format_reply(reads[-1]),
+                is_met=not _is_task_unknown(reads[-1]),
+            )
         await lab.client.ask(Process("learner"), "cancel", task, node=HEALTHY)
         await asyncio.sleep(2)
     await _expect_equal_states(lab, healed_at)
 
 
-def _is_denied(read: Row) -> bool:
+def _is_task_unknown(read: Row) -> bool:
     return read.type is Type.OK and read.value["status"] is None
 
 
 def _noticed_at(lab: Lab) -> float | None:
     """When the node was first seen out of service, or already healed."""
-    for sight in lab.observer.observations:
-        if sight.node == ODD and (sight.is_out_of_service or sight.heals):
-            return sight.at
+    for view in lab.observer.observations:
+        if view.node == BUGGY_NODE and (view.is_out_of_service or view.heals):
+            return view.at
     return None
 
 
 async def _expect_out_and_healed(lab: Lab, since: float) -> None:
-    expected = f"{ODD} is out of service within {OUT_SECONDS:g} s"
+    expected = f"{BUGGY_NODE} is out of service within {OUT_SECONDS:g} s"
     try:
         await lab.observer.until(
             expected, lambda _views: _noticed_at(lab) is not None, timeout_seconds=OUT_SECONDS
@@ -72,8 +78,8 @@ async def _expect_out_and_healed(lab: Lab, since: float) -> None:
     took = lab.now() - since
     lab.expect(expected, f"{took:.2f} s", is_met=took <= OUT_SECONDS)
     await lab.observer.until(
-        f"{ODD} is healed without an operator",
-        lambda views: (sight := views[ODD]) is not None and sight.heals > 0,
+        f"{BUGGY_NODE} is healed without an operator",
+        lambda views: (view := views[BUGGY_NODE]) is not None and view.heals > 0,
         timeout_seconds=HEAL_SECONDS,
     )
 
@@ -82,15 +88,15 @@ async def _expect_equal_states(lab: Lab, since: float) -> None:
     """Compare the state hashes, once all nodes were observed at the same index after *since*."""
 
     def hashes() -> dict[str, str] | None:
-        recent = hashes_by_index(sight for sight in lab.observer.observations if sight.at >= since)
+        recent = hashes_by_index(view for view in lab.observer.observations if view.at >= since)
         return next((by_node for by_node in recent if len(by_node) == len(lab.target.nodes)), None)
 
     await lab.observer.until("all nodes are at the same entry", lambda _views: bool(hashes()))
-    found = hashes() or {}
+    by_node = hashes() or {}
     lab.expect(
         "all nodes have the same state again",
-        ", ".join(f"{node} {value[:8]}" for node, value in sorted(found.items())),
-        is_met=len(set(found.values())) == 1,
+        ", ".join(f"{node} {value[:8]}" for node, value in sorted(by_node.items())),
+        is_met=len(set(by_node.values())) == 1,
     )
 
 

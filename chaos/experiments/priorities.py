@@ -13,7 +13,7 @@ from quorate.chaos.lab.lab import Lab
 from quorate.chaos.lab.recording_client import Process
 from quorate.chaos.lab.setting import Setting
 
-OF_EACH = 12
+TASKS_PER_PRIORITY = 12
 PRIORITIES = {"low": 1, "normal": 4, "high": 7, "critical": 9}
 BUSY_SECONDS = 120.0  # A task of this length keeps the only worker busy until it is cancelled.
 PATIENCE_SECONDS = 60.0
@@ -28,7 +28,7 @@ async def method(lab: Lab) -> None:
     # In each round, submit the lowest priority first, so that the order of arrival differs from the
     # order of priority.
     priority_of: dict[str, int] = {}
-    for _ in range(OF_EACH):
+    for _ in range(TASKS_PER_PRIORITY):
         for priority in PRIORITIES.values():
             row = await lab.submit(process, node, priority=priority)
             if row.type is Type.OK:
@@ -37,9 +37,9 @@ async def method(lab: Lab) -> None:
     await lab.client.ask(process, "cancel", {"id": busy.args["id"]}, node=node)
     lab.say("the long task is cancelled, which frees the worker")
     async with within(PATIENCE_SECONDS, "every task is leased"):
-        await lab.seen(lambda _event: len(_leased(lab, priority_of)) == len(priority_of))
-    order = _leased(lab, priority_of)
-    summary = _runs([priority_of[task_id] for task_id in order])
+        await lab.seen(lambda _event: len(_lease_order(lab, priority_of)) == len(priority_of))
+    order = _lease_order(lab, priority_of)
+    summary = _format_runs([priority_of[task_id] for task_id in order])
     lab.say(f"priorities in the order of the leases: {summary}")
     lab.expect(
         "tasks with a higher priority are leased first, no matter when they arrived",
@@ -58,13 +58,13 @@ async def method(lab: Lab) -> None:
     )
 
 
-def _leased(lab: Lab, ids: dict[str, int]) -> list[str]:
+def _lease_order(lab: Lab, ids: dict[str, int]) -> list[str]:
     """Return the tasks of *ids* in the order of their first leases."""
     leased = [event.task_id for event in lab.events if event.kind == "leased"]
     return list(dict.fromkeys(id_ for id_ in leased if id_ is not None and id_ in ids))
 
 
-def _runs(priorities: list[int]) -> str:
+def _format_runs(priorities: list[int]) -> str:
     """Summarise consecutive equal priorities, for example as `12 critical, 12 high`."""
     names = {level: name for name, level in PRIORITIES.items()}
     runs = [f"{len(list(run))} {names[level]}" for level, run in groupby(priorities)]

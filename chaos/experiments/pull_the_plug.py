@@ -24,7 +24,7 @@ async def method(lab: Lab) -> None:
             await asyncio.sleep(DOWN_SECONDS)
         await lab.observer.until(
             "a majority answers",
-            lambda views: 2 * sum(sight is not None for sight in views.values()) > len(views),
+            lambda views: 2 * sum(view is not None for view in views.values()) > len(views),
             timeout_seconds=START_SECONDS,
         )
         majority_at, limit = lab.now(), SERVES_SECONDS * lab.setting.pace

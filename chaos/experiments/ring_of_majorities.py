@@ -20,29 +20,29 @@ async def method(lab: Lab) -> None:
     lab.say(f"steady state: {leader} leads five nodes; clients write through every node")
     async with lab.traffic(clients=10):
         await asyncio.sleep(2)
-        before = _term(lab)
+        before = _highest_term(lab)
         async with lab.cut(
             "each node reaches only its neighbours", ring, ring_of_majorities(lab.target.nodes)
         ):
             since = lab.now()
             await asyncio.sleep(CUT_SECONDS)
-            terms = _term(lab) - before
+            terms = _highest_term(lab) - before
             lab.expect(
                 f"nodes that hear no leader do not raise the term: at most {TERMS_MAX} new term",
                 f"{terms} in {CUT_SECONDS:g} s",
                 is_met=terms <= TERMS_MAX,
             )
-            written = len([at for at in acknowledgements(lab.recorder.rows) if at > since])
+            writes = len([at for at in acknowledgements(lab.recorder.rows) if at > since])
             lab.expect(
                 "the leader and its neighbours continue to serve",
-                f"{written} writes",
-                is_met=written > 0,
+                f"{writes} writes",
+                is_met=writes > 0,
             )
         await asyncio.sleep(1)
 
 
-def _term(lab: Lab) -> int:
-    return max(sight.term for sight in lab.observer.newest.values() if sight is not None)
+def _highest_term(lab: Lab) -> int:
+    return max(view.term for view in lab.observer.newest.values() if view is not None)
 
 
 SHEET = Sheet(

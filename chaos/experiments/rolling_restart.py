@@ -10,7 +10,7 @@ from quorate.chaos.lab.lab import Lab
 from quorate.chaos.lab.setting import Setting
 
 GAP_SECONDS = 0.75
-BACK_SECONDS = 40.0
+CATCH_UP_SECONDS = 40.0
 
 
 async def method(lab: Lab) -> None:
@@ -36,16 +36,16 @@ async def method(lab: Lab) -> None:
 
 
 async def _restart(lab: Lab, node: str) -> None:
-    await lab.restart(node, until=lambda: _is_back(lab, node))
+    await lab.restart(node, until=lambda: _wait_caught_up(lab, node))
 
 
-async def _is_back(lab: Lab, node: str) -> None:
+async def _wait_caught_up(lab: Lab, node: str) -> None:
     """Wait until *node* has applied everything that was committed when this was called."""
-    index = max((sight.commit_index for sight in lab.observer.newest.values() if sight), default=0)
+    index = max((view.commit_index for view in lab.observer.newest.values() if view), default=0)
     await lab.observer.until(
         f"{node} is back",
-        lambda views: (sight := views[node]) is not None and sight.applied_index >= index,
-        timeout_seconds=BACK_SECONDS,
+        lambda views: (view := views[node]) is not None and view.applied_index >= index,
+        timeout_seconds=CATCH_UP_SECONDS,
     )
     lab.say(f"{node} is back")
 

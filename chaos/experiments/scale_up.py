@@ -18,7 +18,7 @@ AT_ONCE = 10
 TASK_SECONDS = 0.5
 WATCHED_SECONDS = 5.0
 MORE_WORKERS = 3
-TIMES_AS_MANY = 1.8  # The required speedup. Ideally, five workers are 2.5 times as fast as two.
+SPEEDUP_MIN = 1.8  # The required speedup. Ideally, five workers are 2.5 times as fast as two.
 PATIENCE_SECONDS = 60.0
 
 
@@ -28,7 +28,7 @@ async def method(lab: Lab) -> None:
     )
     ids = await _submit(lab, TASKS)
     lab.say(f"{len(ids)} tasks of {TASK_SECONDS:g} s each were submitted")
-    before = await _rate(lab, ids)
+    before = await _measure_rate(lab, ids)
     lab.say(f"{before:.1f} tasks are completed per second; {MORE_WORKERS} more workers are started")
     done_before = len(_completed(lab, ids))
     newcomers = await lab.add_workers(MORE_WORKERS)
@@ -37,11 +37,11 @@ async def method(lab: Lab) -> None:
         lab.say(f"{meanwhile} tasks were completed while the workers started; as many are added")
         ids |= await _submit(lab, meanwhile)
     is_work_left = len(_completed(lab, ids)) < len(ids)
-    after = await _rate(lab, ids)
+    after = await _measure_rate(lab, ids)
     lab.expect(
-        f"the completion rate is at least {TIMES_AS_MANY} times as high as before",
+        f"the completion rate is at least {SPEEDUP_MIN} times as high as before",
         f"{before:.1f}/s, then {after:.1f}/s" if is_work_left else "no task was left",
-        is_met=after >= TIMES_AS_MANY * before,
+        is_met=after >= SPEEDUP_MIN * before,
     )
     async with within(PATIENCE_SECONDS, "every task is completed"):
         await lab.seen(lambda _event: len(_completed(lab, ids)) == len(ids))
@@ -59,16 +59,16 @@ async def _submit(lab: Lab, count: int) -> set[str]:
     process, node = Process("learner"), lab.target.nodes[0]
     rows: list[Row] = []
     while size := min(AT_ONCE, count - len(rows)):
-        some = (lab.submit(process, node, type="sleep", data=TASK_SECONDS) for _ in range(size))
-        rows += await asyncio.gather(*some)
+        batch = (lab.submit(process, node, type="sleep", data=TASK_SECONDS) for _ in range(size))
+        rows += await asyncio.gather(*batch)
     return {row.args["id"] for row in rows if row.type is Type.OK}
 
 
-async def _rate(lab: Lab, ids: set[str]) -> float:
+async def _measure_rate(lab: Lab, ids: set[str]) -> float:
     """Return the tasks completed per second, over `WATCHED_SECONDS` or until all are completed."""
     began, done = lab.now(), len(_completed(lab, ids))
     while lab.now() < began + WATCHED_SECONDS and len(_completed(lab, ids)) < len(ids):
-        await lab.observer.look()
+        await lab.observer.next_poll()
     return (len(_completed(lab, ids)) - done) / (lab.now() - began)
 
 

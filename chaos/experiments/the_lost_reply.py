@@ -10,7 +10,7 @@ from quorate.chaos.experiments.sheet import PROMISES, Sheet
 from quorate.chaos.lab.cluster import within
 from quorate.chaos.lab.history import Row, Type
 from quorate.chaos.lab.lab import Lab, submission
-from quorate.chaos.lab.observer import told
+from quorate.chaos.lab.observer import format_reply
 from quorate.chaos.lab.recording_client import Process
 from quorate.chaos.lab.setting import Setting
 from quorate.chaos.lab.tcp_proxy import Direction, Relay
@@ -22,18 +22,18 @@ PATIENCE_SECONDS = 60.0
 
 async def method(lab: Lab) -> None:
     first, *others = lab.target.nodes
-    await _repeat_an_answered_request(lab, first)
+    await _repeat_without_fault(lab, first)
     key = {"idempotency_key": f"order-{new_id()}"} if lab.setting.are_requests_keyed else {}
     async with lab.traffic(clients=6):
         await asyncio.sleep(2)
         lab.say(f"the client submits an order {'with' if key else 'without'} an idempotency key")
-        async with lab.replies_lost(first) as (cut_off, relay):
-            asked = submission(data="one order, please", **key)
+        async with lab.replies_lost(first) as (client, relay):
+            order = submission(data="one order, please", **key)
             waiting = asyncio.create_task(
-                cut_off.ask(Process("learner"), "submit", asked, node=first)
+                client.ask(Process("learner"), "submit", order, node=first)
             )
             async with within(PATIENCE_SECONDS, "the task is committed"):
-                committed = await lab.seen(partial(is_task_event, "submitted", asked["id"]))
+                committed = await lab.seen(partial(is_task_event, "submitted", order["id"]))
             lab.say(
                 f"the order is committed at index {committed.index}, but the client does not know"
             )
@@ -42,11 +42,11 @@ async def method(lab: Lab) -> None:
             lost = await waiting
             lab.expect(
                 "the client cannot tell whether the order was accepted",
-                told(lost),
+                format_reply(lost),
                 is_met=lost.type is Type.INFO,
             )
         repeats = [await _repeat(lab, node, key) for node in (first, *others)]
-        tasks = {asked["id"], *(row.task_id for row in repeats)}
+        tasks = {order["id"], *(row.task_id for row in repeats)}
         lab.expect(
             f"{1 + len(repeats)} requests, spread over all nodes, create only one task",
             f"tasks created: {len(tasks)}",
@@ -64,11 +64,13 @@ async def _until_reply_is_held(relay: Relay) -> None:
     await wait_until(is_held, what="the node's reply", timeout_seconds=PATIENCE_SECONDS)
 
 
-async def _repeat_an_answered_request(lab: Lab, node: str) -> None:
+async def _repeat_without_fault(lab: Lab, node: str) -> None:
     """Repeat a request with its idempotency key, without a fault. This works even with --break."""
     key = {"idempotency_key": f"rehearsal-{new_id()}"}
     rows = [await _repeat(lab, node, key) for _ in range(2)]
-    lab.say(f"first, without a fault: a request is repeated with its key. Reply: {told(rows[1])}")
+    lab.say(
+        f"first, without a fault: a request is repeated with its key. Reply: {format_reply(rows[1])}"
+    )
 
 
 async def _repeat(lab: Lab, node: str, key: dict[str, str]) -> Row:

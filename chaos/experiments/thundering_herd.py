@@ -13,7 +13,7 @@ from quorate.chaos.lab.setting import Setting
 
 CLIENTS = 200
 WAVES = 3
-ANSWER_SECONDS = 4.0
+REPLY_SECONDS = 4.0
 OUTCOMES = {Type.OK: "accepted", Type.FAIL: "refused", Type.INFO: "with an unknown outcome"}
 
 
@@ -22,7 +22,7 @@ async def method(lab: Lab) -> None:
     lab.say(f"steady state: {leader} leads; a few clients write")
     async with lab.traffic(clients=3):
         await asyncio.sleep(1.5)
-        term = lab.observer.newest[leader]
+        before = lab.observer.newest[leader]
         rows: list[Row] = []
         for wave in range(WAVES):
             rows += await _wave(lab, wave)
@@ -34,16 +34,16 @@ async def method(lab: Lab) -> None:
         )
         worst = slowest(rows)
         lab.expect(
-            f"no client waits longer than {ANSWER_SECONDS:g} s",
+            f"no client waits longer than {REPLY_SECONDS:g} s",
             f"{worst:.2f} s",
-            is_met=worst <= ANSWER_SECONDS,
+            is_met=worst <= REPLY_SECONDS,
         )
-        after = await lab.observer.leader()
-        now = lab.observer.newest[after]
+        new_leader = await lab.observer.leader()
+        after = lab.observer.newest[new_leader]
         lab.expect(
             "the load causes no election",
-            f"term {term.term if term else '?'} before, term {now.term if now else '?'} after",
-            is_met=bool(now and term and now.term == term.term),
+            f"term {before.term if before else '?'} before, term {after.term if after else '?'} after",
+            is_met=bool(after and before and after.term == before.term),
         )
 
 

@@ -31,16 +31,16 @@ async def method(lab: Lab) -> None:
         logs = lab.target.logs()
         if all(RETIRED in logs[node] for node in lost):
             return RETIRED
-        views = await lab.observer.look()
+        views = await lab.observer.next_poll()
         leaders = (node for node in lost if (view := views[node]) and view.role == "leader")
         return next(leaders, None)
 
     async with lab.old_disks_mounted(*lost), lab.traffic(clients=3):
-        found = await wait_until(outcome, what="the old nodes", timeout_seconds=START_SECONDS)
-        seen = f"both log '{RETIRED}'" if found == RETIRED else f"{found} leads the old cluster"
-        lab.expect("the old nodes stop", seen, is_met=found == RETIRED)
-        if found != RETIRED:
-            payments += await _pay(lab, found)
+        result = await wait_until(outcome, what="the old nodes", timeout_seconds=START_SECONDS)
+        seen = f"both log '{RETIRED}'" if result == RETIRED else f"{result} leads the old cluster"
+        lab.expect("the old nodes stop", seen, is_met=result == RETIRED)
+        if result != RETIRED:
+            payments += await _pay(lab, result)
         lab.expect("the invoice is paid once", f"payments: {payments}", is_met=payments == 1)
 
 

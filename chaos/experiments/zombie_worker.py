@@ -14,7 +14,7 @@ from quorate.chaos.lab.setting import Setting
 from quorate.cluster.state_machine.events import Event
 
 TASK_SECONDS = 1.0
-AGAIN_SECONDS = 20.0
+TAKEOVER_SECONDS = 20.0
 
 
 async def method(lab: Lab) -> None:
@@ -28,15 +28,15 @@ async def method(lab: Lab) -> None:
     async with (
         lab.traffic(clients=2),
         lab.frozen(holder),
-        within(AGAIN_SECONDS, "another worker completes the task"),
+        within(TAKEOVER_SECONDS, "another worker completes the task"),
     ):
-        again = await lab.seen(partial(_is_later_lease, task_id, first.lease_token or 0))
-        lab.say(f"another worker runs it under lease {again.lease_token}")
+        second = await lab.seen(partial(_is_later_lease, task_id, first.lease_token or 0))
+        lab.say(f"another worker runs it under lease {second.lease_token}")
         done = await lab.seen(partial(is_task_event, "completed", task_id))
         lab.expect(
             "the task is completed under the newer lease",
             f"lease {done.lease_token}",
-            is_met=done.lease_token == again.lease_token,
+            is_met=done.lease_token == second.lease_token,
         )
     await asyncio.sleep(TASK_SECONDS + 1)
     completions = [event for event in lab.events if is_task_event("completed", task_id, event)]

@@ -38,7 +38,7 @@ from quorate.cluster.state_machine.tasks.commands import Submit
 from quorate.node.cli import main
 from quorate.node.commands import node
 
-HELD_BYTES = 64 * 1024  # A common buffer size for files.
+BUFFER_BYTES = 64 * 1024  # A common buffer size for files.
 APPLY_SECONDS = 0.02
 OFFSET_MS_MAX = 86_400_000  # The monotonic clocks of different hosts start at different times.
 
@@ -52,7 +52,7 @@ def _flush_forgotten(stack: ExitStack) -> None:
 
     def append(original: Any, self: Any, content: bytes) -> None:
         self.held = getattr(self, "held", b"") + content
-        if len(self.held) >= HELD_BYTES:
+        if len(self.held) >= BUFFER_BYTES:
             held, self.held = self.held, b""
             original(self, held)
 
@@ -69,13 +69,13 @@ def _apply_holds_the_loop(stack: ExitStack) -> None:
     wrap_command(stack, Submit, submit)
 
 
-def _clock_of_its_own(stack: ExitStack) -> None:
+def _local_clock(stack: ExitStack) -> None:
     # On one host, two nodes often read the same millisecond. They would then outvote the third.
     offset_ms = secrets.randbelow(OFFSET_MS_MAX)
 
-    def apply_entry(original: Any, self: StateMachine, entry: Any, **named: Any) -> Any:
-        named["cluster_time_ms"] = time.monotonic_ns() // 1_000_000 + offset_ms
-        return original(self, entry, **named)
+    def apply_entry(original: Any, self: StateMachine, entry: Any, **options: Any) -> Any:
+        options["cluster_time_ms"] = time.monotonic_ns() // 1_000_000 + offset_ms
+        return original(self, entry, **options)
 
     wrap(stack, StateMachine, "apply_entry", apply_entry)
 
@@ -95,7 +95,7 @@ def _raising(type_of: Callable[..., str]) -> Callable[[Any], Any]:
 
 
 def _submission_raises(stack: ExitStack) -> None:
-    replace(stack, adding, "_add", _raising(lambda _state, news: news[0].spec.type))
+    replace(stack, adding, "_add", _raising(lambda _state, new_tasks: new_tasks[0].spec.type))
 
 
 def _timer_raises(stack: ExitStack) -> None:
@@ -117,7 +117,7 @@ def _id_reversed(stack: ExitStack) -> None:
         return new._replace(id=new.id[::-1]) if new.spec.type == POISON else new
 
     def make(original: Any) -> Any:
-        return lambda state, news: original(state, tuple(map(changed, news)))
+        return lambda state, new_tasks: original(state, tuple(map(changed, new_tasks)))
 
     replace(stack, adding, "_add", make)
 
@@ -134,7 +134,7 @@ def _lessons(*lessons: tuple[str, str, Patch]) -> Mapping[str, Planted]:
 LESSONS = _lessons(
     ("priorities-ignored", "a task of higher priority runs first", _priorities_ignored),
     ("flush-forgotten", "acknowledged writes have been passed to the kernel", _flush_forgotten),
-    ("clock-of-its-own", "applying an entry depends on the log alone", _clock_of_its_own),
+    ("clock-of-its-own", "applying an entry depends on the log alone", _local_clock),
     ("apply-holds-the-loop", "applying an entry never blocks", _apply_holds_the_loop),
     ("submission-raises", "a submission never raises", _submission_raises),
     ("timer-raises", "a timer never raises", _timer_raises),

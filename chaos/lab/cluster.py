@@ -59,7 +59,7 @@ class TestCluster:
     """A running cluster and everything that was recorded about it. Use it as a context manager."""
 
     target: Target
-    narrate: Callable[[OutputLine], None] = lambda _told: None
+    narrate: Callable[[OutputLine], None] = lambda _line: None
     seed: int = 0
     setting: Setting = USUAL  # The parameters that `target` was created with.
     recorder: Recorder = field(init=False)
@@ -95,8 +95,8 @@ class TestCluster:
             self.observer = await self._stack.enter_async_context(
                 Observer(self.target.urls, self.now)
             )
-            for watching in (self._follow(), self._tell_changes(), self._name_workers()):
-                self._stack.push_async_callback(_ended, asyncio.create_task(watching))
+            for watcher in (self._follow_events(), self._print_changes(), self._track_sessions()):
+                self._stack.push_async_callback(_cancel_and_wait, asyncio.create_task(watcher))
         except BaseException:
             await self._stack.aclose()
             raise
@@ -116,9 +116,9 @@ class TestCluster:
 
     def say(self, text: str, *, is_detail: bool = False) -> None:
         """Add a line to the output that the user reads."""
-        told = OutputLine(self.now(), text, is_detail)
-        self.story.append(told)
-        self.narrate(told)
+        line = OutputLine(self.now(), text, is_detail)
+        self.story.append(line)
+        self.narrate(line)
 
     def expect(self, expected: str, observed: object, *, is_met: bool) -> None:
         """Record what was expected and what was observed, and print both."""
@@ -138,8 +138,8 @@ class TestCluster:
         timeout = aiohttp.ClientTimeout(total=PAGE_SECONDS)
         url = self.target.urls[node] + path
         try:
-            async with self._session.get(url, timeout=timeout, raise_for_status=True) as answer:
-                return json.loads(await answer.read())
+            async with self._session.get(url, timeout=timeout, raise_for_status=True) as response:
+                return json.loads(await response.read())
         except aiohttp.ClientError as error:
             raise TimeoutError(f"{node} does not answer {path}: {error}") from error
 
@@ -172,11 +172,11 @@ class TestCluster:
                         break
                     await self._arrived.wait()
         except TimeoutError:
-            told = f"the expected event did not arrive within {timeout_seconds:g} s"
-            raise TimeoutError(told) from None
+            message = f"the expected event did not arrive within {timeout_seconds:g} s"
+            raise TimeoutError(message) from None
         raise TimeoutError(f"the event stream ended early: {self._events_ended}")
 
-    async def _follow(self) -> None:
+    async def _follow_events(self) -> None:
         """Read all events. If the stream ends early, record why and make `seen` calls fail."""
         try:
             await self._read_events()
@@ -202,34 +202,34 @@ class TestCluster:
         """Read the events of one cluster, from any node that is up."""
         urls = tuple(self.target.urls.values())
         source = EventSource(urls, from_oldest=True, patience_seconds=EVENTS_PATIENCE_SECONDS)
-        async for told in source:
-            position = positions.check(told["position"]).position
-            members: dict[str, Any] = {name: told.get(name) for name in Event._fields}
-            if told["kind"] == "step":
-                members["error"] = told["step"]  # Where the state machine keeps the name.
-            members |= {"offset": position.offset, "time_ms": told["time"]}
+        async for message in source:
+            position = positions.check(message["position"]).position
+            fields: dict[str, Any] = {name: message.get(name) for name in Event._fields}
+            if message["kind"] == "step":
+                fields["error"] = message["step"]  # Where the state machine keeps the name.
+            fields |= {"offset": position.offset, "time_ms": message["time"]}
             async with self._arrived:
-                self.events.append(Event(**members))
+                self.events.append(Event(**fields))
                 self.event_times.append(self.now())
                 self._arrived.notify_all()
 
-    async def _tell_changes(self) -> None:
+    async def _print_changes(self) -> None:
         """Print a line when a node's role or leader changes, or when nodes lose or gain contact."""
         await self.observer.until("every node answers", lambda views: None not in views.values())
         # Start from "no trouble", so that trouble that began during the start is reported too.
         before = {
-            name: sight and sight._replace(trouble=None)
-            for name, sight in self.observer.newest.items()
+            name: view and view._replace(trouble=None)
+            for name, view in self.observer.newest.items()
         }
         while True:
-            after = await self.observer.look()
+            after = await self.observer.next_poll()
             for sentence in observer.changes(before, after):
                 self.say(sentence)
             for sentence in observer.contacts(before, after):
                 self.say(sentence, is_detail=True)
             before = dict(after)
 
-    async def _name_workers(self) -> None:
+    async def _track_sessions(self) -> None:
         """Keep polling the workers' session ids, because a restarted worker gets a new id."""
         while True:
             for name in self.target.workers:
@@ -255,6 +255,6 @@ async def within(seconds: float, what: str) -> AsyncIterator[None]:
         ) from None
 
 
-async def _ended(task: asyncio.Task[None]) -> None:
+async def _cancel_and_wait(task: asyncio.Task[None]) -> None:
     task.cancel()
     await asyncio.gather(task, return_exceptions=True)

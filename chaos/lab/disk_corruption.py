@@ -33,13 +33,13 @@ def flip_bit(directory: Path, kind: Kind) -> str:
     if not files or not files[0].stat().st_size:
         raise Unsupported(f"{directory} holds no {kind} yet: there is no bit to flip")
     file = files[0] if kind == "log" else files[-1]
-    place = file.stat().st_size // 2
+    offset = file.stat().st_size // 2
     with file.open("r+b") as opened:
-        opened.seek(place)
+        opened.seek(offset)
         [byte] = opened.read(1)
-        opened.seek(place)
+        opened.seek(offset)
         opened.write(bytes([byte ^ 1]))
-    return f"{file.name}, byte {place}"
+    return f"{file.name}, byte {offset}"
 
 
 def put_aside(directory: Path) -> str:
@@ -47,9 +47,9 @@ def put_aside(directory: Path) -> str:
     number = 1
     while (aside := directory / f"{ASIDE}{number}").exists():
         number += 1
-    found = [path for path in directory.iterdir() if not path.name.startswith(ASIDE)]
+    contents = [path for path in directory.iterdir() if not path.name.startswith(ASIDE)]
     aside.mkdir()
-    for path in found:
+    for path in contents:
         path.rename(aside / path.name)
     return aside.name
 
@@ -69,13 +69,13 @@ def main() -> int:
     verb, directory, *kind = sys.argv[1:]
     try:
         if verb == "flip":
-            done = flip_bit(Path(directory), "snapshot" if kind == ["snapshot"] else "log")
+            output = flip_bit(Path(directory), "snapshot" if kind == ["snapshot"] else "log")
         else:
-            done = (swap if verb == "swap" else put_aside)(Path(directory))
+            output = (swap if verb == "swap" else put_aside)(Path(directory))
     except Unsupported as error:
         echo(error, err=True)
         return 2
-    echo(done)
+    echo(output)
     return 0
 
 

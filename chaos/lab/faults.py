@@ -35,7 +35,7 @@ class FaultInjector(TestCluster):
         self, name: str, target: str, links: _Links = None, *, ways: _Links = None
     ) -> AsyncIterator[None]:
         """Cut these network links while the context is open."""
-        async with self.impaired(name, target, self.target.cut(_either(links, ways))):
+        async with self.impaired(name, target, self.target.cut(_links_or_ways(links, ways))):
             yield
 
     @asynccontextmanager
@@ -43,7 +43,7 @@ class FaultInjector(TestCluster):
         self, name: str, target: str, links: _Links = None, *, ways: _Links = None
     ) -> AsyncIterator[None]:
         """Reset connections on these links and refuse new ones. Nodes notice this at once."""
-        async with self.impaired(name, target, self.target.reset(_either(links, ways))):
+        async with self.impaired(name, target, self.target.reset(_links_or_ways(links, ways))):
             yield
 
     @asynccontextmanager
@@ -57,7 +57,7 @@ class FaultInjector(TestCluster):
         ways: _Links = None,
     ) -> AsyncIterator[None]:
         """Delay everything that is sent over these links."""
-        slowing = self.target.slow(_either(links, ways), delay_seconds)
+        slowing = self.target.slow(_links_or_ways(links, ways), delay_seconds)
         async with self.impaired(name, target, slowing):
             yield
 
@@ -74,7 +74,7 @@ class FaultInjector(TestCluster):
             return await self.target.held_back()
 
         async with self._fault(
-            name, target, impairing, count_effect, self.target.mend, counted="held back"
+            name, target, impairing, count_effect, self.target.mend, counter="held back"
         ):
             yield
 
@@ -93,7 +93,7 @@ class FaultInjector(TestCluster):
 
         injecting = self.target.disconnect(node)
         async with self._fault(
-            "unplugged", node, injecting, count_effect, undo, counted="nodes disconnected"
+            "unplugged", node, injecting, count_effect, undo, counter="nodes disconnected"
         ):
             yield
 
@@ -110,7 +110,7 @@ class FaultInjector(TestCluster):
 
         injecting = self.target.kill(name)
         async with self._fault(
-            called, name, injecting, self._ended(name), undo, counted=ENDED, said="SIGKILL"
+            called, name, injecting, self._exit_counter(name), undo, counter=ENDED, detail="SIGKILL"
         ):
             yield
 
@@ -122,10 +122,10 @@ class FaultInjector(TestCluster):
             "all killed",
             EVERYONE,
             self.target.kill_all(),
-            self._ended(*everyone),
+            self._exit_counter(*everyone),
             self.target.revive_all,
-            counted=ENDED,
-            said="SIGKILL, all at once",
+            counter=ENDED,
+            detail="SIGKILL, all at once",
         ):
             yield
 
@@ -141,7 +141,7 @@ class FaultInjector(TestCluster):
 
         injecting = self.target.freeze(name)
         async with self._fault(
-            called, name, injecting, count_effect, undo, counted=STOPPED, said="SIGSTOP"
+            called, name, injecting, count_effect, undo, counter=STOPPED, detail="SIGSTOP"
         ):
             yield
 
@@ -173,7 +173,7 @@ class FaultInjector(TestCluster):
 
         name = f"bit flipped in the {kind}"
         async with self._fault(
-            name, node, damage(), count_effect, undo, counted="bits flipped", said="SIGKILL"
+            name, node, damage(), count_effect, undo, counter="bits flipped", detail="SIGKILL"
         ):
             yield place
 
@@ -196,7 +196,7 @@ class FaultInjector(TestCluster):
             replies = Direction.FROM_TARGET
             lost = relay.bytes_taken(replies) - relay.bytes_given(replies)
             await relay.heal()
-            self._note("replies lost", node, injected, {"bytes of replies": lost})
+            self._record_fault("replies lost", node, injected, {"bytes of replies": lost})
 
     @asynccontextmanager
     async def bug_set_off(
@@ -211,7 +211,7 @@ class FaultInjector(TestCluster):
         try:
             yield
         finally:
-            self._note("bug", target, injected, {"signs of the bug": count_effect()})
+            self._record_fault("bug", target, injected, {"signs of the bug": count_effect()})
 
     async def restore_before(self, index: int) -> None:
         """Stop everything, and start a new cluster from the state before the log entry *index*.
@@ -253,7 +253,7 @@ class FaultInjector(TestCluster):
             return swaps
 
         async with self._fault(
-            "old disks mounted", ", ".join(nodes), swap(), count_effect, swap, counted="disks"
+            "old disks mounted", ", ".join(nodes), swap(), count_effect, swap, counter="disks"
         ):
             yield
 
@@ -280,10 +280,10 @@ class FaultInjector(TestCluster):
         injected, before = self.now(), self.target.start_of(name)
         self.say(f"{name} is asked to stop (SIGTERM), and then started again")
         await self.target.restart(name)
-        bites = {REPLACED: int(self.target.start_of(name) != before)}
+        effects = {REPLACED: int(self.target.start_of(name) != before)}
         if until is not None:
             await until()
-        self._note(called, name, injected, bites)
+        self._record_fault(called, name, injected, effects)
 
     @asynccontextmanager
     async def _fault(
@@ -294,18 +294,18 @@ class FaultInjector(TestCluster):
         count_effect: Callable[[], Coroutine[Any, Any, int]],
         undo: Callable[[], Coroutine[Any, Any, None]],
         *,
-        counted: str,
-        said: str = "",
+        counter: str,
+        detail: str = "",
     ) -> AsyncIterator[None]:
         """Inject a fault by awaiting *injecting*. At the end, count its effect and undo it.
 
-        *counted* names the effect's counter, and *said* is added to the printed line.
+        *counter* names the effect's counter, and *detail* is added to the printed line.
 
         *undo* always runs, even if the injection failed or the effect cannot be counted. So *undo*
         must be safe to run when there is nothing to undo.
         """
         injected = self.now()
-        self.say(f"fault begins: {name}, {target}{f' ({said})' if said else ''}")
+        self.say(f"fault begins: {name}, {target}{f' ({detail})' if detail else ''}")
         try:
             await injecting
         except BaseException as error:
@@ -314,17 +314,17 @@ class FaultInjector(TestCluster):
                 message = f"the fault '{name}' on {target} was not injected: {error}"
                 raise NotInjected(message) from error
             raise
-        bites: Mapping[str, int] = {}
+        effects: Mapping[str, int] = {}
         try:
             try:
                 yield
             finally:
-                bites = {counted: await count_effect()}
+                effects = {counter: await count_effect()}
         finally:
             await undo()
-            self._note(name, target, injected, bites)
+            self._record_fault(name, target, injected, effects)
 
-    def _ended(self, *names: str) -> Callable[[], Coroutine[Any, Any, int]]:
+    def _exit_counter(self, *names: str) -> Callable[[], Coroutine[Any, Any, int]]:
         """Return a function that gives `len(names)` if all these processes have exited, else 0."""
 
         async def count() -> int:
@@ -338,16 +338,18 @@ class FaultInjector(TestCluster):
         self.begun_anew.append((node, self.now()))
         self.say(f"{node} will start with an empty disk")
 
-    def _note(self, name: str, target: str, injected: float, bites: Mapping[str, int]) -> None:
+    def _record_fault(
+        self, name: str, target: str, injected: float, effects: Mapping[str, int]
+    ) -> None:
         self.healed = self.now()
-        self.faults.append(Fault(name, target, injected, self.healed, bites))
-        told = ", ".join(f"{what}: {count}" for what, count in bites.items())
-        self.say(f"fault ends: {name}, {target} ({told})")
+        self.faults.append(Fault(name, target, injected, self.healed, effects))
+        counts = ", ".join(f"{what}: {count}" for what, count in effects.items())
+        self.say(f"fault ends: {name}, {target} ({counts})")
 
 
-def _either(links: _Links, ways: _Links) -> Iterable[NetworkLink]:
+def _links_or_ways(links: _Links, ways: _Links) -> Iterable[NetworkLink]:
     """Return *links*, or else *ways*, which is the argument's name in Quorate 0.1.0."""
-    given = ways if links is None else links
-    if given is None:
+    chosen = ways if links is None else links
+    if chosen is None:
         raise TypeError("missing a required argument: 'links'")
-    return given
+    return chosen

@@ -12,7 +12,7 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, TypeVar
 
-from quorate.chaos.lab.undo_journal import Left
+from quorate.chaos.lab.undo_journal import JournalState
 from quorate.chaos.targets import leftovers, local
 
 T = TypeVar("T")
@@ -28,21 +28,21 @@ def run_to_the_end(main: Coroutine[Any, Any, T]) -> T:
     Raises:
         KeyboardInterrupt: a signal asked the run to end.
     """
-    was_asked = False
+    was_signalled = False
 
-    async def ended_by_signals() -> T:
+    async def run_with_handlers() -> T:
         loop = asyncio.get_running_loop()
         running = asyncio.ensure_future(main)
 
-        def ask() -> None:
-            nonlocal was_asked
-            if was_asked:
+        def on_signal() -> None:
+            nonlocal was_signalled
+            if was_signalled:
                 raise KeyboardInterrupt
-            was_asked = True
+            was_signalled = True
             running.cancel()
 
         for number in SIGNALS:
-            loop.add_signal_handler(number, ask)
+            loop.add_signal_handler(number, on_signal)
         try:
             return await running
         finally:
@@ -50,24 +50,24 @@ def run_to_the_end(main: Coroutine[Any, Any, T]) -> T:
                 loop.remove_signal_handler(number)
 
     try:
-        return asyncio.run(ended_by_signals())
+        return asyncio.run(run_with_handlers())
     except asyncio.CancelledError:
-        if was_asked:
+        if was_signalled:
             raise KeyboardInterrupt from None
         raise
 
 
-def heal(left: Left, *, is_going: bool) -> list[str]:
+def heal(state: JournalState, *, removes_containers: bool) -> list[str]:
     """Undo the faults that a killed run left, and return a line for each.
 
     A cluster of local processes is always stopped, because the TCP relays between its nodes died
-    with the killed run. A Docker cluster is removed only if *is_going* is set.
+    with the killed run. A Docker cluster is removed only if *removes_containers* is set.
 
     Raises:
         Unsupported: the run used Docker, which is not available now. The journal is kept.
     """
-    healers: dict[str, Callable[[Left], list[str]]] = {
+    healers: dict[str, Callable[[JournalState], list[str]]] = {
         "local": local.heal,
-        "docker": partial(leftovers.heal, is_going=is_going),
+        "docker": partial(leftovers.heal, removes_containers=removes_containers),
     }
-    return healers[left.about["target"]](left)
+    return healers[state.about["target"]](state)

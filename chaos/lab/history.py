@@ -167,30 +167,30 @@ def longest_outage(rows: Iterable[Row]) -> Gap | None:
     there were no submissions at all.
     """
     writes = [row for row in rows if row.f in _WRITES]
-    asked = sorted((row for row in writes if row.f == "submit"), key=_invoked)
-    if not asked:
+    submissions = sorted((row for row in writes if row.f == "submit"), key=_invoked)
+    if not submissions:
         return None
-    last = max(row.returned if row.returned < FOREVER else row.invoked for row in asked)
-    first = asked[0].invoked
+    last = max(row.returned if row.returned < FOREVER else row.invoked for row in submissions)
+    first = submissions[0].invoked
     done = (row.returned for row in writes if row.type is Type.OK and first <= row.returned <= last)
     edges = pairwise([first, *sorted(done), last])
     longest = Gap(first, 0.0)
     for begin, end in sorted(edges, key=lambda edge: edge[0] - edge[1]):  # Longest first.
         if end - begin <= longest.seconds:
             break
-        tried = [Gap(begin, 0.0), *_attempts(asked, begin, end)]
+        tried = [Gap(begin, 0.0), *_submitting_periods(submissions, begin, end)]
         longest = max(longest, *tried, key=lambda gap: gap.seconds)
     return longest
 
 
-def _attempts(asked: Iterable[Row], begin: float, end: float) -> Iterator[Gap]:
+def _submitting_periods(submissions: Iterable[Row], begin: float, end: float) -> Iterator[Gap]:
     """Yield the periods between *begin* and *end* in which clients kept sending submissions.
 
     A pause longer than `PAUSE_SECONDS` ends a period, unless a submission has failed. After a
     failure, nothing shows that the cluster works again before *end*.
     """
     since = until = -FOREVER
-    for row in asked:
+    for row in submissions:
         if row.returned <= begin or row.invoked >= end:
             continue
         if row.invoked > until + PAUSE_SECONDS:

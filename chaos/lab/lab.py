@@ -31,9 +31,9 @@ DRAIN_SECONDS = 60.0
 EVENTS_SECONDS = 20.0
 SERVE_SECONDS = 20.0  # How long a node may refuse writes after the last fault was undone.
 DEPOSED_SECONDS = 2.0  # Time limit for an isolated leader to step down. It should need 1 s.
-LOOK_SECONDS = 0.1
+POLL_SECONDS = 0.1
 JOIN_SECONDS = 60.0
-AT_ONCE = 50  # How many tasks are read at once to get their final status.
+READS_AT_ONCE = 50  # How many tasks are read at once to get their final status.
 # Names of the lab's internal clients. The checkers do not see their requests.
 _DRAIN, _MARKER = "drain", "marker"
 
@@ -43,7 +43,7 @@ class Lab(FaultInjector):
     """The API that experiments use to send traffic, inject faults and observe the cluster."""
 
     final: dict[str, str | None] | None = None  # Status of each task; None before it is read.
-    # Ids of the marker tasks that `_see_events` submits. The checkers do not see them.
+    # Ids of the marker tasks that `_wait_for_events` submits. The checkers do not see them.
     markers: set[str] = field(default_factory=set)
     is_drained: bool = False  # See `Evidence`.
     has_all_events: bool = False
@@ -58,15 +58,17 @@ class Lab(FaultInjector):
         among = nodes or self.target.nodes
         running = [
             asyncio.create_task(
-                self._client(Process(f"client{number}"), among[number % len(among)], pause, task)
+                self._run_client(
+                    Process(f"client{number}"), among[number % len(among)], pause, task
+                )
             )
             for number in range(clients)
         ]
         try:
             yield
         finally:
-            for each in running:
-                each.cancel()
+            for client in running:
+                client.cancel()
             await asyncio.gather(*running, return_exceptions=True)
 
     async def submit(self, process: Process, node: str, **task: Any) -> Row:
@@ -76,10 +78,10 @@ class Lab(FaultInjector):
     async def add_workers(self, count: int) -> list[str]:
         """Start *count* more workers, wait until they have joined, and return their names."""
         names = await self.target.add_workers(count)
-        await asyncio.gather(*map(self._joined, names))
+        await asyncio.gather(*map(self._wait_joined, names))
         return names
 
-    async def _joined(self, name: str) -> None:
+    async def _wait_joined(self, name: str) -> None:
         async def session() -> str | None:
             return self.target.session_of(name)
 
@@ -89,20 +91,20 @@ class Lab(FaultInjector):
             await self.seen(lambda event: event.worker_id == joined)
         self.say(f"{name} has joined")
 
-    async def _client(
+    async def _run_client(
         self, process: Process, node: str, pause: float, task: Mapping[str, Any]
     ) -> None:
-        mine: list[str] = []
+        task_ids: list[str] = []
         while True:
             chance = self.random.random()
-            if not mine or chance < 0.5:
+            if not task_ids or chance < 0.5:
                 row = await self.submit(process, node, **task)
                 if row.type is not Type.FAIL:
-                    mine.append(row.args["id"])
+                    task_ids.append(row.args["id"])
             else:
                 f = "task" if chance < 0.95 else "cancel"
-                asked = {"id": self.random.choice(mine[-20:])}
-                await self.client.ask(process, f, asked, node=node)
+                args = {"id": self.random.choice(task_ids[-20:])}
+                await self.client.ask(process, f, args, node=node)
             await asyncio.sleep(pause)
 
     async def expect_deposed(self, leader: str, since: float) -> None:
@@ -112,7 +114,7 @@ class Lab(FaultInjector):
         """
         await self.observer.until(
             f"{leader} steps down",
-            lambda views: (sight := views[leader]) is not None and sight.role != "leader",
+            lambda views: (view := views[leader]) is not None and view.role != "leader",
         )
         took, limit = self.now() - since, DEPOSED_SECONDS * self.setting.pace
         self.expect(
@@ -130,7 +132,7 @@ class Lab(FaultInjector):
         """
         self.healed = max(self.healed, self.now())
         try:
-            await self._serve_again()
+            await self._wait_serving()
         except (TimeoutError, QuorateError):
             with suppress(TimeoutError, QuorateError):
                 await self._drain()
@@ -139,10 +141,10 @@ class Lab(FaultInjector):
         self.is_drained = True
         if self.setting.has_sagas:
             self.workflows = await sagas.collect(self)
-        await self._see_events()
+        await self._wait_for_events()
         self.has_all_events = True
 
-    async def _serve_again(self) -> None:
+    async def _wait_serving(self) -> None:
         await self.observer.until(
             "every node answers",
             lambda views: None not in views.values(),
@@ -168,36 +170,38 @@ class Lab(FaultInjector):
                 in_a_row, served_at = in_a_row + 1, self.now()
             else:
                 in_a_row = 0
-                await asyncio.sleep(LOOK_SECONDS)
+                await asyncio.sleep(POLL_SECONDS)
         return in_a_row == IN_A_ROW
 
     async def _drain(self) -> None:
         """Wait until every task that may exist has ended, and record its final status."""
         rows = self.recorder.history()
         # Also look up the tasks of failed submissions, to check that they do not exist.
-        left = {row.task_id for row in rows if row.f == "submit" and row.task_id is not None}
+        unfinished = {row.task_id for row in rows if row.f == "submit" and row.task_id is not None}
         self.final = final = {}
         until = self.now() + DRAIN_SECONDS
         process, nodes = Process(_DRAIN), itertools.cycle(self.target.nodes)
 
-        async def look(task_id: str, node: str) -> None:
+        async def read_status(task_id: str, node: str) -> None:
             row = await self.client.ask(process, "task", {"id": task_id}, node=node)
             if row.type is Type.OK:
                 status = final[task_id] = row.value["status"]
                 if status is None or status in FINAL:
-                    left.discard(task_id)
+                    unfinished.discard(task_id)
 
-        while left and self.now() < until:
+        while unfinished and self.now() < until:
             # Ask a different node in each round, because some nodes may be down.
-            ids, node = sorted(left), next(nodes)
-            for at in range(0, len(ids), AT_ONCE):
+            ids, node = sorted(unfinished), next(nodes)
+            for at in range(0, len(ids), READS_AT_ONCE):
                 if self.now() < until:
-                    await asyncio.gather(*(look(each, node) for each in ids[at : at + AT_ONCE]))
-            if left:
-                await asyncio.sleep(LOOK_SECONDS)
+                    await asyncio.gather(
+                        *(read_status(task_id, node) for task_id in ids[at : at + READS_AT_ONCE])
+                    )
+            if unfinished:
+                await asyncio.sleep(POLL_SECONDS)
         self.say(account(self.evidence()).describe())
 
-    async def _see_events(self) -> None:
+    async def _wait_for_events(self) -> None:
         """Make sure that all events so far were read: submit a marker task and await its event."""
         process, marker = Process(_MARKER), ""
         try:
@@ -240,5 +244,5 @@ class Lab(FaultInjector):
 
 def submission(**task: Any) -> dict[str, Any]:
     """Return the arguments of a submission, of type `noop` unless *task* says otherwise."""
-    usual = {"id": new_id(), "type": "noop", "data": None, "queue": "default", "priority": 4}
-    return usual | task
+    defaults = {"id": new_id(), "type": "noop", "data": None, "queue": "default", "priority": 4}
+    return defaults | task

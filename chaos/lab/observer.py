@@ -31,16 +31,16 @@ def changes(before: Views, after: Views) -> Iterator[str]:
             if was is not None:
                 yield f"{name} does not answer"
         elif was is None:
-            yield f"{name} answers; it {standing(now)}"
+            yield f"{name} answers; it {format_role(now)}"
         elif (now.role, now.term, now.leader) != (was.role, was.term, was.leader):
             if now.term - was.term >= SKIPPED_TERMS and now.cluster_id == was.cluster_id:
                 yield f"{name} {term_change(was.term, now.term)}"
             if was.role == "leader" and now.role != "leader":
-                yield f"{name} no longer leads; it {standing(now)}"
+                yield f"{name} no longer leads; it {format_role(now)}"
             else:
-                yield f"{name} {standing(now)}"
+                yield f"{name} {format_role(now)}"
         if now is not None:
-            yield from _troubles(was, now)
+            yield from _trouble_changes(was, now)
 
 
 def term_change(before: int, after: int) -> str:
@@ -54,7 +54,7 @@ def term_change(before: int, after: int) -> str:
     )
 
 
-def _troubles(was: Observation | None, now: Observation) -> Iterator[str]:
+def _trouble_changes(was: Observation | None, now: Observation) -> Iterator[str]:
     if was is not None and now.heals > was.heals:
         yield f"{now.node} is healed, and serves again"
     if now.trouble is None or (was is not None and was.trouble == now.trouble):
@@ -65,15 +65,15 @@ def _troubles(was: Observation | None, now: Observation) -> Iterator[str]:
         yield f"{now.node} finds no majority of nodes that have the same state"
 
 
-def standing(sight: Observation) -> str:
+def format_role(view: Observation) -> str:
     """The node's role in plain English, without its name: `follows node1 in term 3`."""
-    if sight.role == "leader":
-        return f"leads term {sight.term}"
-    if sight.role == "candidate":
-        return f"asks for votes in term {sight.term}"
-    if sight.leader is None:
+    if view.role == "leader":
+        return f"leads term {view.term}"
+    if view.role == "candidate":
+        return f"asks for votes in term {view.term}"
+    if view.leader is None:
         return "knows no leader"
-    return f"follows {sight.leader} in term {sight.term}"
+    return f"follows {view.leader} in term {view.term}"
 
 
 def contacts(before: Views, after: Views) -> Iterator[str]:
@@ -81,26 +81,26 @@ def contacts(before: Views, after: Views) -> Iterator[str]:
     for name, now in after.items():
         was = before.get(name)
         if now is not None and was is not None:
-            yield from _hearing(was, now)
+            yield from _contact_changes(was, now)
 
 
-def _hearing(was: Observation, now: Observation) -> Iterator[str]:
-    missed = [name for name in was.hears if name not in now.hears]
-    found = [name for name in now.hears if name not in was.hears]
-    if missed and not now.hears:
+def _contact_changes(was: Observation, now: Observation) -> Iterator[str]:
+    lost = [name for name in was.hears if name not in now.hears]
+    gained = [name for name in now.hears if name not in was.hears]
+    if lost and not now.hears:
         yield f"{now.node} hears no other node"
-    elif missed:
-        yield f"{now.node} no longer hears {_named(missed)}"
-    if found:
-        yield f"{now.node} hears {_named(found)}"
+    elif lost:
+        yield f"{now.node} no longer hears {_join_names(lost)}"
+    if gained:
+        yield f"{now.node} hears {_join_names(gained)}"
 
 
-def _named(names: Sequence[str]) -> str:
+def _join_names(names: Sequence[str]) -> str:
     *rest, last = names
     return f"{', '.join(rest)} and {last}" if rest else last
 
 
-def told(row: Row) -> str:
+def format_reply(row: Row) -> str:
     """Describe the reply to a request about a task."""
     if row.type is not Type.OK:
         outcome = "refused" if row.type is Type.FAIL else "outcome unknown"
@@ -110,7 +110,7 @@ def told(row: Row) -> str:
 
 
 INTERVAL_SECONDS = 0.1
-ANSWER_SECONDS = 1.0  # Enough for `/cluster`, which a node answers without asking other nodes.
+RESPONSE_SECONDS = 1.0  # Enough for `/cluster`, which a node answers without asking other nodes.
 # Nodes ping each other twice a second. A peer that is silent for longer is left out of `hears`.
 HEARD_SECONDS = 1.0
 
@@ -121,7 +121,7 @@ class Observer:
     def __init__(self, urls: Mapping[str, str], clock: Callable[[], float]) -> None:
         self._urls = urls
         self._clock = clock
-        self._watching: list[asyncio.Task[None]] = []
+        self._pollers: list[asyncio.Task[None]] = []
         self._changed = asyncio.Condition()
         self.newest: dict[str, Observation | None] = dict.fromkeys(urls)
         self.observations: list[Observation] = []
@@ -129,13 +129,13 @@ class Observer:
 
     async def __aenter__(self) -> Self:
         self._session = aiohttp.ClientSession(response_class=SentOnce)
-        self._watching = [asyncio.create_task(self._watch(name)) for name in self._urls]
+        self._pollers = [asyncio.create_task(self._watch(name)) for name in self._urls]
         return self
 
     async def __aexit__(self, *_error: object) -> None:
-        for task in self._watching:
+        for task in self._pollers:
             task.cancel()
-        await asyncio.gather(*self._watching, return_exceptions=True)
+        await asyncio.gather(*self._pollers, return_exceptions=True)
         await self._session.close()
 
     async def until(
@@ -151,12 +151,12 @@ class Observer:
             async with asyncio.timeout(timeout_seconds), self._changed:
                 await self._changed.wait_for(lambda: holds(self.newest))
         except TimeoutError:
-            seen = ", ".join(f"{name}: {_told(sight)}" for name, sight in self.newest.items())
+            seen = ", ".join(f"{name}: {_format_view(view)}" for name, view in self.newest.items())
             raise TimeoutError(
                 f"timed out after {timeout_seconds:g} s waiting until {what} ({seen})"
             ) from None
 
-    async def look(self) -> Views:
+    async def next_poll(self) -> Views:
         """Wait until the next poll of any node ends, then return every node's latest view."""
         async with self._changed:
             await self._changed.wait()
@@ -174,57 +174,57 @@ class Observer:
 
     async def _watch(self, name: str) -> None:
         while True:
-            sight = None
+            view = None
             with contextlib.suppress(aiohttp.ClientError, TimeoutError, ValueError, KeyError):
-                sight = await self._look(name, self._urls[name])
+                view = await self._poll(name, self._urls[name])
             async with self._changed:
-                self.newest[name] = sight
-                if sight is not None:
-                    self.observations.append(sight)
+                self.newest[name] = view
+                if view is not None:
+                    self.observations.append(view)
                 else:
                     self.silences[name] += 1
                 self._changed.notify_all()
             await asyncio.sleep(INTERVAL_SECONDS)
 
-    async def _look(self, name: str, url: str) -> Observation:
-        timeout = aiohttp.ClientTimeout(total=ANSWER_SECONDS)
-        async with self._session.get(f"{url}/cluster", timeout=timeout) as answer:
-            view: dict[str, Any] = json.loads(await answer.read())
+    async def _poll(self, name: str, url: str) -> Observation:
+        timeout = aiohttp.ClientTimeout(total=RESPONSE_SECONDS)
+        async with self._session.get(f"{url}/cluster", timeout=timeout) as response:
+            body: dict[str, Any] = json.loads(await response.read())
         return Observation(
             self._clock(),
             name,
-            view["role"],
-            view["term"],
-            view["commit_index"],
-            view["applied_index"],
-            view["state_hash"],
-            _heard(name, view["members"]),
-            view["leader"],
-            len(view["members"]) == 1,
+            body["role"],
+            body["term"],
+            body["commit_index"],
+            body["applied_index"],
+            body["state_hash"],
+            _heard_peers(name, body["members"]),
+            body["leader"],
+            len(body["members"]) == 1,
             # Older releases do not report the remaining fields.
-            (view.get("trouble") or {}).get("kind"),
-            view.get("heals", 0),
-            view.get("cluster_id"),
+            (body.get("trouble") or {}).get("kind"),
+            body.get("heals", 0),
+            body.get("cluster_id"),
         )
 
 
 def leader_of(views: Views, among: set[str] | None = None) -> str | None:
     """Return the node in *among* that leads the highest term that these nodes report, or None."""
-    told = [view for name, view in views.items() if view and (among is None or name in among)]
-    newest = max((sight.term for sight in told), default=0)
-    leaders = [sight.node for sight in told if sight.role == "leader" and sight.term == newest]
+    candidates = [view for name, view in views.items() if view and (among is None or name in among)]
+    newest = max((view.term for view in candidates), default=0)
+    leaders = [view.node for view in candidates if view.role == "leader" and view.term == newest]
     return leaders[0] if leaders else None
 
 
-def hashes_by_index(sights: Iterable[Observation]) -> list[dict[str, str]]:
+def hashes_by_index(observations: Iterable[Observation]) -> list[dict[str, str]]:
     """For each applied index that was observed, return the state hashes by node."""
     hashes: dict[int, dict[str, str]] = {}
-    for sight in sights:
-        hashes.setdefault(sight.applied_index, {})[sight.node] = sight.state_hash
+    for observation in observations:
+        hashes.setdefault(observation.applied_index, {})[observation.node] = observation.state_hash
     return list(hashes.values())
 
 
-def _heard(node: str, members: Iterable[Mapping[str, Any]]) -> tuple[str, ...]:
+def _heard_peers(node: str, members: Iterable[Mapping[str, Any]]) -> tuple[str, ...]:
     return tuple(
         str(member["id"])
         for member in members
@@ -234,5 +234,5 @@ def _heard(node: str, members: Iterable[Mapping[str, Any]]) -> tuple[str, ...]:
     )
 
 
-def _told(sight: Observation | None) -> str:
-    return "no answer" if sight is None else f"{sight.role} in term {sight.term}"
+def _format_view(view: Observation | None) -> str:
+    return "no answer" if view is None else f"{view.role} in term {view.term}"

@@ -19,11 +19,11 @@ import aiohttp
 from quorate.chaos.lab.history import ABANDONED, Recorder, Row, Type, successor
 
 # A node replies within 5 s, so the client's timeout must be longer than that.
-ANSWER_SECONDS = 8.0
+RESPONSE_SECONDS = 8.0
 CONNECT_SECONDS = 2.0
 INDEX_HEADER = "Quorate-Applied-Index"
 UNREACHED = "unreached"  # The error code of a request that could not connect.
-_CERTAINLY_NOT = frozenset({429, 503})  # These statuses guarantee that nothing was executed.
+_NOT_EXECUTED = frozenset({429, 503})  # These statuses guarantee that nothing was executed.
 
 
 class HttpRequest(NamedTuple):
@@ -66,7 +66,7 @@ class RecordingClient:
             process.name, f, {**args, "node": node}, request_id=f"{process.name}-{self._count}"
         )
         try:
-            type_, value, index = await self._answer(request, f, args, process, self._urls[node])
+            type_, value, index = await self._send(request, f, args, process, self._urls[node])
         except asyncio.CancelledError:
             self._recorder.end(number, Type.INFO, ABANDONED, node=node)
             raise
@@ -77,42 +77,44 @@ class RecordingClient:
             process.index = max(process.index, index)
         return row
 
-    async def _answer(
+    async def _send(
         self, request: HttpRequest, f: str, args: Mapping[str, Any], process: Process, url: str
     ) -> tuple[Type, Any, int]:
         """Send *request*, and return the `type`, `value` and `index` of its row."""
         query = dict(request.query or {})
         if request.method == "GET" and process.index and not args.get("stale"):
             query["min_index"] = str(process.index)
-        unsure = Type.FAIL if request.method == "GET" else Type.INFO
+        type_if_unknown = Type.FAIL if request.method == "GET" else Type.INFO
         try:
             async with self._session.request(
                 request.method,
                 url + request.path,
                 json=request.body,
                 params=query,
-                timeout=aiohttp.ClientTimeout(total=ANSWER_SECONDS, sock_connect=CONNECT_SECONDS),
-            ) as answer:
-                status, headers = answer.status, answer.headers
-                body = json.loads(await answer.read())
+                timeout=aiohttp.ClientTimeout(total=RESPONSE_SECONDS, sock_connect=CONNECT_SECONDS),
+            ) as response:
+                status, headers = response.status, response.headers
+                body = json.loads(await response.read())
         except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError):
             return Type.FAIL, UNREACHED, 0
         except (TimeoutError, aiohttp.ClientError, ValueError) as error:
-            return unsure, type(error).__name__, 0
+            return type_if_unknown, type(error).__name__, 0
         index = int(headers.get(INDEX_HEADER, 0))
         if status < 300:
-            return Type.OK, _ANSWERS.get(f, _status)(body, args), index
+            return Type.OK, _REPLY_PARSERS.get(f, _parse_status)(body, args), index
         if status == 404 and f == "task":
             return Type.OK, {"status": None}, index
-        is_certain = status < 500 or status in _CERTAINLY_NOT
-        return (Type.FAIL if is_certain else unsure), body.get("code", str(status)), index
+        is_certain = status < 500 or status in _NOT_EXECUTED
+        return (Type.FAIL if is_certain else type_if_unknown), body.get("code", str(status)), index
 
 
-def _submit(args: Mapping[str, Any]) -> HttpRequest:
-    return HttpRequest("POST", "/tasks", {name: args[name] for name in _SUBMITTED if name in args})
+def _submit_request(args: Mapping[str, Any]) -> HttpRequest:
+    return HttpRequest(
+        "POST", "/tasks", {name: args[name] for name in _SUBMIT_FIELDS if name in args}
+    )
 
 
-_SUBMITTED = (
+_SUBMIT_FIELDS = (
     "id",
     "type",
     "data",
@@ -129,20 +131,20 @@ _SUBMITTED = (
 )
 
 
-def _task(args: Mapping[str, Any]) -> HttpRequest:
+def _read_request(args: Mapping[str, Any]) -> HttpRequest:
     query = {"consistency": "stale"} if args.get("stale") else None
     return HttpRequest("GET", _path(args), query=query)
 
 
-def _outcome(verb: str, *members: str) -> Callable[[Mapping[str, Any]], HttpRequest]:
+def _outcome_request(verb: str, *fields: str) -> Callable[[Mapping[str, Any]], HttpRequest]:
     def request(args: Mapping[str, Any]) -> HttpRequest:
-        body = {name: args[name] for name in ("lease_token", *members)}
+        body = {name: args[name] for name in ("lease_token", *fields)}
         return HttpRequest("POST", f"{_path(args)}/{verb}", body)
 
     return request
 
 
-def _signal(args: Mapping[str, Any]) -> HttpRequest:
+def _signal_request(args: Mapping[str, Any]) -> HttpRequest:
     body = {"data": args["data"], "id": args["data"]}  # The checkers know a signal by its data.
     return HttpRequest("POST", f"{_path(args)}/signals/{quote(args['name'])}", body)
 
@@ -152,33 +154,33 @@ def _path(args: Mapping[str, Any]) -> str:
 
 
 _REQUESTS: Mapping[str, Callable[[Mapping[str, Any]], HttpRequest]] = {
-    "submit": _submit,
-    "task": _task,
+    "submit": _submit_request,
+    "task": _read_request,
     "cancel": lambda args: HttpRequest("DELETE", _path(args)),
     "retry": lambda args: HttpRequest("POST", f"{_path(args)}/retry"),
-    "signal": _signal,
+    "signal": _signal_request,
     "steps": lambda args: HttpRequest("GET", f"{_path(args)}/steps"),
-    "complete": _outcome("complete", "result"),
-    "fail": _outcome("fail", "error", "retry"),
-    "release": _outcome("release"),
+    "complete": _outcome_request("complete", "result"),
+    "fail": _outcome_request("fail", "error", "retry"),
+    "release": _outcome_request("release"),
     # Requests that workers send. `args["worker"]` is the worker's session id.
     "register": lambda args: HttpRequest("POST", "/workers", {"queues": list(args["queues"])}),
-    "lease": lambda args: _working(args, "lease", "max", "wait", "request_id"),
-    "heartbeat": lambda args: _working(args, "heartbeat", "lease_tokens"),
+    "lease": lambda args: _worker_request(args, "lease", "max", "wait", "request_id"),
+    "heartbeat": lambda args: _worker_request(args, "heartbeat", "lease_tokens"),
 }
 
 
-def _working(args: Mapping[str, Any], verb: str, *members: str) -> HttpRequest:
-    body = {name: args[name] for name in members}
+def _worker_request(args: Mapping[str, Any], verb: str, *fields: str) -> HttpRequest:
+    body = {name: args[name] for name in fields}
     return HttpRequest("POST", f"/workers/{quote(args['worker'])}/{verb}", body)
 
 
-def _submitted(body: Mapping[str, Any], _args: Mapping[str, Any]) -> dict[str, Any]:
+def _parse_submission(body: Mapping[str, Any], _args: Mapping[str, Any]) -> dict[str, Any]:
     is_duplicate = body.get("duplicate", False)
     return {"id": body["task_id"], "status": body["status"], "duplicate": is_duplicate}
 
 
-def _status(body: Mapping[str, Any], args: Mapping[str, Any]) -> dict[str, Any]:
+def _parse_status(body: Mapping[str, Any], args: Mapping[str, Any]) -> dict[str, Any]:
     return {
         "id": args["id"],
         "status": body["status"],
@@ -187,19 +189,19 @@ def _status(body: Mapping[str, Any], args: Mapping[str, Any]) -> dict[str, Any]:
     }
 
 
-def _leased(body: Mapping[str, Any], _args: Mapping[str, Any]) -> dict[str, Any]:
+def _parse_leases(body: Mapping[str, Any], _args: Mapping[str, Any]) -> dict[str, Any]:
     return {"leases": [[task["id"], task["lease_token"]] for task in body["tasks"]]}
 
 
-def _told(*members: str) -> Callable[[Mapping[str, Any], Mapping[str, Any]], dict[str, Any]]:
-    return lambda body, _args: {name: body[name] for name in members}
+def _pick_fields(*fields: str) -> Callable[[Mapping[str, Any], Mapping[str, Any]], dict[str, Any]]:
+    return lambda body, _args: {name: body[name] for name in fields}
 
 
-_ANSWERS: Mapping[str, Callable[[Mapping[str, Any], Mapping[str, Any]], dict[str, Any]]] = {
-    "submit": _submitted,
+_REPLY_PARSERS: Mapping[str, Callable[[Mapping[str, Any], Mapping[str, Any]], dict[str, Any]]] = {
+    "submit": _parse_submission,
     "signal": lambda body, _args: {"step": body["step"], "duplicate": bool(body.get("duplicate"))},
-    "steps": _told("steps"),
-    "register": _told("worker_id", "heartbeat_seconds"),
-    "lease": _leased,
-    "heartbeat": _told("cancel", "lost"),
+    "steps": _pick_fields("steps"),
+    "register": _pick_fields("worker_id", "heartbeat_seconds"),
+    "lease": _parse_leases,
+    "heartbeat": _pick_fields("cancel", "lost"),
 }

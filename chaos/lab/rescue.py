@@ -41,11 +41,11 @@ def restore(directory: Path, how: str, program: Sequence[str]) -> None:
 
 
 def _run(program: Sequence[str], command: str, *arguments: str) -> None:
-    done = subprocess.run(  # noqa: S603 - Our own commands.
+    process = subprocess.run(  # noqa: S603 - Our own commands.
         [*PYTHON, *program, command, *arguments], capture_output=True, text=True, check=False
     )
-    if done.returncode:
-        raise StorageError(f"`quorate {command}` failed: {done.stderr.strip()}")
+    if process.returncode:
+        raise StorageError(f"`quorate {command}` failed: {process.stderr.strip()}")
 
 
 def main() -> int:

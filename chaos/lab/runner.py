@@ -36,12 +36,12 @@ class ClusterSite(NamedTuple):
     @classmethod
     def of(cls, target: str, http_port: int) -> ClusterSite:
         """Return a `ClusterSite` whose Raft port is as far from its default as *http_port* is."""
-        usual = cls()
-        return cls(target, http_port, usual.raft_port + http_port - usual.http_port)
+        default = cls()
+        return cls(target, http_port, default.raft_port + http_port - default.http_port)
 
 
 @contextmanager
-def hosted(setting: Setting, place: ClusterSite) -> Iterator[Target]:
+def create_target(setting: Setting, place: ClusterSite) -> Iterator[Target]:
     """Yield a cluster for *setting*, not yet started. Its data is deleted when the context ends.
 
     Raises:
@@ -70,7 +70,7 @@ def hosted(setting: Setting, place: ClusterSite) -> Iterator[Target]:
         yield target
 
 
-HERE = ClusterSite()
+DEFAULT_SITE = ClusterSite()
 NOT_VACUOUS = "not vacuous"
 
 
@@ -96,7 +96,7 @@ class Outcome:
         expectations are then ignored.
         """
         status = worst(self.verdicts[name] for name in self.sheet.promises)
-        is_missed = any(not each.is_met for each in self.expectations)
+        is_missed = any(not expectation.is_met for expectation in self.expectations)
         if is_missed and self.verdicts[NOT_VACUOUS].status is Status.HELD:
             return Status.BROKEN
         return status
@@ -108,7 +108,7 @@ async def run(
     *,
     is_broken: bool = False,
     is_paced: bool = False,
-    place: ClusterSite = HERE,
+    place: ClusterSite = DEFAULT_SITE,
     on_cancel: Callable[[Outcome], None] = lambda _outcome: None,
 ) -> Outcome:
     """Run an experiment. With *is_broken*, use the setting that makes it fail.
@@ -122,11 +122,11 @@ async def run(
     setting = sheet.broken if is_broken else sheet.setting
     if is_paced:
         setting = setting.at_teaching_pace()
-    with hosted(setting, place) as target:
+    with create_target(setting, place) as target:
         lab = Lab(target, narrate, setting=setting)
         async with lab:
             began = time.time() - lab.now()
-            is_cancelled = await was_cancelled(lab, _steps(sheet, lab))
+            is_cancelled = await was_cancelled(lab, _run_steps(sheet, lab))
             logs = target.logs()
     evidence = lab.evidence()
     outcome = Outcome(
@@ -146,7 +146,7 @@ async def run(
     return outcome
 
 
-async def _steps(sheet: Sheet, lab: Lab) -> None:
+async def _run_steps(sheet: Sheet, lab: Lab) -> None:
     for what, step in (
         ("the experiment completes", sheet.method),
         ("the cluster recovers after the last fault", Lab.settle),

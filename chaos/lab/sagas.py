@@ -61,7 +61,7 @@ class Customer:
 
 def function_calls(logs: Mapping[str, str]) -> list[FunctionCall]:
     """The calls of step functions that these logs show."""
-    return [FunctionCall(*fields) for fields in _printed(logs, "call")]
+    return [FunctionCall(*fields) for fields in _printed_records(logs, "call")]
 
 
 async def collect(lab: TestCluster) -> Workflows:
@@ -81,7 +81,7 @@ async def collect(lab: TestCluster) -> Workflows:
     rows, logs = lab.recorder.history(), lab.target.logs()
     return Workflows(
         calls=function_calls(logs),
-        results=[StepResult(*fields) for fields in _printed(logs, "result")],
+        results=[StepResult(*fields) for fields in _printed_records(logs, "result")],
         lists=[_step_list(row) for row in rows if row.f == "steps" and row.type is Type.OK],
         parents={task["id"]: task["parent"] for task in tasks if task["parent"] is not None},
         notify={row.args["id"]: sorted(FINAL) for row in rows if "notify" in row.args},
@@ -89,12 +89,12 @@ async def collect(lab: TestCluster) -> Workflows:
     )
 
 
-def _printed(logs: Mapping[str, str], wanted: str) -> Iterator[list[Any]]:
+def _printed_records(logs: Mapping[str, str], record_kind: str) -> Iterator[list[Any]]:
     for log in logs.values():
         for line in log.split("\n")[:-1]:  # The last line may be incomplete.
             if saga_tasks.MARK in line:
                 kind, *fields = json.loads(line.partition(saga_tasks.MARK)[2])
-                if kind == wanted:
+                if kind == record_kind:
                     yield fields
 
 

@@ -89,7 +89,7 @@ class Relay:
         """Stop listening and reset every connection."""
         await finish_accepting()
         self.refuse()
-        for _ in range(2):  # The last connections reach `_accepted` in the second turn.
+        for _ in range(2):  # The last connections reach `_on_connection` in the second turn.
             await asyncio.sleep(0)
         connections = list(self._connections)
         self.reset()
@@ -162,7 +162,7 @@ class Relay:
     async def admit(self) -> None:
         """Accept new connections again."""
         if self._server is None:
-            self._server = await asyncio.start_server(self._accepted, HOST, self._port)
+            self._server = await asyncio.start_server(self._on_connection, HOST, self._port)
             self._port = self._server.sockets[0].getsockname()[1]
 
     async def heal(self) -> None:
@@ -175,7 +175,9 @@ class Relay:
     def _streams_of(self, directions: tuple[Direction, ...]) -> list[_Stream]:
         return [self._streams[direction] for direction in directions or BOTH]
 
-    async def _accepted(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _on_connection(
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
         if self.is_resetting:
             self.connections_reset += 1
             _reset(writer)
@@ -224,7 +226,7 @@ class _Stream:
             else:
                 return
 
-    async def wait_sent_again(self, size: int) -> None:
+    async def wait_retransmitted(self, size: int) -> None:
         """Wait for the retransmissions of a chunk, which may be lost several times."""
         losses = 0
         while losses < _LOSSES_MAX and random.random() < self.fault.loss:
@@ -256,9 +258,9 @@ class _Connection:
         """Wait until both sides are closed."""
         await self._ended.wait()
 
-    async def run(self, there: _Stream, back: _Stream) -> None:
+    async def run(self, to_target: _Stream, from_target: _Stream) -> None:
         """Forward data in both directions until the connection ends, fails or is reset."""
-        self._forwarding = asyncio.create_task(self._forward(there, back))
+        self._forwarding = asyncio.create_task(self._forward(to_target, from_target))
         try:
             await asyncio.wait((self._forwarding,))
             if not self._forwarding.cancelled():
@@ -267,30 +269,30 @@ class _Connection:
             self.reset()
         finally:
             self._forwarding.cancel()
-            for each in self._writers:
-                each.close()
+            for writer in self._writers:
+                writer.close()
             self._ended.set()
 
-    async def _forward(self, there: _Stream, back: _Stream) -> None:
-        outward = _Pump(there, self._reader)
+    async def _forward(self, to_target: _Stream, from_target: _Stream) -> None:
+        outward = _Pump(to_target, self._reader)
         async with asyncio.TaskGroup() as group:
-            taking = group.create_task(outward.take())
-            if not await self._is_passable(there, taking):
+            receiving = group.create_task(outward.receive())
+            if not await self._is_passable(to_target, receiving):
                 return  # The client gave up before the target could be reached.
             host, _, port = self._target.rpartition(":")
             reader, writer = await asyncio.open_connection(host, int(port))
             self._writers.append(writer)
-            inward = _Pump(back, reader)
-            group.create_task(outward.give(writer))
-            group.create_task(inward.take())
-            group.create_task(inward.give(self._writers[0]))
+            inward = _Pump(from_target, reader)
+            group.create_task(outward.forward(writer))
+            group.create_task(inward.receive())
+            group.create_task(inward.forward(self._writers[0]))
 
     @staticmethod
-    async def _is_passable(stream: _Stream, taking: asyncio.Task[None]) -> bool:
+    async def _is_passable(stream: _Stream, receiving: asyncio.Task[None]) -> bool:
         """Wait until the fault lets packets through; return False if the client gives up first."""
         waiting = asyncio.create_task(stream.wait_passable(float("-inf")))
         try:
-            await asyncio.wait((waiting, taking), return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait((waiting, receiving), return_when=asyncio.FIRST_COMPLETED)
             return waiting.done()
         finally:
             waiting.cancel()
@@ -306,7 +308,7 @@ class _Pump:
         self._held_bytes = 0
         self._moved = asyncio.Event()
 
-    async def take(self) -> None:
+    async def receive(self) -> None:
         """Buffer incoming data until the sender closes, then buffer an end-of-stream marker."""
         loop = asyncio.get_running_loop()
         is_open = True
@@ -326,7 +328,7 @@ class _Pump:
             while self._held_bytes > HELD_BYTES_MAX:
                 await self._wait_moved()
 
-    async def give(self, writer: asyncio.StreamWriter) -> None:
+    async def forward(self, writer: asyncio.StreamWriter) -> None:
         """Forward the buffered data in order, until the end of the stream.
 
         Raises:
@@ -335,12 +337,12 @@ class _Pump:
         while True:
             while not self._held:
                 await self._wait_moved()
-            came_at, content = self._held[0]
-            await self._stream.wait_passable(came_at)
+            received_at, content = self._held[0]
+            await self._stream.wait_passable(received_at)
             if self._stream.fault.loss and isinstance(content, bytes):
-                await self._stream.wait_sent_again(len(content))
+                await self._stream.wait_retransmitted(len(content))
                 # The link may have been cut in the meantime.
-                await self._stream.wait_passable(came_at)
+                await self._stream.wait_passable(received_at)
             if isinstance(content, OSError):
                 raise content
             if not content:

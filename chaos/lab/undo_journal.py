@@ -23,7 +23,7 @@ from quorate.cluster.system.files import state_home
 from quorate.cluster.system.process_status import status_of
 from quorate.cluster.system.processes import signal_sender
 
-_LOOK_SECONDS = 0.02
+_POLL_SECONDS = 0.02
 
 
 class Identity(NamedTuple):
@@ -50,13 +50,13 @@ class Identity(NamedTuple):
 
     def end(self, *, timeout_seconds: float) -> bool:
         """Send SIGTERM, then SIGKILL after the timeout; return whether the process was alive."""
-        was_there = self.signal(signal.SIGTERM)
+        was_alive = self.signal(signal.SIGTERM)
         self.signal(signal.SIGCONT)
         until = time.monotonic() + timeout_seconds
         while self.is_alive() and time.monotonic() < until:
-            time.sleep(_LOOK_SECONDS)
+            time.sleep(_POLL_SECONDS)
         self.signal(signal.SIGKILL)
-        return was_there
+        return was_alive
 
 
 def identity_of(pid: int) -> Identity:
@@ -74,7 +74,7 @@ def identity_of(pid: int) -> Identity:
 STATE_VARIABLE = "QUORATE_CHAOS_STATE"
 _SUFFIX = ".journal"
 
-Noted = Mapping[str, Any]  # One line of a journal.
+JournalLine = Mapping[str, Any]  # One line of a journal.
 
 
 class Journal:
@@ -88,7 +88,9 @@ class Journal:
         self.path = path
 
     @classmethod
-    def begin(cls, target: str, *, at_exit: Callable[[Left], object], **about: Any) -> Journal:
+    def begin(
+        cls, target: str, *, at_exit: Callable[[JournalState], object], **about: Any
+    ) -> Journal:
         """Create the journal for a cluster that this process runs. *about* identifies the cluster.
 
         If the process exits without calling `end`, *at_exit* is called to undo the faults that the
@@ -103,8 +105,8 @@ class Journal:
         def heal_at_exit() -> None:
             if os.getpid() != runner.pid or not path.exists():
                 return
-            if (left := read(path)) is not None:
-                at_exit(left)
+            if (state := read(path)) is not None:
+                at_exit(state)
 
         directory = state_directory()
         number = 0
@@ -139,17 +141,17 @@ class Journal:
         """Delete the journal after everything was undone. Can be called repeatedly."""
         self.path.unlink(missing_ok=True)
 
-    def _append(self, line: Noted) -> None:
+    def _append(self, line: JournalLine) -> None:
         with self.path.open("a", encoding="utf-8") as file:
             file.write(json.dumps(line) + "\n")
 
 
-class Left(NamedTuple):
+class JournalState(NamedTuple):
     """The contents of a journal: its run, and the faults that are not undone."""
 
     journal: Journal
-    about: Noted
-    faults: Mapping[str, Noted]
+    about: JournalLine
+    faults: Mapping[str, JournalLine]
 
     @property
     def runner(self) -> Identity:
@@ -159,32 +161,32 @@ class Left(NamedTuple):
 
 def state_directory() -> Path:
     """Return the directory of the journals."""
-    named = os.environ.get(STATE_VARIABLE)
-    return Path(named) if named else state_home() / "chaos"
+    configured = os.environ.get(STATE_VARIABLE)
+    return Path(configured) if configured else state_home() / "chaos"
 
 
-def all_journals() -> Iterator[Left]:
+def all_journals() -> Iterator[JournalState]:
     """Yield every journal, oldest first, including those of running experiments."""
     files = state_directory().glob(f"*{_SUFFIX}")
     for path in sorted(files, key=lambda path: path.stat().st_mtime):
-        left = read(path)
-        if left is not None:
-            yield left
+        state = read(path)
+        if state is not None:
+            yield state
 
 
-def read(path: Path) -> Left | None:
+def read(path: Path) -> JournalState | None:
     """Read a journal. Return None if it is empty, which happens if a run is killed very early."""
-    about: Noted | None = None
-    faults: dict[str, Noted] = {}
+    about: JournalLine | None = None
+    faults: dict[str, JournalLine] = {}
     for line in path.read_text("utf-8").splitlines():
         try:
-            noted = json.loads(line)
+            entry = json.loads(line)
         except ValueError:
             break  # The run died while writing this line, so before it injected the fault.
         if about is None:
-            about = noted
-        elif "undone" in noted:
-            faults.pop(noted["undone"], None)
+            about = entry
+        elif "undone" in entry:
+            faults.pop(entry["undone"], None)
         else:
-            faults[noted["fault"]] = noted
-    return None if about is None else Left(Journal(path), about, faults)
+            faults[entry["fault"]] = entry
+    return None if about is None else JournalState(Journal(path), about, faults)

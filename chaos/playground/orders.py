@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from quorate.chaos.checkers.evidence import Observation
-from quorate.chaos.lab.observer import standing
+from quorate.chaos.lab.observer import format_role
 from quorate.chaos.targets.local import LocalTarget
 from quorate.chaos.targets.target import apart
 from quorate.cluster.errors import ConfigurationError
@@ -76,7 +76,10 @@ class Playground:
             row = {"name": name, "state": self._state(name)}
             sight = self._newest.get(name)
             if sight is not None:
-                row |= {"view": standing(sight), "hears": ", ".join(sight.hears) or "no other node"}
+                row |= {
+                    "view": format_role(sight),
+                    "hears": ", ".join(sight.hears) or "no other node",
+                }
             rows.append(row | {"url": self._target.urls.get(name, "")})
         return rows
 

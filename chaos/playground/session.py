@@ -112,7 +112,7 @@ async def _greeting(target: LocalTarget, seen: Observer) -> str:
 async def _tell_changes(seen: Observer, say: Callable[[str], None]) -> None:
     before = dict(seen.newest)
     while True:
-        after = await seen.look()
+        after = await seen.next_poll()
         for sentence in observer.changes(before, after):
             say(sentence)
         before = dict(after)

@@ -29,7 +29,13 @@ from quorate.chaos.checkers.verdicts import Status, Verdict, worst
 from quorate.chaos.experiments import Setting
 from quorate.chaos.lab.cluster import Expectation, OutputLine
 from quorate.chaos.lab.lab import Lab
-from quorate.chaos.lab.runner import HERE, ClusterSite, check_unfinished, hosted, was_cancelled
+from quorate.chaos.lab.runner import (
+    DEFAULT_SITE,
+    ClusterSite,
+    check_unfinished,
+    create_target,
+    was_cancelled,
+)
 from quorate.chaos.lab.saga_tasks import DELIVERY
 from quorate.chaos.soak.clients import Client, place_orders
 from quorate.chaos.soak.effective_faults import toothless, without_toothless
@@ -162,7 +168,7 @@ async def soak(
     *,
     seconds: float,
     seed: int,
-    place: ClusterSite = HERE,
+    place: ClusterSite = DEFAULT_SITE,
     on_cancel: Callable[[Soaked], None] = lambda _soaked: None,
 ) -> Soaked:
     """Start a cluster, inject faults for *seconds*, and check the history.
@@ -173,7 +179,7 @@ async def soak(
         Unsupported: this host does not support the target.
     """
     schedule = draw(seed, seconds)
-    with hosted(SETTING, place) as target:
+    with create_target(SETTING, place) as target:
         lab = SoakLab(target, narrate, seed=seed, setting=SETTING)
         injector = Injector(lab)
         async with lab:

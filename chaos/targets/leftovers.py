@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from quorate.chaos.lab.undo_journal import Left, state_directory
+from quorate.chaos.lab.undo_journal import JournalState, state_directory
 from quorate.chaos.targets.engine import Engine
 from quorate.chaos.targets.network_namespaces import interfaces_of
 
@@ -13,7 +13,7 @@ WORKER = "worker"  # The name of the workers' service in docker-compose.yml.
 PAUSED, KILLED, LINKS, UNPLUGGED = "paused", "killed", "slowed or cut off", "unplugged"
 
 
-def heal(left: Left, *, is_going: bool) -> list[str]:
+def heal(left: JournalState, *, is_going: bool) -> list[str]:
     """Undo the faults of a killed run. If *is_going* is set, remove its containers instead.
 
     Raises:
@@ -40,7 +40,7 @@ def heal(left: Left, *, is_going: bool) -> list[str]:
     return [*told, f"{project} is still running: `quorate chaos heal --down` removes it"]
 
 
-def remove(left: Left) -> list[str]:
+def remove(left: JournalState) -> list[str]:
     """Remove everything that a run left."""
     project = left.about["project"]
     removed = Engine.connect().remove_project(project)

@@ -18,7 +18,7 @@ from pathlib import Path
 
 from quorate.chaos.lab import disk_corruption, rescue, undo_journal
 from quorate.chaos.lab.tcp_proxy import BOTH, Direction, Fault, Relay
-from quorate.chaos.lab.undo_journal import Identity, Journal, Left
+from quorate.chaos.lab.undo_journal import Identity, Journal, JournalState
 from quorate.chaos.targets.target import WELL, Condition, Impairing, Kind, NetworkLink, Unsupported
 from quorate.cluster.system.process_status import is_suspended
 from quorate.node.local.cluster import (
@@ -241,7 +241,7 @@ class LocalTarget(Impairing):
             self._journal.forget(_FROZEN + name)
 
 
-def heal(left: Left) -> list[str]:
+def heal(left: JournalState) -> list[str]:
     """End the processes of a killed run, and remove its data directory if it is a temporary one.
 
     Returns:

@@ -101,7 +101,7 @@ async def _lose_everything_and_a_node(lab: Lab) -> None:
     async with lab.traffic(clients=12, pause=0.0):
         # Write enough that the log's first buffers are flushed to disk, but its last one is not.
         while sum(row.f == "submit" and row.type is Type.OK for row in lab.recorder.rows) < 400:
-            await lab.observer.look()
+            await lab.observer.next_poll()
         async with lab.all_killed():
             pass
     # Before an election, the nodes wait to hear from every member, because any member may still

@@ -113,7 +113,7 @@ class Rolling:
         wanted = self._acknowledged + tasks
         async with asyncio.timeout(BACK_SECONDS):
             while self._acknowledged < wanted:
-                await self.lab.observer.look()
+                await self.lab.observer.next_poll()
                 self._refuse_the_ended()
 
     def longest_waits(self) -> Sequence[tuple[str, float]]:

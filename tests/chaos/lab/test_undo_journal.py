@@ -17,7 +17,7 @@ from quorate.chaos.lab.undo_journal import (
     STATE_VARIABLE,
     Identity,
     Journal,
-    Left,
+    JournalState,
     all_journals,
     identity_of,
     read,
@@ -48,7 +48,7 @@ def begin(**about: object) -> Journal:
     return Journal.begin("local", at_exit=lambda _left: None, **about)
 
 
-def left_of(journal: Journal) -> Left:
+def left_of(journal: Journal) -> JournalState:
     left = read(journal.path)
     assert left is not None
     return left
