@@ -35,7 +35,7 @@ UNPROCESSABLE = 422  # The HTTP status of a request with an invalid field.
 UNWRITABLE = frozenset({errno.EBADF, errno.EDQUOT, errno.EFBIG, errno.EIO, errno.ENOSPC})
 
 
-class Home(NamedTuple):
+class Spec(NamedTuple):
     """Where a command is defined in this package, and its summary for `quorate --help`."""
 
     module: str
@@ -44,60 +44,60 @@ class Home(NamedTuple):
 
 
 COMMANDS = {
-    "up": Home("up", "up", "Run a local cluster: nodes and workers on this host"),
-    "node": Home("node", "node", "Run one node of a cluster"),
-    "gateway": Home("gateway", "gateway", "Run a gateway that forwards requests to the nodes"),
-    "worker": Home("worker", "worker", "Run a worker, which executes tasks"),
-    "submit": Home("submit", "submit", "Submit (enqueue) a task, or a file of tasks"),
-    "task": Home("tasks", "show_task", "Show one task, or its events, steps or children"),
-    "output": Home("following", "follow_output", "Follow the values that a task emits"),
-    "tasks": Home("tasks", "list_tasks", "List tasks, newest first"),
-    "errors": Home("errors", "list_errors", "Show what has failed, since when and for whom"),
-    "failures": Home("tasks", "list_failures", "List failed tasks by type and error"),
-    "workflows": Home("workflows", "list_waits", "Count blocked workflows by type and step"),
-    "types": Home("statistics", "types", "Show failures and durations by type and code version"),
-    "tenants": Home("tenants", "tenants", "Show failures and durations by tenant, or erase one"),
-    "signal": Home("workflows", "send_signal", "Send a signal to a task"),
-    "send": Home(
+    "up": Spec("up", "up", "Run a local cluster: nodes and workers on this host"),
+    "node": Spec("node", "node", "Run one node of a cluster"),
+    "gateway": Spec("gateway", "gateway", "Run a gateway that forwards requests to the nodes"),
+    "worker": Spec("worker", "worker", "Run a worker, which executes tasks"),
+    "submit": Spec("submit", "submit", "Submit (enqueue) a task, or a file of tasks"),
+    "task": Spec("tasks", "show_task", "Show one task, or its events, steps or children"),
+    "output": Spec("following", "follow_output", "Follow the values that a task emits"),
+    "tasks": Spec("tasks", "list_tasks", "List tasks, newest first"),
+    "errors": Spec("errors", "list_errors", "Show what has failed, since when and for whom"),
+    "failures": Spec("tasks", "list_failures", "List failed tasks by type and error"),
+    "workflows": Spec("workflows", "list_waits", "Count blocked workflows by type and step"),
+    "types": Spec("statistics", "types", "Show failures and durations by type and code version"),
+    "tenants": Spec("tenants", "tenants", "Show failures and durations by tenant, or erase one"),
+    "signal": Spec("workflows", "send_signal", "Send a signal to a task"),
+    "send": Spec(
         "workflows", "send_message", "Signal a unique task, and start it if there is none"
     ),
-    "cancel": Home("task_actions", "cancel", "Cancel tasks"),
-    "resume": Home("resume", "resume", "Continue failed workflows and their children"),
-    "retry": Home("task_actions", "retry", "Retry failed, cancelled or expired tasks"),
-    "run-now": Home("task_actions", "run_now", "End the backoff of retrying tasks"),
-    "copy": Home("copies", "copy", "Submit completed tasks once more, as new tasks"),
-    "wake": Home("task_actions", "wake", "Let blocked workflows replay with changed code"),
-    "delete": Home("task_actions", "delete", "Delete tasks permanently"),
-    "queues": Home("queues", "queues", "List queues; limit, pause, resume or purge one"),
-    "limits": Home("limits", "limits", "List the limits that tasks share; set or delete one"),
-    "schedules": Home(
+    "cancel": Spec("task_actions", "cancel", "Cancel tasks"),
+    "resume": Spec("resume", "resume", "Continue failed workflows and their children"),
+    "retry": Spec("task_actions", "retry", "Retry failed, cancelled or expired tasks"),
+    "run-now": Spec("task_actions", "run_now", "End the backoff of retrying tasks"),
+    "copy": Spec("copies", "copy", "Submit completed tasks once more, as new tasks"),
+    "wake": Spec("task_actions", "wake", "Let blocked workflows replay with changed code"),
+    "delete": Spec("task_actions", "delete", "Delete tasks permanently"),
+    "queues": Spec("queues", "queues", "List queues; limit, pause, resume or purge one"),
+    "limits": Spec("limits", "limits", "List the limits that tasks share; set or delete one"),
+    "schedules": Spec(
         "schedules", "schedules", "List, change or apply the schedules of periodic tasks"
     ),
-    "store": Home("store", "store", "List, read, write and watch the keys of the store"),
-    "apply": Home("apply", "apply", "Set the limits, queues and schedules that code declares"),
-    "check": Home("check", "check", "Try new code against the tasks that wait in the cluster"),
-    "replay": Home("replay", "replay", "Run one task in this terminal, or in the debugger"),
-    "codegen": Home("codegen", "codegen", "Write the types of tasks as TypeScript or JSON Schema"),
-    "dlq": Home("dead_letters", "dlq", "List, retry or delete the tasks in the dead-letter queue"),
-    "workers": Home("workers", "workers", "List workers, or drain one"),
-    "publish": Home("topics", "publish", "Send a message to the subscribers of a topic"),
-    "subscribe": Home("topics", "subscribe", "Follow the messages of topics"),
-    "events": Home("events", "events", "Follow the events of tasks, queues and workers"),
-    "monitor": Home("events", "monitor", "Follow the commands in the replicated log"),
-    "keys": Home("events", "keys", "Count the stored records by kind"),
-    "backup": Home("backup", "backup", "Save a copy of all data as a file"),
-    "restore": Home("backup", "restore", "Make a node's data directory from a backup"),
-    "resubmit": Home("resubmit", "resubmit", "Submit the tasks of a backup that the cluster lacks"),
-    "maintenance": Home("maintenance", "maintenance", "Hold the cluster, or refuse a task type"),
-    "operations": Home("operations", "operations", "List running bulk operations, or cancel one"),
-    "audit": Home("audit", "audit", "List the audit trail: who did what, and when"),
-    "login": Home("login", "login", "Log in with your company's OpenID Connect provider"),
-    "logout": Home("login", "logout", "Delete your login from this host"),
-    "whoami": Home("login", "whoami", "Show your name and roles"),
-    "token": Home("token", "token", "Create access tokens for the HTTP API"),
-    "encryption-key": Home("encryption_key", "encryption_key", "Print a key for encrypted values"),
-    "cluster": Home("cluster", "cluster", "Show the nodes; add, remove, restart or upgrade them"),
-    "doctor": Home("doctor", "doctor", "Check the cluster, and say what to do"),
+    "store": Spec("store", "store", "List, read, write and watch the keys of the store"),
+    "apply": Spec("apply", "apply", "Set the limits, queues and schedules that code declares"),
+    "check": Spec("check", "check", "Try new code against the tasks that wait in the cluster"),
+    "replay": Spec("replay", "replay", "Run one task in this terminal, or in the debugger"),
+    "codegen": Spec("codegen", "codegen", "Write the types of tasks as TypeScript or JSON Schema"),
+    "dlq": Spec("dead_letters", "dlq", "List, retry or delete the tasks in the dead-letter queue"),
+    "workers": Spec("workers", "workers", "List workers, or drain one"),
+    "publish": Spec("topics", "publish", "Send a message to the subscribers of a topic"),
+    "subscribe": Spec("topics", "subscribe", "Follow the messages of topics"),
+    "events": Spec("events", "events", "Follow the events of tasks, queues and workers"),
+    "monitor": Spec("events", "monitor", "Follow the commands in the replicated log"),
+    "keys": Spec("events", "keys", "Count the stored records by kind"),
+    "backup": Spec("backup", "backup", "Save a copy of all data as a file"),
+    "restore": Spec("backup", "restore", "Make a node's data directory from a backup"),
+    "resubmit": Spec("resubmit", "resubmit", "Submit the tasks of a backup that the cluster lacks"),
+    "maintenance": Spec("maintenance", "maintenance", "Hold the cluster, or refuse a task type"),
+    "operations": Spec("operations", "operations", "List running bulk operations, or cancel one"),
+    "audit": Spec("audit", "audit", "List the audit trail: who did what, and when"),
+    "login": Spec("login", "login", "Log in with your company's OpenID Connect provider"),
+    "logout": Spec("login", "logout", "Delete your login from this host"),
+    "whoami": Spec("login", "whoami", "Show your name and roles"),
+    "token": Spec("token", "token", "Create access tokens for the HTTP API"),
+    "encryption-key": Spec("encryption_key", "encryption_key", "Print a key for encrypted values"),
+    "cluster": Spec("cluster", "cluster", "Show the nodes; add, remove, restart or upgrade them"),
+    "doctor": Spec("doctor", "doctor", "Check the cluster, and say what to do"),
 }
 # The headings of `quorate --help`, with their commands.
 GROUPS = {
@@ -147,7 +147,7 @@ GROUPS = {
     "Test with faults": tuple(SUMMARIES),
 }
 POSIX_COMMANDS = set(SUMMARIES)  # They freeze processes, and use Unix sockets.
-OTHERS = "Other commands"  # The heading for the commands of other packages.
+OTHERS_HEADING = "Other commands"  # The heading for the commands of other packages.
 # Commands that people expect, and what to say instead.
 HINTS = {
     "logs": "`quorate task ID` shows a task with its logs, if its worker has --keep-logs.",
@@ -170,37 +170,37 @@ class LazyGroup(click.Group):
     """A group that imports a command only when it is used: `quorate --version` imports none."""
 
     def list_commands(self, _context: click.Context) -> list[str]:
-        return [*COMMANDS, *sorted(_offered_elsewhere())]
+        return [*COMMANDS, *sorted(_plugin_commands())]
 
     def get_command(self, context: click.Context, name: str) -> click.Command | None:
         if name in POSIX_COMMANDS:
             if context.resilient_parsing and not IS_POSIX:
                 return None  # Shell completion leaves it out.
             require_posix(f"the command {name}")
-        home = COMMANDS.get(name)
-        if home is None:
-            entry = _offered_elsewhere().get(name)
+        spec = COMMANDS.get(name)
+        if spec is None:
+            entry = _plugin_commands().get(name)
             return None if entry is None else _as_command(entry.load())
-        module = importlib.import_module(f"{__name__}.{home.module}")
-        return _as_command(getattr(module, home.attribute))
+        module = importlib.import_module(f"{__name__}.{spec.module}")
+        return _as_command(getattr(module, spec.attribute))
 
     def resolve_command(
         self, context: click.Context, arguments: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         name = arguments[0]
-        if name in HINTS and not context.resilient_parsing and name not in _offered_elsewhere():
+        if name in HINTS and not context.resilient_parsing and name not in _plugin_commands():
             context.fail(f"No such command {name!r}. {HINTS[name]}")
-        found, command, rest = super().resolve_command(context, arguments)
+        resolved_name, command, rest = super().resolve_command(context, arguments)
         if command is not None and not context.resilient_parsing:
             check_repeats(command, rest)
-        return found, command, rest
+        return resolved_name, command, rest
 
     def format_commands(self, _context: click.Context, formatter: click.HelpFormatter) -> None:
-        summaries = {name: home.summary for name, home in COMMANDS.items()}
-        for name, entry in sorted(_offered_elsewhere().items()):
+        summaries = {name: spec.summary for name, spec in COMMANDS.items()}
+        for name, entry in sorted(_plugin_commands().items()):
             summaries[name] = SUMMARIES.get(name) or _as_command(entry.load()).get_short_help_str()
         width = max(map(len, summaries))  # The summaries of all groups begin in the same column.
-        for heading, names in {**GROUPS, OTHERS: tuple(summaries)}.items():
+        for heading, names in {**GROUPS, OTHERS_HEADING: tuple(summaries)}.items():
             rows = [(name.ljust(width), summaries.pop(name)) for name in names if name in summaries]
             if rows:
                 with formatter.section(heading):
@@ -239,33 +239,33 @@ def run() -> int:
     try:
         return _run()
     except click.ClickException as error:
-        shown = _Verbatim()
-        error.show(shown)
-        echo_text(shown.getvalue().rstrip("\n"), err=True)
+        buffer = _Verbatim()
+        error.show(buffer)
+        echo_text(buffer.getvalue().rstrip("\n"), err=True)
         return error.exit_code
     except ConfigurationError as error:
-        return _complain(error, status=2)
+        return _report_error(error, status=2)
     except RequestRefused as error:
         from quorate.node import logins  # noqa: PLC0415 - `quorate --help` does not need it.
 
-        said = f"{error}; run `quorate login` again" if logins.is_refused(error) else error
-        return _complain(said, status=2 if error.status == UNPROCESSABLE else 1)
+        message = f"{error}; run `quorate login` again" if logins.is_refused(error) else error
+        return _report_error(message, status=2 if error.status == UNPROCESSABLE else 1)
     except QuorateError as error:
-        return _complain(error, status=1)
+        return _report_error(error, status=1)
     except click.Abort:
         return INTERRUPTED
     except UnicodeEncodeError as error:
         if error.encoding != "utf-8":
             raise
-        return _complain(f"an argument is not UTF-8: {error.object!r}", status=2)
+        return _report_error(f"an argument is not UTF-8: {error.object!r}", status=2)
     except BrokenPipeError:
-        _give_output_up()
+        _discard_output()
         return 0  # The program that reads the output, such as `head`, has closed the pipe.
     except OSError as error:
         if error.errno not in UNWRITABLE:
             raise
-        _give_output_up()
-        return _complain(f"cannot write the output: {error.strerror}", status=1)
+        _discard_output()
+        return _report_error(f"cannot write the output: {error.strerror}", status=1)
 
 
 def _prepare_output() -> None:
@@ -292,20 +292,20 @@ def _run() -> int:
     return status if isinstance(status, int) else 0
 
 
-def _give_output_up() -> None:
+def _discard_output() -> None:
     """Discard unwritten output, so that the interpreter's final flush does not fail again."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 
 
-def _complain(error: object, *, status: int) -> int:
+def _report_error(error: object, *, status: int) -> int:
     echo(f"quorate: {error}", err=True)
     return status
 
 
-def _offered_elsewhere() -> dict[str, importlib.metadata.EntryPoint]:
+def _plugin_commands() -> dict[str, importlib.metadata.EntryPoint]:
     return {entry.name: entry for entry in importlib.metadata.entry_points(group=ENTRY_POINTS)}
 
 
-def _as_command(found: object) -> click.Command:
-    assert isinstance(found, click.Command)
-    return found
+def _as_command(loaded: object) -> click.Command:
+    assert isinstance(loaded, click.Command)
+    return loaded

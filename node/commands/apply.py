@@ -64,8 +64,8 @@ async def apply_and_print(
     try:
         async for change in apply_declarations(client, modules, options):
             rows.append(change._asdict())  # noqa: PERF401 - A failure must keep the rows so far.
-        of_types = await apply_types(client, modules, options)
-        rows += [change._asdict() for change in of_types]
+        type_changes = await apply_types(client, modules, options)
+        rows += [change._asdict() for change in type_changes]
     finally:
         if rows:
             print_table(rows, Change._fields, wants_json=wants_json)
@@ -80,11 +80,13 @@ async def apply_and_print(
 def _load(names: tuple[str, ...]) -> Modules:
     """Import the modules, and warn about declarations that they import but do not expose."""
     overlooked, modules = load_overlooked(names), load_objects(names)
-    known = set(declarations_in([each for objects in modules.values() for each in objects]))
+    declared = set(declarations_in([value for objects in modules.values() for value in objects]))
     declaring = [
-        each
-        for each in overlooked
-        if each.schedules or each.require_encryption or set(declarations_in([each])) - known
+        handler
+        for handler in overlooked
+        if handler.schedules
+        or handler.require_encryption
+        or set(declarations_in([handler])) - declared
     ]
     warn_of_overlooked("not applying the declarations of", declaring, names)
     return modules

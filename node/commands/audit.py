@@ -9,7 +9,7 @@ import click
 
 from quorate.client.client import Client
 from quorate.client.submissions import without_none
-from quorate.node.commands.calls import client_command, hand_down, with_client
+from quorate.node.commands.calls import client_command, defer_to_subcommand, with_client
 from quorate.node.commands.listings import limit_options, print_pages
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import Row, as_json
@@ -53,7 +53,7 @@ def audit(
     **filters: Any,
 ) -> int:
     """List the audit trail of manual and administrative actions, newest first."""
-    if hand_down(context, url=url, patience=patience, wants_json=wants_json):
+    if defer_to_subcommand(context, url=url, patience=patience, wants_json=wants_json):
         return 0
 
     async def work(client: Client) -> int:

@@ -79,9 +79,9 @@ def backup(
             f"{file} would not be encrypted, although its name says so: give --encrypt-to or"
             " QUORATE_BACKUP_ENCRYPT_TO"
         )
-    target = _target(file)
+    target = _open_target(file)
     is_piped = isinstance(target, io.IOBase)
-    stored = None if data is None else _read(data, until)
+    stored = None if data is None else _read_stopped_node(data, until)
 
     async def work(client: Client) -> int:
         async with targets.opened(target) as opened:
@@ -89,9 +89,9 @@ def backup(
             size = await (client.backup(output) if stored is None else _save(stored, output))
         if stored is not None and not wants_json:
             echo(f"{data} has {_summary(stored)}", err=is_piped)
-        said = f"{output.name if is_piped else file}: {size:,} bytes"
+        message = f"{output.name if is_piped else file}: {size:,} bytes"
         report = {"file": str(file or "-"), "bytes": size}
-        echo(as_json(report) if wants_json else said, err=is_piped)
+        echo(as_json(report) if wants_json else message, err=is_piped)
         return 0
 
     return with_client(url, patience, work)
@@ -140,14 +140,18 @@ def restore(
     """
     if is_check == (data is not None):
         raise click.UsageError("give either --data or --check")
-    given = {"--maintenance": is_held, "--replace": is_replacing, "--replace-id": replaced}
-    for option, value in given.items():
+    restore_options = {
+        "--maintenance": is_held,
+        "--replace": is_replacing,
+        "--replace-id": replaced,
+    }
+    for option, value in restore_options.items():
         if is_check and value:
             raise click.UsageError(f"{option} requires --data")
     _check_ids(replaced)
     if data is not None:
         check_empty(data)
-    source = file or io.BufferedReader(_standard(0, "rb", "standard input"))
+    source = file or io.BufferedReader(_open_standard(0, "rb", "standard input"))
     content = places.read_backup(
         source, identities or (), spool=partial(_spool, data), is_strict=is_check
     )
@@ -158,7 +162,7 @@ def restore(
     if data is not None:
         replaced += (_source_id(content),) if is_replacing else ()
         cluster_id = lineage.successor_id(host.token(), replaced)
-        prepare_maintenance(content.machine, is_asked=is_held, date_ms=host.wall_ms())
+        prepare_maintenance(content.machine, is_requested=is_held, date_ms=host.wall_ms())
         write_data(content, data, cluster_id=cluster_id, wall_ms=host.wall_ms())
         echo(
             f"{data} is ready for a node of the new cluster {cluster_id}. Start that node with"
@@ -176,7 +180,7 @@ def restore(
     return 0
 
 
-def _read(data: Path, until: Until | None) -> Backup:
+def _read_stopped_node(data: Path, until: Until | None) -> Backup:
     stored = read_directory(data, until or THE_END)
     if until is None and not stored.machine.wall_time_ms:
         raise StorageError(
@@ -185,13 +189,13 @@ def _read(data: Path, until: Until | None) -> Backup:
         )
     cluster_id, successor = retirement.unmarked(stored.place.configuration.cluster_id)
     if successor:
-        echo(f"warning: {data} {_retired(successor)}", err=True)
+        echo(f"warning: {data} {_retired_notice(successor)}", err=True)
     elif lineage.replaced_by(cluster_id):
         echo(f"{data} is of the restored cluster {cluster_id}: prefer it to older disks", err=True)
     return stored
 
 
-def _retired(successor: str) -> str:
+def _retired_notice(successor: str) -> str:
     return (
         f"is from a RETIRED node, and lacks all that the cluster {successor} has done. Restore a"
         " disk or a backup of that cluster, and use this one only for `quorate resubmit`"
@@ -204,20 +208,20 @@ def _check_retired(content: Backup, replaced: tuple[str, ...], *, is_replacing: 
         return
     if is_replacing or replaced:
         raise StorageError(
-            f"the backup {_retired(successor)}. If nothing is left of that cluster, add"
+            f"the backup {_retired_notice(successor)}. If nothing is left of that cluster, add"
             f" --replace-id {successor}: the tasks that it has finished then run again"
         )
-    echo(f"warning: the backup {_retired(successor)}", err=True)
+    echo(f"warning: the backup {_retired_notice(successor)}", err=True)
 
 
 def _check_ids(ids: tuple[str, ...]) -> None:
     if len(ids) >= lineage.REPLACED_MAX:
         most = lineage.REPLACED_MAX - 1
         raise click.UsageError(f"--replace-id is given {len(ids)} times, the limit is {most}")
-    for each in ids:
-        if not lineage.VALID_ID.fullmatch(each):
+    for cluster_id in ids:
+        if not lineage.VALID_ID.fullmatch(cluster_id):
             raise click.UsageError(
-                f"--replace-id must be a cluster's id, such as 5f3a9c0e7b214d68, not {each!r}"
+                f"--replace-id must be a cluster's id, such as 5f3a9c0e7b214d68, not {cluster_id!r}"
             )
 
 
@@ -239,7 +243,7 @@ async def _save(stored: Backup, target: targets.Target) -> int:
     return await copies.save(parts(), target)
 
 
-def _target(file: places.Place | None) -> Path | BinaryIO | targets.Target:
+def _open_target(file: places.Place | None) -> Path | BinaryIO | targets.Target:
     """Choose where the backup goes. A name such as /dev/stdout is treated like `-`."""
     if isinstance(file, S3Path):
         target = S3Object(file)
@@ -250,7 +254,7 @@ def _target(file: places.Place | None) -> Path | BinaryIO | targets.Target:
         status = os.fstat(output)  # On Windows, all pipes and devices have the inode 0.
         if file is not None and status.st_ino and os.path.samestat(file.stat(), status):
             file = None
-    return file or _standard(output, "wb", "standard output")
+    return file or _open_standard(output, "wb", "standard output")
 
 
 def _spool(data: Path | None) -> IO[bytes]:
@@ -262,7 +266,7 @@ def _spool(data: Path | None) -> IO[bytes]:
         return tempfile.TemporaryFile(dir=next(filter(Path.exists, (data, *data.parents))))
 
 
-def _standard(descriptor: int, mode: str, name: str) -> io.FileIO:
+def _open_standard(descriptor: int, mode: str, name: str) -> io.FileIO:
     """Return a standard stream, unbuffered and with a *name* for messages."""
     if os.isatty(descriptor):
         raise click.UsageError(f"{name} is a terminal, and a backup is binary: use a file or pipe")
@@ -274,5 +278,5 @@ def _standard(descriptor: int, mode: str, name: str) -> io.FileIO:
 def _summary(content: Backup) -> str:
     machine = content.machine
     tasks = sum(count for _, count in machine.answer(GetCounts()).by_status)
-    made = format_ms(machine.wall_time_ms + machine.calendar_offset_ms)
-    return f"{number_of_tasks(tasks)}, last changed {made}"
+    changed_at = format_ms(machine.wall_time_ms + machine.calendar_offset_ms)
+    return f"{number_of_tasks(tasks)}, last changed {changed_at}"

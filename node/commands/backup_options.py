@@ -40,27 +40,27 @@ class _Parsed(click.ParamType):  # type: ignore[type-arg]  # In Click 8.1, it is
         return rv.replace(",", " ").split()
 
 
-def _file(written: str) -> places.Place | None:
-    place = None if written == "-" else places.parse(written)
+def _parse_file(text: str) -> places.Place | None:
+    place = None if text == "-" else places.parse(text)
     if isinstance(place, S3Path) and not place.key.rpartition("/")[2]:
         raise ConfigurationError(f"{place} lacks the name of a file")
     return place
 
 
-def _directory(written: str) -> places.Place:
-    place = places.parse(written)
+def _parse_directory(text: str) -> places.Place:
+    place = places.parse(text)
     if isinstance(place, Path):
-        DIRECTORY.convert(written, None, None)
+        DIRECTORY.convert(text, None, None)
     return place
 
 
-BACKUP_FILE = _Parsed("file", _file)  # None stands for standard input or output.
+BACKUP_FILE = _Parsed("file", _parse_file)  # None stands for standard input or output.
 
 identity_option = option(
     "--identity",
     "identities",
     variable="QUORATE_BACKUP_IDENTITY",
-    type=_Parsed("file", lambda written: age.read_identities(Path(written))),
+    type=_Parsed("file", lambda text: age.read_identities(Path(text))),
     help="File with the age private key of an encrypted backup.",
 )
 
@@ -88,7 +88,7 @@ def backup_options(command: Callable[..., int]) -> Callable[..., int]:
     @protection_option(
         "--backup-dir",
         variable="QUORATE_BACKUP_DIR",
-        type=_Parsed("directory", _directory),
+        type=_Parsed("directory", _parse_directory),
         help="Directory or s3:// URL for regular backups. If omitted, the node makes none.",
     )
     @option(

@@ -68,14 +68,14 @@ def batches(tasks: Iterable[PlacedTask]) -> Iterator[Batch]:
         task.setdefault("id", new_id())
         task_bytes = len(encode(task, Format.MSGPACK))
         depends_on = task.get("depends_on")
-        own = len(depends_on) if isinstance(depends_on, list) else 0
+        task_dependencies = len(depends_on) if isinstance(depends_on, list) else 0
         is_full = len(batch.tasks) == BATCH_TASKS_MAX or size + task_bytes > BATCH_BYTES_MAX
-        if (is_full or dependencies + own > DEPENDENCIES_MAX) and batch.tasks:
+        if (is_full or dependencies + task_dependencies > DEPENDENCIES_MAX) and batch.tasks:
             yield batch
             batch, size, dependencies = Batch([], []), 0, 0
         batch.tasks.append(task)
         batch.places.append(place)
         size += task_bytes
-        dependencies += own
+        dependencies += task_dependencies
     if batch.tasks:
         yield batch

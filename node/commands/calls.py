@@ -68,7 +68,7 @@ class ListGroup(click.Group):
         )
 
 
-def hand_down(context: click.Context, **given: object) -> bool:
+def defer_to_subcommand(context: click.Context, **options: object) -> bool:
     """Pass a command's options on to its subcommands. Return whether a subcommand was called.
 
     Raises:
@@ -76,13 +76,13 @@ def hand_down(context: click.Context, **given: object) -> bool:
     """
     for option in context.command.params if context.invoked_subcommand else ():
         source = context.get_parameter_source(str(option.name))
-        if option.name not in given and source is ParameterSource.COMMANDLINE:
+        if option.name not in options and source is ParameterSource.COMMANDLINE:
             context.fail(
                 f"{option.opts[0]} has no effect before `{context.invoked_subcommand}`:"
                 " write it after that word"
             )
     if isinstance(context.command, click.Group):
-        context.default_map = dict.fromkeys(context.command.commands, given)
+        context.default_map = dict.fromkeys(context.command.commands, options)
     return context.invoked_subcommand is not None
 
 
@@ -125,7 +125,7 @@ def confirm(question: str, *, cluster: str | None) -> None:
 
 
 # Why a bulk operation skips tasks, by the kind of operation.
-SKIPPED = {
+SKIP_REASONS = {
     "retry_children": "their parents cannot wait for them again; `quorate resume ID --dry-run` "
     "says why",
     "resume": "they are in another group, cannot go on yet, or not with this token; the same "
@@ -135,7 +135,7 @@ SKIPPED = {
     "cancel it or wait, and delete again",
     "purge": "a workflow that has started is not purged, nor a compensation; cancel or delete it",
 }
-PAUSE_SECONDS = 0.2  # The pause between two requests for an operation's progress.
+POLL_SECONDS = 0.2  # The pause between two requests for an operation's progress.
 
 wait_option = click.option(
     "--wait/--no-wait",
@@ -155,7 +155,7 @@ strict_option = click.option(
 )
 
 
-async def operated(
+async def follow_operation(
     client: Client,
     operation_id: str,
     done: str,
@@ -177,17 +177,17 @@ async def operated(
     try:
         while not operation["finished"]:
             _show_progress(operation, done)
-            await asyncio.sleep(PAUSE_SECONDS)
+            await asyncio.sleep(POLL_SECONDS)
             operation = await client.operation(operation_id)
     except asyncio.CancelledError:  # Ctrl-C.
         advice = f"to stop it, run: quorate operations cancel {operation_id}"
         echo("", f"the operation goes on; {advice}", err=True)
         raise
     _show_progress(operation, done)
-    told = f"{number_of_tasks(operation['done'])} {done}"
+    message = f"{number_of_tasks(operation['done'])} {done}"
     if children := operation.get("children"):
-        told += f", including {children:,} {'child' if children == 1 else 'children'}"
-    echo(as_json(operation) if wants_json else told)
+        message += f", including {children:,} {'child' if children == 1 else 'children'}"
+    echo(as_json(operation) if wants_json else message)
     if unfinished := operation.get("unfinished"):
         echo(
             f"{number_of_tasks(unfinished)} will follow: children are deleted once they end",
@@ -202,12 +202,12 @@ async def operated(
         echo("the cluster is full; run this command again when tasks have ended", err=True)
         return 1
     if skipped := operation.get("skipped"):
-        echo(f"{number_of_tasks(skipped)} skipped: {SKIPPED[operation['kind']]}", err=True)
+        echo(f"{number_of_tasks(skipped)} skipped: {SKIP_REASONS[operation['kind']]}", err=True)
         return int(is_strict)
     return 0
 
 
-def paced(over: float | None, task_ids: tuple[str, ...]) -> dict[str, Any]:
+def pace_arguments(over: float | None, task_ids: tuple[str, ...]) -> dict[str, Any]:
     """Check the value of `--over`, and return it as keyword arguments for the client."""
     if over is not None and task_ids:
         raise click.UsageError("--over requires filters or --all")

@@ -21,7 +21,7 @@ _BOOLEANS = dict.fromkeys(_TRUE.split(), True) | dict.fromkeys(_FALSE.split(), F
 
 _NUMBER = re.compile(r"([+-]?)([\d.,_]*\d[.,]?)(e[+-]?\d{1,3})?", re.ASCII)
 _SPACE_IN_NUMBER = re.compile(r"(?<=\d)[\s'\u2019](?=\d)")
-_TWO_MEANINGS = re.compile(r"[1-9]\d{0,2}[.,]\d{3}")
+_AMBIGUOUS_NUMBER = re.compile(r"[1-9]\d{0,2}[.,]\d{3}")
 _GROUPED = re.compile(r"\d*|[1-9]\d{0,2}(_\d{3})+|[1-9]\d?(_\d\d)+_\d{3}")  # Last: 1,00,000.
 
 _MONTHS = (
@@ -36,7 +36,7 @@ _TIME = re.compile(_CLOCK, re.ASCII)
 _DAY_AND_TIME = re.compile(rf"(?P<date>.+?)(?:(?:t|,? |, ?){_CLOCK})?", re.ASCII)
 _WEEKDAY = r"(?:(?:mon|tue|wed|thu|fri|sat|sun)[a-z]*\.?,? )?"
 _DAY = r"(?P<day>\d\d?)(?:st|nd|rd|th|\.)?"
-_CLEAR_DATES = (
+_UNAMBIGUOUS_DATES = (
     re.compile(r"(?P<year>\d{4})([-/.])(?P<month>\d\d?)\2(?P<day>\d\d?)", re.ASCII),
     re.compile(r"(?P<year>(?:19|20)\d\d)(?P<month>\d\d)(?P<day>\d\d)", re.ASCII),
     re.compile(rf"{_WEEKDAY}{_DAY}[ -](?P<month>[a-z]{{3,}})\.?,?[ -](?P<year>\d{{4}})", re.ASCII),
@@ -55,19 +55,19 @@ class Notation(NamedTuple):
 
 def boolean(text: str) -> bool:
     """Read `true`, `No`, `1`, `WAHR` and the like."""
-    found = _BOOLEANS.get(text.casefold())
-    if found is None:
+    value = _BOOLEANS.get(text.casefold())
+    if value is None:
         raise ValueError("is not a boolean: write true or false")
-    return found
+    return value
 
 
 def number(text: str, notation: Notation) -> str:
     """Return the number with a decimal point and without grouping, such as `-1234.50`."""
-    spelled = _SPACE_IN_NUMBER.sub("_", text.lower().replace("\N{MINUS SIGN}", "-"))
-    found = _NUMBER.fullmatch(spelled)
-    if found is None:
+    normalized = _SPACE_IN_NUMBER.sub("_", text.lower().replace("\N{MINUS SIGN}", "-"))
+    match = _NUMBER.fullmatch(normalized)
+    if match is None:
         raise ValueError("is not a number")
-    sign, digits, exponent = found.groups("")
+    sign, digits, exponent = match.groups("")
     mark = notation.decimal_mark or _decimal_mark_in(digits, has_exponent=bool(exponent))
     whole, _, fraction = digits.partition(mark)
     whole = re.sub("[.,]", "_", whole)
@@ -79,9 +79,9 @@ def number(text: str, notation: Notation) -> str:
 
 def integer(text: str, notation: Notation) -> int:
     """Read a whole number, which may end with zeros after the decimal mark."""
-    written = number(text, notation)
-    whole, _, fraction = written.partition(".")
-    if "e" in written:  # A spreadsheet writes long numbers with an exponent, and drops digits.
+    normalized = number(text, notation)
+    whole, _, fraction = normalized.partition(".")
+    if "e" in normalized:  # A spreadsheet writes long numbers with an exponent, and drops digits.
         raise ValueError("may have been rounded: write all its digits")
     if fraction.strip("0"):
         raise ValueError("is not a whole number")
@@ -92,23 +92,23 @@ def moment(text: str, notation: Notation) -> str:
     """Return a date, with its time if it has one, in ISO 8601. A Unix time stays as it is."""
     if _UNIX_TIME.fullmatch(text):
         return text
-    found = _DAY_AND_TIME.fullmatch(" ".join(text.lower().split()))
-    assert found is not None
-    year, month, day = _date(found["date"], notation)
+    match = _DAY_AND_TIME.fullmatch(" ".join(text.lower().split()))
+    assert match is not None
+    year, month, day = _parse_date(match["date"], notation)
     date = f"{year}-{month:02}-{day:02}"
-    return date if found["hour"] is None else f"{date}T{_clock(found)}"
+    return date if match["hour"] is None else f"{date}T{_format_time(match)}"
 
 
 def time_of_day(text: str) -> str:
     """Return a time such as `1:30 PM` in ISO 8601."""
-    found = _TIME.fullmatch(" ".join(text.lower().split()))
-    if found is None:
+    match = _TIME.fullmatch(" ".join(text.lower().split()))
+    if match is None:
         raise ValueError("is not a time: write it like 13:30")
-    return _clock(found)
+    return _format_time(match)
 
 
 def _decimal_mark_in(digits: str, *, has_exponent: bool) -> str:
-    if _TWO_MEANINGS.fullmatch(digits) and not has_exponent:
+    if _AMBIGUOUS_NUMBER.fullmatch(digits) and not has_exponent:
         meanings = f"{digits.replace(',', '.')} or {re.sub('[.,]', '', digits)}"
         raise Ambiguous(f"may mean {meanings}: pass --decimal-mark . or --decimal-mark ,")
     last = max(".,", key=digits.rfind)
@@ -116,39 +116,41 @@ def _decimal_mark_in(digits: str, *, has_exponent: bool) -> str:
     return last if digits.count(last) <= 1 else ".,".replace(last, "")
 
 
-def _date(text: str, notation: Notation) -> tuple[str, int, int]:
-    for pattern in _CLEAR_DATES:
-        if (found := pattern.fullmatch(text)) and (month := _month(found["month"])):
-            return found["year"], month, int(found["day"])
-    found = _YEAR_LAST.fullmatch(text)
-    if found is None:
+def _parse_date(text: str, notation: Notation) -> tuple[str, int, int]:
+    for pattern in _UNAMBIGUOUS_DATES:
+        if (match := pattern.fullmatch(text)) and (month := _parse_month(match["month"])):
+            return match["year"], month, int(match["day"])
+    match = _YEAR_LAST.fullmatch(text)
+    if match is None:
         raise ValueError("is not a date with a year of four digits: write it like 2030-01-31")
-    first, second = int(found[1]), int(found[3])
+    first, second = int(match[1]), int(match[3])
     if notation.date_order is not None:
         is_day_first = notation.date_order == "dmy"
     elif max(first, second) > len(_MONTHS) or first == second:
         is_day_first = first > second
-    elif found[2] == ".":  # Countries that write points put the day first.
+    elif match[2] == ".":  # Countries that write points put the day first.
         is_day_first = True
     else:
         raise Ambiguous("may begin with the day or the month: pass --date-order dmy or mdy")
-    return (found[4], second, first) if is_day_first else (found[4], first, second)
+    return (match[4], second, first) if is_day_first else (match[4], first, second)
 
 
-def _month(text: str) -> int | None:
+def _parse_month(text: str) -> int | None:
     if text.isdecimal():
         return int(text)
-    return next((at for at, name in enumerate(_MONTHS, start=1) if name.startswith(text)), None)
+    return next(
+        (month for month, name in enumerate(_MONTHS, start=1) if name.startswith(text)), None
+    )
 
 
-def _clock(found: re.Match[str]) -> str:
-    hour = int(found["hour"])
-    if found["half"] is not None:
+def _format_time(match: re.Match[str]) -> str:
+    hour = int(match["hour"])
+    if match["half"] is not None:
         if not 1 <= hour <= 12:
             raise ValueError("is not a time: with AM or PM, the hour is from 1 to 12")
-        hour = hour % 12 + (12 if found["half"] == "p" else 0)
-    fraction = f".{found['fraction']}" if found["fraction"] else ""
-    zone = "Z" if found["utc"] else ""
-    if offset := found["offset"]:
+        hour = hour % 12 + (12 if match["half"] == "p" else 0)
+    fraction = f".{match['fraction']}" if match["fraction"] else ""
+    zone = "Z" if match["utc"] else ""
+    if offset := match["offset"]:
         zone = f"{offset[:3]}:{offset[3:].lstrip(':') or '00'}"
-    return f"{hour:02}:{found['minute']}:{found['second'] or '00'}{fraction}{zone}"
+    return f"{hour:02}:{match['minute']}:{match['second'] or '00'}{fraction}{zone}"

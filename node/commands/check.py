@@ -41,7 +41,11 @@ _HEADINGS = {
     "accepted": "Accepted",
     "note": "Notes",
 }
-_MEANS = {"former_name": "former name", "renamed_step": "former step name", "patch": "patch"}
+_LEFTOVER_NAMES = {
+    "former_name": "former name",
+    "renamed_step": "former step name",
+    "patch": "patch",
+}
 
 resources_option = click.option(
     "--with-resources",
@@ -50,11 +54,11 @@ resources_option = click.option(
 )
 
 
-def _acceptable(written: str) -> str:
+def _acceptable(text: str) -> str:
     kinds = [kind for kind, level in LEVELS.items() if level != "note"]
-    if written.partition(":")[0] not in kinds:
-        raise click.BadParameter(f"{written!r} must begin with one of: {', '.join(kinds)}")
-    return written
+    if text.partition(":")[0] not in kinds:
+        raise click.BadParameter(f"{text!r} must begin with one of: {', '.join(kinds)}")
+    return text
 
 
 @click.command()
@@ -147,8 +151,8 @@ def _show_progress(survey: Survey, *, is_last: bool) -> None:
 def _report(survey: Survey, accepted: Collection[str], *, wants_json: bool) -> int:
     by_level: dict[str, list[Group]] = {level: [] for level in _HEADINGS}
     for group in survey.findings.groups():
-        is_known = is_accepted(group.kind, group.type, accepted)
-        by_level["accepted" if is_known else LEVELS[group.kind]].append(group)
+        is_allowed = is_accepted(group.kind, group.type, accepted)
+        by_level["accepted" if is_allowed else LEVELS[group.kind]].append(group)
     leftovers = survey.leftovers.all()
     if wants_json:
         findings = [
@@ -158,13 +162,13 @@ def _report(survey: Survey, accepted: Collection[str], *, wants_json: bool) -> i
             "checked": dict(survey.counts),
             "dead_letters_left_out": survey.dead_letters,
             "findings": findings,
-            "leftovers": [asdict(each) for each in leftovers],
+            "leftovers": [asdict(leftover) for leftover in leftovers],
         }
         echo(as_json(report))
     else:
         for level, groups in by_level.items():
-            _print_section(_HEADINGS[level], [_lines_of(each) for each in groups])
-        _print_section("Former names and patches", [_advice_on(each) for each in leftovers])
+            _print_section(_HEADINGS[level], [_lines_of(group) for group in groups])
+        _print_section("Former names and patches", [_advice_on(leftover) for leftover in leftovers])
         echo_text(_summary(survey, by_level))
     if by_level["problem"]:
         return EXIT_PROBLEMS
@@ -174,18 +178,18 @@ def _report(survey: Survey, accepted: Collection[str], *, wants_json: bool) -> i
 def _print_section(heading: str, entries: list[list[str]]) -> None:
     if entries:
         echo_heading(heading)
-        echo(*(line for each in entries for line in each), "")
+        echo(*(line for entry in entries for line in entry), "")
 
 
 def _lines_of(group: Group) -> list[str]:
     text = " ".join(group.text.split())
-    head = f"{group.type}: {group.kind}, {_counted(group.count, group.of)}"
+    head = f"{group.type}: {group.kind}, {_pluralize(group.count, group.of)}"
     details = (text, group.remedy, _examples(group.examples, group.count))
-    return [f"  {head}", *(f"    {each}" for each in details if each)]
+    return [f"  {head}", *(f"    {detail}" for detail in details if detail)]
 
 
 def _advice_on(leftover: Leftover) -> list[str]:
-    what = f"  {leftover.type}: the {_MEANS[leftover.kind]} {leftover.name!r}"
+    what = f"  {leftover.type}: the {_LEFTOVER_NAMES[leftover.kind]} {leftover.name!r}"
     if leftover.count:
         examples = _examples(leftover.examples, leftover.count)
         return [f"{what} is still needed, by {leftover.count:,}", f"    {examples}"]
@@ -200,18 +204,22 @@ def _examples(examples: list[str], count: int) -> str:
 
 def _summary(survey: Survey, by_level: dict[str, list[Group]]) -> str:
     tasks, workflows, schedules = (
-        _counted(survey.counts[f"{noun}s"], noun) for noun in ("task", "workflow", "schedule")
+        _pluralize(survey.counts[f"{noun}s"], noun) for noun in ("task", "workflow", "schedule")
     )
-    found = _counted(len(by_level["problem"]), "problem") if by_level["problem"] else "no problems"
-    text = f"Found {found} in {tasks}, {workflows} and {schedules}."
-    if unchecked := sum(each.count for each in by_level["unchecked"]):
+    problems = (
+        _pluralize(len(by_level["problem"]), "problem") if by_level["problem"] else "no problems"
+    )
+    text = f"Found {problems} in {tasks}, {workflows} and {schedules}."
+    if unchecked := sum(group.count for group in by_level["unchecked"]):
         text += f" {unchecked:,} of them could not be checked."
     if survey.counts["workflows"]:
         text += "\nEach workflow was judged up to its first unsaved step."
     if survey.dead_letters:
-        text += f"\nLeft out: {_counted(survey.dead_letters, 'dead letter')}. --failed checks them."
+        text += (
+            f"\nLeft out: {_pluralize(survey.dead_letters, 'dead letter')}. --failed checks them."
+        )
     return text
 
 
-def _counted(count: int, noun: str) -> str:
+def _pluralize(count: int, noun: str) -> str:
     return f"{count:,} {noun}" + ("" if count == 1 else "s")

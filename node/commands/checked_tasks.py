@@ -69,7 +69,7 @@ class Application:
                 self.prepare(task, task)
             except Unreadable as error:
                 mistakes.append(f"{place}: {error}")
-        _refuse(mistakes)
+        _raise_if_any(mistakes)
         return tasks
 
     def tasks_of_type(
@@ -97,11 +97,11 @@ class Application:
                 mistakes.setdefault(str(error), f"{place}: {error}")  # Each message only once.
             else:
                 tasks.append((place, task))
-        _refuse(list(mistakes.values()))
+        _raise_if_any(list(mistakes.values()))
         return tasks
 
 
-def _refuse(mistakes: list[str]) -> None:
+def _raise_if_any(mistakes: list[str]) -> None:
     if len(mistakes) > MISTAKES_MAX:
         mistakes[MISTAKES_MAX:] = [f"and {len(mistakes) - MISTAKES_MAX:,} more"]
     if mistakes:

@@ -17,7 +17,7 @@ from quorate.cluster.errors import NoQuorum, QuorateError
 from quorate.cluster.lineage import describe_old, describe_other
 from quorate.cluster.raft import retirement
 from quorate.cluster.raft.membership import LOST_MAJORITY, majority_is_lost
-from quorate.node.commands.calls import ListGroup, client_command, hand_down, with_client
+from quorate.node.commands.calls import ListGroup, client_command, defer_to_subcommand, with_client
 from quorate.node.commands.options import DIRECTORY, client_options
 from quorate.node.commands.output import Row, as_json, print_object, print_table
 from quorate.node.commands.roll import roll
@@ -39,7 +39,7 @@ def cluster(context: click.Context, *, url: str, patience: float, wants_json: bo
 
     The exit status is 1 if that node sees no quorum, or if any node has halted or diverged.
     """
-    if hand_down(context, url=url, patience=patience, wants_json=wants_json):
+    if defer_to_subcommand(context, url=url, patience=patience, wants_json=wants_json):
         return 0
 
     async def work(client: Client) -> int:
@@ -48,14 +48,18 @@ def cluster(context: click.Context, *, url: str, patience: float, wants_json: bo
         is_recent = view.get("lost_backups") is not None  # Older nodes lack the details below.
         nodes = (await client.call("nodes"))["nodes"] if is_recent else ()
         views = [node["cluster"] for node in nodes if node["cluster"]]
-        exceptions = dict.fromkeys(map(_exception, views))  # Several nodes may report the same one.
+        exceptions = dict.fromkeys(
+            map(_exception_lines, views)
+        )  # Several nodes may report the same one.
         for lines in (*exceptions, *map(_findings, views)):
             for line in lines:
                 echo(line, err=wants_json)
-        for each in views:
-            if so_far := progress(each, views):
-                echo(f"{each['node_id']} is catching up, and {so_far}", err=wants_json)
-        return 0 if view["quorum"] and not any(each.get("trouble") for each in views) else 1
+        for node_view in views:
+            if so_far := progress(node_view, views):
+                echo(f"{node_view['node_id']} is catching up, and {so_far}", err=wants_json)
+        return (
+            0 if view["quorum"] and not any(node_view.get("trouble") for node_view in views) else 1
+        )
 
     return with_client(url, patience, work)
 
@@ -77,7 +81,7 @@ async def add(client: Client, *, node_id: str, raft: str, wants_json: bool) -> i
     finally:
         showing.cancel()
         await asyncio.wait([showing])
-    return await _changed(client, f"{node_id} is a member", wants_json=wants_json)
+    return await _print_change(client, f"{node_id} is a member", wants_json=wants_json)
 
 
 @cluster.command()
@@ -93,7 +97,7 @@ async def remove(client: Client, *, node_id: str, wants_json: bool) -> int:
         # removed it and only the response was lost.
         if error.code != "member_unknown" or not was_member:
             raise
-    return await _changed(client, f"{node_id} is no longer a member", wants_json=wants_json)
+    return await _print_change(client, f"{node_id} is no longer a member", wants_json=wants_json)
 
 
 @cluster.command(short_help="Change the leader.")
@@ -104,21 +108,23 @@ async def lead(client: Client, *, node_id: str | None, wants_json: bool) -> int:
     before = (await client.cluster())["leader"]
     await client.call("change_leader", {} if node_id is None else {"to": node_id})
 
-    async def led_anew() -> types.Cluster | None:
+    async def view_with_new_leader() -> types.Cluster | None:
         view = await client.cluster()
         leader = view["leader"]
         is_new = leader is not None and (leader == node_id or leader != before)
         return view if is_new else None
 
     try:
-        view = await wait_until(led_anew, what="a new leader", timeout_seconds=LEAD_SECONDS)
+        view = await wait_until(
+            view_with_new_leader, what="a new leader", timeout_seconds=LEAD_SECONDS
+        )
     except TimeoutError as error:
         raise NoQuorum(str(error)) from None
     if wants_json:
         _show(view, wants_json=True)
     else:
         echo(f"{view['leader']} is the leader")
-    priorities = {each["id"]: each.get("priority") or 0 for each in view["members"]}
+    priorities = {member["id"]: member.get("priority") or 0 for member in view["members"]}
     preferred = max(priorities, key=priorities.__getitem__)
     if priorities[preferred] > priorities.get(view["leader"] or "", 0):
         echo(f"{preferred} has a higher priority, and will take over again", err=True)
@@ -133,7 +139,7 @@ async def upgrade(client: Client, *, wants_json: bool) -> int:
     The cluster also does this by itself after all nodes have run the new version for an hour.
     """
     await client.call("upgrade_cluster", {})
-    return await _changed(client, "the cluster is upgraded", wants_json=wants_json)
+    return await _print_change(client, "the cluster is upgraded", wants_json=wants_json)
 
 
 @cluster.command("continue-without", short_help="Stop waiting for a member that is gone for good.")
@@ -146,13 +152,13 @@ async def continue_without(client: Client, *, node_id: str, wants_json: bool) ->
     tasks. Those tasks are lost if you run this command. If the member returns later, it saves them.
     """
     members = (await client.cluster())["members"]
-    waiting = [each["id"] for each in members if node_id in each.get("waits_for", ())]
+    waiting = [member["id"] for member in members if node_id in member.get("waits_for", ())]
     await client.call("continue_without", {"id": node_id})
-    said = f"no node waits for {node_id}"
+    message = f"no node waits for {node_id}"
     if waiting:
         nodes = ", ".join(waiting)
-        said = f"{nodes} stopped waiting for {node_id}. Tasks that only it has are lost"
-    return await _changed(client, said, wants_json=wants_json)
+        message = f"{nodes} stopped waiting for {node_id}. Tasks that only it has are lost"
+    return await _print_change(client, message, wants_json=wants_json)
 
 
 @cluster.command(short_help="Let a retired node serve again, if the restore was a mistake.")
@@ -185,7 +191,7 @@ async def _add(client: Client, node_id: str, raft: str) -> None:
             # An immediate refusal has another cause, such as a second request for the same node.
             has_waited = clock.time() - began > ADD_SECONDS / 2
             has_timed_out = error.code == "change_refused" and has_waited
-            if not (has_timed_out and await _copier(client, node_id)):
+            if not (has_timed_out and await _copying_leader(client, node_id)):
                 raise
         else:
             return
@@ -195,17 +201,17 @@ async def _show_progress(client: Client, node_id: str) -> None:
     while True:
         await asyncio.sleep(PROGRESS_SECONDS)
         with contextlib.suppress(QuorateError):  # The request to add the node reports failures.
-            if view := await _copier(client, node_id):
-                echo(_progress(view), err=True)
+            if view := await _copying_leader(client, node_id):
+                echo(_format_progress(view), err=True)
 
 
-async def _copier(client: Client, node_id: str) -> Object | None:
+async def _copying_leader(client: Client, node_id: str) -> Object | None:
     """Return the leader's view of the cluster, if the leader is copying data to this node."""
     views = (node["cluster"] or {} for node in (await client.call("nodes"))["nodes"])
     return next((view for view in views if (view.get("joining") or {}).get("id") == node_id), None)
 
 
-def _progress(view: Row) -> str:
+def _format_progress(view: Row) -> str:
     joining = view["joining"]
     if joining["match_index"]:
         entries = f"{joining['match_index']:,} of {view['commit_index']:,}"
@@ -216,7 +222,7 @@ def _progress(view: Row) -> str:
     return f"{joining['id']} has received {copied:,.1f} of about {stored:,.1f} MB"
 
 
-def _exception(view: Object) -> tuple[str, ...]:
+def _exception_lines(view: Object) -> tuple[str, ...]:
     """The lines about the exception at which a node has halted."""
     trouble = view.get("trouble")
     if not trouble or not trouble["traceback"]:
@@ -227,7 +233,7 @@ def _exception(view: Object) -> tuple[str, ...]:
         f"Log entry {trouble['index']} has the commands: {', '.join(trouble['commands'])}",
         *frames,
         *(trouble["error"] or kind).splitlines(),
-        *(f"It was working on the {each}" for each in trouble["suspects"]),
+        *(f"It was working on the {suspect}" for suspect in trouble["suspects"]),
         "",
     )
 
@@ -236,7 +242,7 @@ def _findings(view: Object) -> Iterator[str]:
     """Yield the problems that a node reports about itself in its *view* of the cluster."""
     node = view["node_id"]
     if view.get("majority_lost"):
-        new_disks = (each["id"] for each in view["members"] if each["new_disk"])
+        new_disks = (member["id"] for member in view["members"] if member["new_disk"])
         yield f"{node} reports that {majority_is_lost(new_disks)}. See {LOST_MAJORITY}"
     if view.get("lost_backups"):
         yield (
@@ -249,11 +255,11 @@ def _findings(view: Object) -> Iterator[str]:
         yield f"{node} was healed after a bug, and has kept the evidence. {MANUAL}"
 
 
-async def _changed(client: Client, said: str, *, wants_json: bool) -> int:
+async def _print_change(client: Client, message: str, *, wants_json: bool) -> int:
     if wants_json:
         _show(await client.cluster(), wants_json=True)
     else:
-        echo(said)
+        echo(message)
     return 0
 
 
@@ -261,26 +267,26 @@ def _show(view: Row, *, wants_json: bool) -> None:
     if wants_json:
         echo(as_json(view))
         return
-    apart = ("members", "trouble", "joining", "received_bytes", "old_nodes")
-    print_object({name: value for name, value in view.items() if name not in apart})
+    omitted = ("members", "trouble", "joining", "received_bytes", "old_nodes")
+    print_object({name: value for name, value in view.items() if name not in omitted})
     quota = ("disk_bytes_max",) if view.get("disk_bytes_max") else ()
-    priority = ("priority",) if any(each.get("priority") for each in view["members"]) else ()
+    priority = ("priority",) if any(member.get("priority") for member in view["members"]) else ()
     contact = ("match_index", "last_contact", "round_trip")
     print_table(
-        [{"round_trip": None, **each} for each in view["members"]],
+        [{"round_trip": None, **member} for member in view["members"]],
         ("id", "role", *priority, "raft", "http", "reachable", *contact, *quota),
-        least_first=("last_contact", "match_index", *quota, "raft", "http", "round_trip"),
+        drop_first=("last_contact", "match_index", *quota, "raft", "http", "round_trip"),
     )
     if view.get("maintenance"):
         echo("The cluster is in maintenance mode. To end it, run: quorate maintenance off")
     if view.get("joining"):
-        echo(_progress(view))
+        echo(_format_progress(view))
     if old := view.get("old_nodes"):
         echo(f"Warning: {describe_old(old)}. See {retirement.OLD_NODES}")
     for member in view["members"]:
-        if theirs := member.get("other_cluster"):
-            said = describe_other(theirs, own_id=view["cluster_id"] or "")
-            echo(f"{member['id']} {said}. See {retirement.OLD_NODES}")
+        if other_cluster := member.get("other_cluster"):
+            message = describe_other(other_cluster, own_id=view["cluster_id"] or "")
+            echo(f"{member['id']} {message}. See {retirement.OLD_NODES}")
         for other in member.get("waits_for", ()):
             echo(
                 f"{member['id']} has an older copy of its data, and does not vote until {other} is "

@@ -58,26 +58,26 @@ def copy(
     async def work(client: Client) -> int:
         run = partial(client.copy_tasks, *task_ids, round=round_, **filters)
         asks = not (task_ids or yes or dry_run)
-        done = await run(dry_run=dry_run or asks)
-        if asks and done.copied:
-            question = f"Copy {number_of_tasks(done.copied)}? Their side effects happen again"
+        result = await run(dry_run=dry_run or asks)
+        if asks and result.copied:
+            question = f"Copy {number_of_tasks(result.copied)}? Their side effects happen again"
             confirm(question, cluster=await cluster_name(client))
-            done = await run()
-        told = f"{number_of_tasks(done.copied)} {'would be copied' if dry_run else 'copied'}"
-        echo(as_json(done._asdict()) if wants_json else told)
-        _tell_of_others(done, round_)
-        return int(bool(task_ids and done.skipped))
+            result = await run()
+        message = f"{number_of_tasks(result.copied)} {'would be copied' if dry_run else 'copied'}"
+        echo(as_json(result._asdict()) if wants_json else message)
+        _print_uncopied(result, round_)
+        return int(bool(task_ids and result.skipped))
 
     return with_client(url, patience, work)
 
 
-def _tell_of_others(done: Copied, round_: int) -> None:
-    if done.existing:
+def _print_uncopied(result: Copied, round_: int) -> None:
+    if result.existing:
         advice = f"for another copy, use --round {round_ + 1}"
-        echo(f"{number_of_tasks(done.existing)} already had a copy; {advice}", err=True)
-    if done.skipped:
+        echo(f"{number_of_tasks(result.existing)} already had a copy; {advice}", err=True)
+    if result.skipped:
         echo(
-            f"{number_of_tasks(done.skipped)} skipped: unfinished tasks, children of workflows,"
+            f"{number_of_tasks(result.skipped)} skipped: unfinished tasks, children of workflows,"
             " tasks of Celery and tasks whose data you cannot read are not copied",
             err=True,
         )

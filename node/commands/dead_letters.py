@@ -12,11 +12,11 @@ from quorate.client.submissions import without_none
 from quorate.node.commands.calls import (
     ListGroup,
     client_command,
-    hand_down,
+    defer_to_subcommand,
+    follow_operation,
     is_terminal,
-    operated,
     over_option,
-    paced,
+    pace_arguments,
     wait_option,
     with_client,
     yes_option,
@@ -24,17 +24,17 @@ from quorate.node.commands.calls import (
 from quorate.node.commands.listings import limit_options, print_pages
 from quorate.node.commands.options import client_options
 from quorate.node.commands.repeats import Filter
-from quorate.node.commands.retry_notices import Previewer, tell_of_retry, warn_of_workflows
+from quorate.node.commands.retry_notices import Previewer, report_retry, warn_of_workflows
 from quorate.node.commands.step_keys import choose_keys, key_options
-from quorate.node.commands.task_actions import confirm_children, each, removed
+from quorate.node.commands.task_actions import apply_to_tasks, confirm_children, delete_and_report
 from quorate.protocol import types
 
 COLUMNS = ("id", "type", "queue", "attempts", "finished_at", "error")
-LEAST_FIRST = ("queue", "attempts", "finished_at")
+DROP_FIRST = ("queue", "attempts", "finished_at")
 
 
-def _filters(**given: str | None) -> Any:
-    return without_none(given)
+def _filters(**options: str | None) -> Any:
+    return without_none(options)
 
 
 queue_option = click.option("--queue", cls=Filter, help="Only tasks in this queue.")
@@ -61,7 +61,7 @@ def dlq(
 
     A failed child is not a dead letter: `quorate task ID --tree` shows it with its parent.
     """
-    if hand_down(context, url=url, patience=patience, wants_json=wants_json):
+    if defer_to_subcommand(context, url=url, patience=patience, wants_json=wants_json):
         return 0
 
     async def work(client: Client) -> int:
@@ -71,7 +71,7 @@ def dlq(
             "tasks",
             limit=limit,
             columns=COLUMNS,
-            least_first=LEAST_FIRST,
+            drop_first=DROP_FIRST,
             wants_json=wants_json,
         )
         return 0
@@ -115,17 +115,19 @@ def retry(
     filters = _filters(queue=queue, type=type_)
     if task_ids and filters:
         raise click.UsageError("--queue and --type require --all")
-    pace = paced(over, task_ids)
+    pace = pace_arguments(over, task_ids)
 
     async def work(client: Client) -> int:
         if task_ids:
-            one = partial(_retry_one, client, keep_keys=keep_keys)
-            return await each(task_ids, one, wants_json=wants_json)
+            retry_one = partial(_retry_one, client, keep_keys=keep_keys)
+            return await apply_to_tasks(task_ids, retry_one, wants_json=wants_json)
         keeps_keys = bool(keep_keys)
         if await warn_of_workflows(client, filters) and keep_keys is None:
             keeps_keys = choose_keys(asks=is_terminal())
         operation_id = await client.retry_dead_letters(keep_keys=keeps_keys, **filters, **pace)
-        return await operated(client, operation_id, "retried", waits=waits, wants_json=wants_json)
+        return await follow_operation(
+            client, operation_id, "retried", waits=waits, wants_json=wants_json
+        )
 
     return with_client(url, patience, work)
 
@@ -141,13 +143,13 @@ async def delete(client: Client, *, task_ids: tuple[str, ...], yes: bool, wants_
     """
     if not yes:
         await confirm_children(client, "delete", task_ids)
-    one = partial(removed, delete=client.delete_dead_letter)
-    return await each(task_ids, one, wants_json=wants_json)
+    delete_one = partial(delete_and_report, delete=client.delete_dead_letter)
+    return await apply_to_tasks(task_ids, delete_one, wants_json=wants_json)
 
 
 async def _retry_one(client: Client, task_id: str, *, keep_keys: bool | None) -> types.RetriedTask:
     asks = keep_keys is None and is_terminal()
     keeps_keys = await Previewer(keeps_keys=keep_keys).announce(client, task_id, asks=asks)
     task = await client.retry_dead_letter(task_id, keep_keys=keeps_keys)
-    tell_of_retry(task, has_chosen=True)
+    report_retry(task, has_chosen=True)
     return task

@@ -55,8 +55,8 @@ def doctor(
 
     It needs no leader. Give --url all nodes, in case some of them are down.
     """
-    found = asyncio.run(survey(parse_urls(url), timeout_seconds=timeout, with_log=bool(path)))
-    findings = examine(found)
+    surveyed = asyncio.run(survey(parse_urls(url), timeout_seconds=timeout, with_log=bool(path)))
+    findings = examine(surveyed)
     levels = {finding.exit_level or finding.level for finding in findings}
     has_failed = Level.ERROR in levels or (is_strict and Level.WARNING in levels)
     if wants_json:
@@ -66,7 +66,7 @@ def doctor(
         _show(findings, only_strict_fails=Level.WARNING in levels and not has_failed)
     if path is not None:
         try:
-            path.write_text(json.dumps(bundle(found, findings), indent=1) + "\n")
+            path.write_text(json.dumps(bundle(surveyed, findings), indent=1) + "\n")
         except OSError as error:
             raise StorageError(f"cannot write --bundle {path}: {describe_error(error)}") from None
         echo(f"wrote {path}", err=True)
@@ -75,9 +75,9 @@ def doctor(
 
 def _show(findings: Sequence[Finding], *, only_strict_fails: bool) -> None:
     for level, message, advice, nodes, detail, check, _ in findings:
-        said = ": ".join(filter(None, (", ".join(nodes), message, detail)))
+        text = ": ".join(filter(None, (", ".join(nodes), message, detail)))
         head = f"{level:<{_LEVEL_WIDTH}}{check:<{_CHECK_WIDTH}}"
-        for line in (*_wrapped(said), *_wrapped(advice or "")):
+        for line in (*_wrap(text), *_wrap(advice or "")):
             echo(head + line)
             head = " " * len(head)
     counts = Counter(finding.level for finding in findings)
@@ -89,7 +89,7 @@ def _show(findings: Sequence[Finding], *, only_strict_fails: bool) -> None:
     echo("", ", ".join(totals) + note)
 
 
-def _wrapped(text: str) -> list[str]:
+def _wrap(text: str) -> list[str]:
     """The lines of *text*. Piped output is not wrapped."""
     columns = shutil.get_terminal_size().columns if sys.stdout.isatty() else sys.maxsize
     width = max(_TEXT_WIDTH_MIN, columns - _LEVEL_WIDTH - _CHECK_WIDTH)

@@ -67,7 +67,7 @@ _DONE = "completed or cancelled in the source, and unknown here; do not submit a
 _EXPIRED = "expired in the source, and unknown here; submit anew what you still need"
 _REMOVED = "ended and removed in the source, but STILL TO RUN here; look for their effects"
 _CHILD = "completed in the source as children; a parent that runs here runs them again"
-_AHEAD = (
+_FURTHER = (
     "with steps or signals that only the source has; send any such signals again, in maintenance"
     " mode with --in-maintenance. Any such steps and children RUN AGAIN here, unless"
     " you cancel or delete the task"
@@ -85,7 +85,7 @@ _REMEDIES = {
     _UNDONE: "cancel --force {ids}",
     _HALF_UNDONE: "cancel {ids}",
 }
-_IDS_A_COMMAND = 100
+_IDS_PER_COMMAND = 100
 _SIGNAL_CHARACTERS_MAX = 1_000
 _NAMED_MAX = 10
 _DATA_CHARACTERS_MAX = 60
@@ -96,29 +96,33 @@ async def compare(
 ) -> None:
     """Print how the ended *tasks* differ, and copy the keys of those that must not run again."""
     lines: dict[str, list[tuple[str, str]]] = {kind: [] for kind in _KINDS}
-    while some := list(islice(tasks, LOOKUPS_MAX)):
-        found = await _look_up(client, [task.id for task in some])
-        lacked = [task for task in some if found[task.id] is None]
-        await twins.find(lacked)
+    while batch := list(islice(tasks, LOOKUPS_MAX)):
+        found = await _look_up(client, [task.id for task in batch])
+        missing = [task for task in batch if found[task.id] is None]
+        await twins.find(missing)
         if not is_dry_run:
-            done = [each for each in lacked if each.status in SETTLED]
-            await twins.copy_keys(done)
-            await twins.copy_unique(done)
-        found |= await _look_up(client, [twins.ids[e.id] for e in lacked if e.id in twins.ids])
-        for task in some:
+            settled = [task for task in missing if task.status in SETTLED]
+            await twins.copy_keys(settled)
+            await twins.copy_unique(settled)
+        found |= await _look_up(
+            client, [twins.ids[task.id] for task in missing if task.id in twins.ids]
+        )
+        for task in batch:
             twin = twins.ids.get(task.id)
             kind = _difference(task, found.get(twin or task.id), has_twin=twin is not None)
             if kind in (_UNDONE, _HALF_UNDONE):
                 with suppress(TaskUnknown):  # The cluster may already be repairing the task.
-                    kind = None if _lead(task, await client.steps_page(task.id)) < 0 else kind
+                    kind = (
+                        None if _restart_lead(task, await client.steps_page(task.id)) < 0 else kind
+                    )
             if kind:
                 id_here = twin or task.id
                 lines[kind].append((id_here, describe(state, task, twin, found.get(id_here))))
     for kind, listed in lines.items():
-        _print(kind, listed)
+        _print_kind(kind, listed)
 
 
-def _print(kind: str, listed: list[tuple[str, str]]) -> None:
+def _print_kind(kind: str, listed: list[tuple[str, str]]) -> None:
     """Print the (task id, description) pairs of one *kind*, and the commands that repair them."""
     if listed:
         echo(f"{number_of_tasks(len(listed))} {kind}:", *(line for _, line in listed), err=True)
@@ -128,98 +132,110 @@ def _print(kind: str, listed: list[tuple[str, str]]) -> None:
 
 def print_commands(ids: list[str], command: str) -> None:
     """Print *command* with the *ids* in place of `{ids}`. Many ids take several commands."""
-    for start in range(0, len(ids), _IDS_A_COMMAND):
-        some = " ".join(ids[start : start + _IDS_A_COMMAND])
-        echo(f"quorate {some.join(command.rsplit('{ids}', 1))}", err=True)
+    for start in range(0, len(ids), _IDS_PER_COMMAND):
+        batch = " ".join(ids[start : start + _IDS_PER_COMMAND])
+        echo(f"quorate {batch.join(command.rsplit('{ids}', 1))}", err=True)
 
 
 async def list_stale(client: Client, state: State, tasks: Iterator[Task], source: str) -> set[str]:
     """Print the workflows that are better taken from the source, and return their ids."""
     stale, running = [], []
     for task in tasks:
-        own = steps_of(task)
-        if own is None or task.spec.is_child or task.status in SETTLED:
+        steps = steps_of(task)
+        if steps is None or task.spec.is_child or task.status in SETTLED:
             continue
-        if not (compensations.ends_with_compensation(own) or RETRIES_FROM in (own.discarded or ())):
+        if not (
+            compensations.ends_with_compensation(steps) or RETRIES_FROM in (steps.discarded or ())
+        ):
             continue
         with suppress(TaskUnknown):
             page = await client.steps_page(task.id)
-            lead = _lead(task, page)
+            lead = _restart_lead(task, page)
             if page["status"] == "completed" or lead < 0:
                 continue
-            if lead > 0 or _is_before_compensations(await client.steps(task.id), own):
+            if lead > 0 or _is_before_compensations(await client.steps(task.id), steps):
                 stale.append(task)
-                running += await _with_descendants(client, task.id)
+                running += await _unfinished_tree(client, task.id)
     ids = [task.id for task in stale]
-    _print(_STALE, [(task.id, describe(state, task)) for task in stale])
+    _print_kind(_STALE, [(task.id, describe(state, task)) for task in stale])
     print_commands(running, "cancel --force {ids}")
     print_commands(ids, "delete --yes {ids}")
     resubmit = f"resubmit {shlex.quote(source)} --workflows --removed {{ids}}"
-    print_commands([f"--id={each}" for each in ids], resubmit)
+    print_commands([f"--id={task_id}" for task_id in ids], resubmit)
     return set(ids)
 
 
-async def _with_descendants(client: Client, task_id: str) -> list[str]:
+async def _unfinished_tree(client: Client, task_id: str) -> list[str]:
     """Return the ids of the task and its descendants, as far as they are unfinished.
 
     The caller must cancel each of them, because in maintenance mode a cancel reaches no child.
     """
     if (await client.steps_page(task_id))["status"] in FINAL:
         return []
-    found = [task_id]
+    ids = [task_id]
     for step in await client.steps(task_id):
         is_child = step["task_id"] is not None and not step["name"].startswith(DEPENDENCY_PREFIX)
         if is_child and step["status"] == "open":
-            found += await _with_descendants(client, step["task_id"] or "")
-    return found
+            ids += await _unfinished_tree(client, step["task_id"] or "")
+    return ids
 
 
-def _is_before_compensations(here: list[types.Step], own: Steps) -> bool:
+def _is_before_compensations(here: list[types.Step], steps: Steps) -> bool:
     """Whether the cluster lacks a compensation of the source, and has completed no extra step."""
-    done = {e.name for e in own.by_name.values() if e.status is StepStatus.COMPLETED}
-    work = (e for e in here if e["kind"] in ("function", "task") and ":" not in e["name"])
-    if not done.issuperset(e["name"] for e in work if e["status"] == "completed"):
+    done = {step.name for step in steps.by_name.values() if step.status is StepStatus.COMPLETED}
+    work = (
+        step for step in here if step["kind"] in ("function", "task") and ":" not in step["name"]
+    )
+    if not done.issuperset(step["name"] for step in work if step["status"] == "completed"):
         return False
-    names = {each["name"] for each in here}
-    return any(name not in names for name, _ in compensations.list_begun(own))
+    names = {step["name"] for step in here}
+    return any(name not in names for name, _ in compensations.list_begun(steps))
 
 
-def _lead(task: Task, here: types.StepPage) -> int:
+def _restart_lead(task: Task, here: types.StepPage) -> int:
     """Positive if the source has started *task* over more recently, negative if the cluster has."""
-    own = steps_of(task) or Steps(0)
-    return (own.discarded or {}).get(RETRIES_FROM, 0) - here["discarded"].get(RETRIES_FROM, 0)
+    steps = steps_of(task) or Steps(0)
+    return (steps.discarded or {}).get(RETRIES_FROM, 0) - here["discarded"].get(RETRIES_FROM, 0)
 
 
-async def list_ahead(client: Client, state: State, twins: Twins, tasks: list[Task]) -> None:
+async def list_further_along(client: Client, state: State, twins: Twins, tasks: list[Task]) -> None:
     """Print those of the *tasks* that both sides have, and that came further in the source."""
     lines, undone = [], []
     for task in tasks:
-        if (own := steps_of(task)) is None:
+        if (steps := steps_of(task)) is None:
             continue
         task_id = twins.id_here(task.id)
         try:
-            here = {(e["name"], e["task_id"]) for e in await client.steps(task_id)}
+            here = {(step["name"], step["task_id"]) for step in await client.steps(task_id)}
             page = await client.steps_page(task_id)
         except TaskUnknown:
             continue
-        made = (e for e in own.by_name.values() if e.kind is not StepKind.SLEEP and "#" in e.name)
-        ahead = [each for each in made if (each.name, each.task_id) not in here]
+        added = (
+            step
+            for step in steps.by_name.values()
+            if step.kind is not StepKind.SLEEP and "#" in step.name
+        )
+        extra = [step for step in added if (step.name, step.task_id) not in here]
         line = describe(state, task, twins.ids.get(task.id))
-        goes_on = page["status"] not in FINAL and _lead(task, page) >= 0
-        is_compensating = compensations.ends_with_compensation(own)
-        if is_compensating and any(map(compensations.is_compensation, ahead)):
-            if goes_on:
+        is_active = page["status"] not in FINAL and _restart_lead(task, page) >= 0
+        is_compensating = compensations.ends_with_compensation(steps)
+        if is_compensating and any(map(compensations.is_compensation, extra)):
+            if is_active:
                 undone.append((twins.ids.get(task.id) or task.id, line))
-        elif names := [each.name for each in ahead]:
+        elif names := [step.name for step in extra]:
             named = as_json(names[:_NAMED_MAX]) + (" and more" if len(names) > _NAMED_MAX else "")
-            signals = (_signal(state, task_id, own, e) for e in ahead if e.kind is StepKind.SIGNAL)
+            signals = (
+                _signal_command(state, task_id, steps, step)
+                for step in extra
+                if step.kind is StepKind.SIGNAL
+            )
             lines.append((f"{line}  {named}", *filter(None, signals)))
     if lines:
-        echo(f"{number_of_tasks(len(lines))} {_AHEAD}:", *chain(*lines), err=True)
-    _print(_HALF_UNDONE, undone)
+        echo(f"{number_of_tasks(len(lines))} {_FURTHER}:", *chain(*lines), err=True)
+    _print_kind(_HALF_UNDONE, undone)
 
 
-def _signal(state: State, task_id: str, own: Steps, step: Step) -> str | None:
+def _signal_command(state: State, task_id: str, steps: Steps, step: Step) -> str | None:
     """The command that sends the signal of *step* again, if its data is short, and is JSON."""
     body, content_type, _, _ = step.outcome or StepOutcome()
     try:
@@ -228,7 +244,7 @@ def _signal(state: State, task_id: str, own: Steps, step: Step) -> str | None:
         text = json.dumps(value, ensure_ascii=False, allow_nan=False)
     except (StorageDamaged, TypeError, ValueError):
         return None
-    ids = [f"--id={id_}" for id_, name in (own.signal_ids or {}).items() if name == step.name]
+    ids = [f"--id={id_}" for id_, name in (steps.signal_ids or {}).items() if name == step.name]
     words = ["--in-maintenance", *ids, "--", task_id, signal_of(step.name)[0], text]
     line = shlex.join(["quorate", "signal", *words])
     is_exact = line.isprintable() and json.loads(text) == value
@@ -241,9 +257,9 @@ async def list_unfinished(client: Client, ids: list[str]) -> None:
     for start in range(0, len(ids), LOOKUPS_MAX):
         found = filter(None, (await _look_up(client, ids[start : start + LOOKUPS_MAX])).values())
         lines += [
-            f"  {each['id']}  {each['type']}  {each['queue']}  {_brief(each['data'])}"
-            for each in found
-            if each["status"] not in FINAL
+            f"  {task['id']}  {task['type']}  {task['queue']}  {_brief(task['data'])}"
+            for task in found
+            if task["status"] not in FINAL
         ]
     if lines:
         echo(f"{number_of_tasks(len(lines))} {_REMOVED}:", *lines, err=True)
@@ -274,7 +290,7 @@ def _brief(value: object) -> str:
 
 
 async def _look_up(client: Client, ids: list[str]) -> dict[str, types.Task | None]:
-    found = await asyncio.gather(*(task_if_known(client, each) for each in ids))
+    found = await asyncio.gather(*(task_if_known(client, task_id) for task_id in ids))
     return dict(zip(ids, found, strict=True))
 
 
@@ -295,8 +311,8 @@ def _difference(task: Task, here: types.Task | None, *, has_twin: bool) -> str |
 
 def _still_open(task: Task) -> str | None:
     """The kind of a task that has ended in the source, and has not in the cluster."""
-    own = steps_of(task) or Steps(0)
-    if task.status is not COMPLETED and compensations.ends_with_compensation(own):
+    steps = steps_of(task) or Steps(0)
+    if task.status is not COMPLETED and compensations.ends_with_compensation(steps):
         return _UNDONE if compensations.has_compensated(task) else _HALF_UNDONE
     if task.status not in SETTLED:
         return _FAILED if task.status is FAILED else None

@@ -39,12 +39,12 @@ COLUMNS = ("count", "variant", "types", "tenants", "first_at", "last_at", "group
 @client_command
 async def list_errors(client: Client, *, filters: Any, wants_json: bool, **options: Any) -> int:
     """Group dead letters by their error, with a row for each step, status code or name in it."""
-    answer = await client.error_groups(**options, **filters)
-    groups = answer["groups"]
+    reply = await client.error_groups(**options, **filters)
+    groups = reply["groups"]
     rows: Iterable[Row] = groups if wants_json else chain.from_iterable(map(_rows, groups))
     print_table(rows, COLUMNS, wants_json=wants_json)
-    if answer["others"]:
-        note_more_groups(len(groups), tasks=answer["others"], otherwise="add a filter")
+    if reply["others"]:
+        note_more_groups(len(groups), tasks=reply["others"], otherwise="add a filter")
     if groups and not wants_json:
         words = as_arguments({**filters, "error_group": "GROUP", "error_variant": "VARIANT"})
         echo("", f"When you have fixed the cause of a row: {advised_resume(*words)}", err=True)
@@ -54,20 +54,20 @@ async def list_errors(client: Client, *, filters: Any, wants_json: bool, **optio
 
 def _rows(group: types.ErrorGroup) -> Iterator[Row]:
     name, variants = group["error_group"], group["variants"]
-    for each in variants:
+    for variant in variants:
         yield {
-            **each,
+            **variant,
             "group": name,
-            "variant": each["error_variant"],
-            "types": _first(each["types"], each["type_count"]),
-            "tenants": _first(each["tenants"], each["tenant_count"]),
+            "variant": variant["error_variant"],
+            "types": _first_and_count(variant["types"], variant["type_count"]),
+            "tenants": _first_and_count(variant["tenants"], variant["tenant_count"]),
         }
     if more := group["variant_count"] - len(variants):
-        count = group["count"] - sum(each["count"] for each in variants)
+        count = group["count"] - sum(variant["count"] for variant in variants)
         yield {"count": count, "variant": f"({more:,} more)", "group": name}
 
 
-def _first(listed: list[types.NamedCount], count: int) -> str | None:
-    if not listed:
+def _first_and_count(names: list[types.NamedCount], count: int) -> str | None:
+    if not names:
         return None
-    return listed[0]["name"] + (f" +{count - 1:,}" if count > 1 else "")
+    return names[0]["name"] + (f" +{count - 1:,}" if count > 1 else "")

@@ -28,10 +28,10 @@ from quorate.runtime.terminal import echo
 
 PAGE_ENTRIES = 200
 INDEX_MAX = (1 << 63) - 1
-LOOK_EVERY_SECONDS = 0.2  # The interval at which `monitor` asks for new entries.
-SHOWN_KEYS = 3  # How many example names `keys` prints for each kind of record.
+POLL_SECONDS = 0.2  # The interval at which `monitor` asks for new entries.
+EXAMPLES_MAX = 3  # How many example names `keys` prints for each kind of record.
 # The fields of an event that `events` prints, in this order.
-TOLD = (
+EVENT_FIELDS = (
     "task_id",
     "step",
     "queue",
@@ -44,7 +44,7 @@ TOLD = (
     "error",
     "by",
 )
-UNTOLD = ("op", "origin", "namespace", "content_type", "policy")  # Omitted by `monitor`.
+OMITTED = ("op", "origin", "namespace", "content_type", "policy")  # Omitted by `monitor`.
 KIND_WIDTH = 16  # Length of the longest event kind.
 
 
@@ -114,7 +114,7 @@ def monitor(
             while True:
                 index, is_more = await _show_entries(client, index, wants_json=wants_json)
                 if not is_more:
-                    await asyncio.sleep(LOOK_EVERY_SECONDS)
+                    await asyncio.sleep(POLL_SECONDS)
 
     return _until_stopped(follow)
 
@@ -143,12 +143,12 @@ def keys(*, pattern: str, url: str, patience: float, wants_json: bool) -> int:
 def event_line(event: Row) -> str:
     """Return an event as text: date, kind, and the fields that are set."""
     # Nodes that run an older version do not send the newer fields.
-    names = [name for name in TOLD if event.get(name) is not None]
-    about = " ".join(f"{name}={_word(event[name])}" for name in names)
-    return f"{when(event)}  {event['kind']:<{KIND_WIDTH}}  {about}".rstrip()
+    names = [name for name in EVENT_FIELDS if event.get(name) is not None]
+    fields = " ".join(f"{name}={_format_value(event[name])}" for name in names)
+    return f"{event_time(event)}  {event['kind']:<{KIND_WIDTH}}  {fields}".rstrip()
 
 
-def when(event: Row) -> str:
+def event_time(event: Row) -> str:
     """The date of an event or, if the node does not know it, its cluster time."""
     return event.get("date") or f"{event['time'] / 1000:.3f}s"
 
@@ -157,8 +157,8 @@ def command_line(entry: Object, command: Object) -> str:
     """Return a log command as text: wall time, index, proposing node, and the command."""
     node = str(command.get("origin", "")).partition("/")[0]
     place = f"{entry['index']} {node}".rstrip()
-    said = " ".join(f"{name}={_word(value)}" for name, value in _shown(command))
-    return f"{entry['wall_time'] or '':<24} [{place}] {command['op']} {said}".rstrip()
+    fields = " ".join(f"{name}={_format_value(value)}" for name, value in _command_fields(command))
+    return f"{entry['wall_time'] or '':<24} [{place}] {command['op']} {fields}".rstrip()
 
 
 async def _show_entries(client: Client, index: int, *, wants_json: bool) -> tuple[int, bool]:
@@ -172,9 +172,9 @@ async def _show_entries(client: Client, index: int, *, wants_json: bool) -> tupl
         echo(f"quorate: {gone.detail}; some entries were missed", err=True)
         return gone.first, True
     for entry in page["entries"]:
-        about = {name: value for name, value in entry.items() if name != "commands"}
+        header = {name: value for name, value in entry.items() if name != "commands"}
         for command in entry["commands"]:
-            echo(as_json(about | command) if wants_json else command_line(entry, command))
+            echo(as_json(header | command) if wants_json else command_line(entry, command))
         index = entry["index"] + 1
     return index, index <= page["last"]
 
@@ -187,7 +187,9 @@ async def _records(client: Client) -> list[Object]:
         by_status.update(cast("dict[str, int]", queue["depth"]))
     rows = []
     for status, count in by_status.items():
-        tasks = (await client.tasks_page(status=status, limit=SHOWN_KEYS))["tasks"] if count else []
+        tasks = (
+            (await client.tasks_page(status=status, limit=EXAMPLES_MAX))["tasks"] if count else []
+        )
         rows.append(_row(f"tasks:{status}", count, [task["id"] for task in tasks]))
     rows.append(_row("queues", len(queues), [queue["name"] for queue in queues]))
     workers = await client.workers()
@@ -200,16 +202,16 @@ async def _records(client: Client) -> list[Object]:
 
 
 def _row(key: str, count: int, names: list[str]) -> Object:
-    return {"key": key, "count": count, "some": names[:SHOWN_KEYS]}
+    return {"key": key, "count": count, "some": names[:EXAMPLES_MAX]}
 
 
 def _with_more(row: Object) -> list[str]:
     """Return the example names, with an ellipsis if there are more."""
-    some: list[str] = row["some"]
-    return [*some, "…"] if row["count"] > len(some) else some
+    examples: list[str] = row["some"]
+    return [*examples, "…"] if row["count"] > len(examples) else examples
 
 
-def _shown(command: Object) -> Iterator[tuple[str, Any]]:
+def _command_fields(command: Object) -> Iterator[tuple[str, Any]]:
     """Yield the fields to print. If the command submits several tasks, they are summarized."""
     tasks = command.get("tasks")
     if command["op"] == "add_steps":  # Its tasks are children, and only a part of what it adds.
@@ -219,13 +221,13 @@ def _shown(command: Object) -> Iterator[tuple[str, Any]]:
         for name in ("type", "queue"):
             yield name, sorted({task[name] for task in tasks})
         return
-    members = command if tasks is None else tasks[0]
-    for name, value in members.items():
-        if name not in UNTOLD and value not in ([], {}, 0):
+    fields = command if tasks is None else tasks[0]
+    for name, value in fields.items():
+        if name not in OMITTED and value not in ([], {}, 0):
             yield name, value
 
 
-def _word(value: object) -> str:
+def _format_value(value: object) -> str:
     """Return a value as text, quoted if it contains spaces or unprintable characters."""
     if isinstance(value, list) and all(isinstance(item, str) for item in value):
         value = ",".join(value)

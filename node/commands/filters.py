@@ -141,11 +141,11 @@ def filter_options(
 
     def add(command: Callable[..., int]) -> Callable[..., int]:
         @wraps(command)
-        def with_filters(**given: Any) -> int:
-            filters = {name: given.pop(name, None) for name in _NAMES}
-            filters |= {name: _entries(flag, filters[name]) for name, flag in _PAIRS.items()}
-            given["filters"] = without_none(filters)
-            return command(**given)
+        def with_filters(**arguments: Any) -> int:
+            filters = {name: arguments.pop(name, None) for name in _NAMES}
+            filters |= {name: _parse_pairs(flag, filters[name]) for name, flag in _PAIRS.items()}
+            arguments["filters"] = without_none(filters)
+            return command(**arguments)
 
         options = (_STATUS, _SIGNAL, _LIMIT, *_OPTIONS) if has_status else _OPTIONS
         return combine(*options)(with_filters)
@@ -166,7 +166,7 @@ def advised_resume(*words: str) -> str:
     return shlex.join(["quorate", "resume", *words])
 
 
-def _entries(flag: str, pairs: Iterable[str]) -> dict[str, str] | None:
+def _parse_pairs(flag: str, pairs: Iterable[str]) -> dict[str, str] | None:
     entries: dict[str, str] = {}
     for pair in pairs:
         name, equals, value = pair.partition("=")

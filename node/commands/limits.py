@@ -11,7 +11,7 @@ from quorate.client.client import Client
 from quorate.client.errors import LimitUnknown
 from quorate.client.failover import Object
 from quorate.cluster.constants import COUNT_MAX
-from quorate.node.commands.calls import ListGroup, client_command, hand_down, with_client
+from quorate.node.commands.calls import ListGroup, client_command, defer_to_subcommand, with_client
 from quorate.node.commands.options import client_options, rate
 from quorate.node.commands.output import Row, print_object, print_row, print_table
 from quorate.node.commands.repeats import Filter
@@ -29,13 +29,15 @@ COUNT = click.IntRange(1, COUNT_MAX)
 @click.pass_context
 def limits(context: click.Context, *, url: str, patience: float, wants_json: bool) -> int:
     """List the limits, and how much of each is in use."""
-    if hand_down(context, url=url, patience=patience, wants_json=wants_json):
+    if defer_to_subcommand(context, url=url, patience=patience, wants_json=wants_json):
         return 0
 
     async def work(client: Client) -> int:
-        found = await client.limits()
-        rows = found if wants_json else map(_row, found)
-        columns = (*COLUMNS, "paused") if any(each.get("pauses") for each in found) else COLUMNS
+        all_limits = await client.limits()
+        rows = all_limits if wants_json else map(_row, all_limits)
+        columns = (
+            (*COLUMNS, "paused") if any(limit.get("pauses") for limit in all_limits) else COLUMNS
+        )
         print_table(rows, columns, wants_json=wants_json)
         for use in (await client.call("limits", {"limit": 1})).get("unknown", ()):
             echo(
@@ -73,7 +75,7 @@ def set_limit(*, name: str, url: str, patience: float, wants_json: bool, **optio
         except LimitUnknown:
             before = {}
         _print(await client.set_limit(name, **options), wants_json=wants_json)
-        report_removed({each: before.get(each) for each in SETTINGS}, options)
+        report_removed({setting: before.get(setting) for setting in SETTINGS}, options)
         return 0
 
     return with_client(url, patience, work)
@@ -119,17 +121,17 @@ def add_burst(settings: Object, rate_name: str, burst_name: str) -> None:
     settings[rate_name] = {**settings[rate_name], "burst": burst}
 
 
-def with_rates_in_words(settings: Row) -> Object:
+def format_rates(settings: Row) -> Object:
     """The settings of a queue or limit, with rates as readable text."""
     return {
-        name: _in_words(value) if name in ("rate", "tenant_rate") and value else value
+        name: _format_rate(value) if name in ("rate", "tenant_rate") and value else value
         for name, value in settings.items()
     }
 
 
-def report_removed(before: Row, given: Row) -> None:
+def report_removed(before: Row, after: Row) -> None:
     """Print the settings that a `set` command has removed, as the options that restore them."""
-    kept = _as_options(given)
+    kept = _as_options(after)
     removed = [
         f"--{name.replace('_', '-')} {shlex.quote(f'{prefix}{value}')}"
         for (name, prefix), value in _as_options(before).items()
@@ -145,7 +147,7 @@ def _as_options(settings: Row) -> dict[tuple[str, str], object]:
     options: dict[tuple[str, str], object] = {}
     for name, value in settings.items():
         if name == "tenant_weights":
-            options |= {("tenant_weight", f"{tenant}="): each for tenant, each in value.items()}
+            options |= {("tenant_weight", f"{tenant}="): weight for tenant, weight in value.items()}
         elif name.endswith("rate") and value:
             options[name, ""] = f"{value['count']}/{value['seconds']}"
             options[name.replace("rate", "burst"), ""] = value.get("burst")
@@ -162,13 +164,13 @@ def _row(limit: types.Limit) -> Object:
         paused = f"until {limit['paused_until']}"
     else:
         paused = "for 1 tenant" if pauses == 1 else f"for {pauses} tenants"
-    return with_rates_in_words(limit) | {"paused": paused}
+    return format_rates(limit) | {"paused": paused}
 
 
-def _in_words(of_rate: types.Rate) -> str:
-    written = f"{of_rate['count']} in {of_rate['seconds']} s"
-    return written if of_rate["burst"] == 1 else f"{written}, {of_rate['burst']} at once"
+def _format_rate(setting: types.Rate) -> str:
+    text = f"{setting['count']} in {setting['seconds']} s"
+    return text if setting["burst"] == 1 else f"{text}, {setting['burst']} at once"
 
 
 def _print(limit: types.Limit, *, wants_json: bool) -> None:
-    print_object(limit if wants_json else with_rates_in_words(limit), wants_json=wants_json)
+    print_object(limit if wants_json else format_rates(limit), wants_json=wants_json)

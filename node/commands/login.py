@@ -58,16 +58,20 @@ def login(*, issuer: str | None, pastes: bool, port: int, url: str) -> int:
     Later commands for the same --url use the login, and renew it.
     """
     urls = parse_urls(url)
-    name = _chosen(urls, issuer)
+    name = _choose_issuer(urls, issuer)
     path = f"/login/{quote(name)}"
-    found = asyncio.run(logins.ask(urls, path))
+    provider = asyncio.run(logins.ask(urls, path))
     verifier, state = _random_text(), _random_text()
-    sent = {"redirect_uri": f"http://localhost:{port}/", "nonce": _random_text()}
+    common = {"redirect_uri": f"http://localhost:{port}/", "nonce": _random_text()}
     challenge = _base64(sha256(verifier.encode()).digest())
-    query = {**sent, "state": state, "code_challenge": challenge, "code_challenge_method": "S256"}
-    page = f"{found['authorization_url']}&{urlencode(query)}"
-    answer = _pasted(page) if pastes or not _has_browser() else asyncio.run(_got(page, port, state))
-    body = {**sent, "code": _code(answer, state, found), "code_verifier": verifier}
+    query = {**common, "state": state, "code_challenge": challenge, "code_challenge_method": "S256"}
+    page = f"{provider['authorization_url']}&{urlencode(query)}"
+    response = (
+        _ask_for_redirect(page)
+        if pastes or not _has_browser()
+        else asyncio.run(_await_redirect(page, port, state))
+    )
+    body = {**common, "code": _extract_code(response, state, provider), "code_verifier": verifier}
     logged_in = asyncio.run(logins.ask(urls, path, body))
     try:
         logins.save(urls, name, logged_in)
@@ -124,7 +128,7 @@ def _show_claims(signed: Mapping[str, Any] | None) -> None:
     echo(*logins.claim_lines(signed["claims"]))
 
 
-def _chosen(urls: Sequence[str], wanted: str | None) -> str:
+def _choose_issuer(urls: Sequence[str], requested: str | None) -> str:
     names: list[str] = []
     with suppress(RequestRefused):  # The node is too old.
         names = asyncio.run(logins.ask(urls, "/login"))["issuers"]
@@ -132,8 +136,8 @@ def _chosen(urls: Sequence[str], wanted: str | None) -> str:
         raise QuorateError(
             "the nodes offer no login: their tokens file needs an [[issuer]] with a client_id"
         )
-    if wanted in names or (wanted is None and len(names) == 1):
-        return wanted or names[0]
+    if requested in names or (requested is None and len(names) == 1):
+        return requested or names[0]
     raise click.UsageError(f"--issuer must be one of: {', '.join(names)}")
 
 
@@ -146,7 +150,7 @@ def _has_browser() -> bool:
     return "BROWSER" in os.environ or "SSH_CONNECTION" not in os.environ
 
 
-def _pasted(page: str) -> dict[str, str]:
+def _ask_for_redirect(page: str) -> dict[str, str]:
     echo("Open this address in a browser on any host, and log in:", "", page, "", err=True)
     echo("The browser ends at a page of localhost, which it cannot load.", err=True)
     address = click.prompt("Paste the address of that page", err=True)
@@ -156,23 +160,23 @@ def _pasted(page: str) -> dict[str, str]:
         return {}
 
 
-async def _got(page: str, port: int, state: str) -> Mapping[str, str]:
+async def _await_redirect(page: str, port: int, state: str) -> Mapping[str, str]:
     """Open *page*, and wait for the browser to come back."""
-    answer: asyncio.Future[Mapping[str, str]] = asyncio.get_running_loop().create_future()
+    response: asyncio.Future[Mapping[str, str]] = asyncio.get_running_loop().create_future()
 
-    async def arrive(request: web.BaseRequest) -> web.Response:
-        if request.query.get("state") != state or answer.done():
+    async def handle_redirect(request: web.BaseRequest) -> web.Response:
+        if request.query.get("state") != state or response.done():
             return web.Response(status=400, text=f"Quorate: {_WRONG_STATE}.")
-        answer.set_result(request.query)
+        response.set_result(request.query)
         return web.Response(text="Quorate: close this tab, and go back to the terminal.")
 
-    runner = web.ServerRunner(web.Server(arrive, access_log=None), shutdown_timeout=1)
+    runner = web.ServerRunner(web.Server(handle_redirect, access_log=None), shutdown_timeout=1)
     await runner.setup()
     try:
         await web.TCPSite(runner, "127.0.0.1", port).start()
         echo("Log in with your browser. If it does not open, go to:", "", page, "", err=True)
         Thread(target=webbrowser.open, args=[page], daemon=True).start()  # It may block.
-        return await asyncio.wait_for(answer, WAIT_SECONDS)
+        return await asyncio.wait_for(response, WAIT_SECONDS)
     except TimeoutError:
         raise QuorateError(f"the login timed out after {WAIT_SECONDS:g} seconds") from None
     except OSError as error:
@@ -183,21 +187,21 @@ async def _got(page: str, port: int, state: str) -> Mapping[str, str]:
         await runner.cleanup()
 
 
-def _code(answer: Mapping[str, str], state: str, issuer: Mapping[str, Any]) -> str:
-    if "code" not in answer and "error" not in answer:
+def _extract_code(response: Mapping[str, str], state: str, issuer: Mapping[str, Any]) -> str:
+    if "code" not in response and "error" not in response:
         raise QuorateError("this address has no `code`: paste all of it")
-    if answer.get("state") != state:
+    if response.get("state") != state:
         raise QuorateError(_WRONG_STATE)
-    if answer.get("iss", issuer["url"]) != issuer["url"]:  # RFC 9207, §2.4.
+    if response.get("iss", issuer["url"]) != issuer["url"]:  # RFC 9207, §2.4.
         raise QuorateError(
-            f"this answer is from another issuer: {answer['iss']!r:.200}, not {issuer['url']!r}"
+            f"this answer is from another issuer: {response['iss']!r:.200}, not {issuer['url']!r}"
         )
-    if "error" in answer:
-        why = ": ".join(filter(None, map(answer.get, ("error", "error_description"))))
+    if "error" in response:
+        why = ": ".join(filter(None, map(response.get, ("error", "error_description"))))
         raise QuorateError(f"the provider has refused the login: {why:.300}")
-    if "iss" not in answer and issuer.get("sends_iss"):
+    if "iss" not in response and issuer.get("sends_iss"):
         raise QuorateError("this answer has no `iss`, although the provider promises one")
-    return answer["code"]
+    return response["code"]
 
 
 def _random_text() -> str:

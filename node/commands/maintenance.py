@@ -8,14 +8,16 @@ from quorate.client.client import Client
 from quorate.cluster.state_machine import new_cluster
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.part import GetMaintenance
-from quorate.node.commands.calls import client_command, hand_down, with_client
+from quorate.node.commands.calls import client_command, defer_to_subcommand, with_client
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json
 from quorate.protocol import types
 from quorate.runtime.terminal import echo
 
-_reason = click.option("--reason", help="The text that clients get when a submission is refused.")
-_type = click.argument("task_type", metavar="TYPE")
+_reason_option = click.option(
+    "--reason", help="The text that clients get when a submission is refused."
+)
+_type_argument = click.argument("task_type", metavar="TYPE")
 
 
 @click.group(invoke_without_command=True)
@@ -23,7 +25,7 @@ _type = click.argument("task_type", metavar="TYPE")
 @click.pass_context
 def maintenance(context: click.Context, *, url: str, patience: float, wants_json: bool) -> int:
     """Show whether the cluster is in maintenance mode, and which task types it refuses."""
-    if hand_down(context, url=url, patience=patience, wants_json=wants_json):
+    if defer_to_subcommand(context, url=url, patience=patience, wants_json=wants_json):
         return 0
 
     async def work(client: Client) -> int:
@@ -33,7 +35,7 @@ def maintenance(context: click.Context, *, url: str, patience: float, wants_json
 
 
 @maintenance.command(short_help="Turn the maintenance mode on.")
-@_reason
+@_reason_option
 @client_command
 async def on(client: Client, *, reason: str | None, wants_json: bool) -> int:
     """Hold timers, leases, schedules, running bulk operations and submissions.
@@ -52,8 +54,8 @@ async def off(client: Client, *, wants_json: bool) -> int:
 
 
 @maintenance.command(short_help="Refuse new tasks of the type TYPE.")
-@_type
-@_reason
+@_type_argument
+@_reason_option
 @client_command
 async def refuse(client: Client, *, task_type: str, reason: str | None, wants_json: bool) -> int:
     """Refuse new tasks of the type TYPE, with or without the maintenance mode.
@@ -64,17 +66,17 @@ async def refuse(client: Client, *, task_type: str, reason: str | None, wants_js
 
 
 @maintenance.command()
-@_type
+@_type_argument
 @client_command
 async def accept(client: Client, *, task_type: str, wants_json: bool) -> int:
     """Accept new tasks of the type TYPE again."""
     return _print_state(await client.accept_type(task_type), wants_json=wants_json)
 
 
-def prepare_maintenance(machine: StateMachine, *, is_asked: bool, date_ms: int) -> None:
+def prepare_maintenance(machine: StateMachine, *, is_requested: bool, date_ms: int) -> None:
     """For `quorate restore`: turn maintenance mode on if requested, and print what is on hold."""
     version = machine.version
-    if is_asked:
+    if is_requested:
         new_cluster.hold(machine, "restored from a backup", date_ms=date_ms)
     if machine.version != version:
         echo(
@@ -92,14 +94,14 @@ def _print_state(state: types.Maintenance, *, wants_json: bool) -> int:
     if wants_json:
         echo(as_json(state))
         return 0
-    mode = "off" if state["mode"] is None else f"on {_in_words(state['mode'])}"
+    mode = "off" if state["mode"] is None else f"on {_format_stop(state['mode'])}"
     echo(f"maintenance mode is {mode}")
     for refusal in state["refused_types"]:
-        echo(f"the type {refusal['type']} is refused {_in_words(refusal)}")
+        echo(f"the type {refusal['type']} is refused {_format_stop(refusal)}")
     return 0
 
 
-def _in_words(stop: types.Stop) -> str:
+def _format_stop(stop: types.Stop) -> str:
     by = f", by {stop['by']}" if stop["by"] else ""
     reason = f": {stop['reason']}" if stop["reason"] else ""
     return f"since {stop['since']}{by}{reason}"

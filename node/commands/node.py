@@ -239,7 +239,9 @@ def _settings(
 
     tuning = {name: others.pop(name) for name in _REPLICA_OPTIONS}
     unchanged = {name: others.pop(name) for name in ("reports", "backups", "shared")}
-    raft_addresses = {node_id: _SINGLE_RAFT} if members is None else _members_with(node_id, members)
+    raft_addresses = (
+        {node_id: _SINGLE_RAFT} if members is None else _raft_addresses(node_id, members)
+    )
     http_address = parse_address(http, may_be_any=True)
     secret = secret_in(os.environ, others.pop("secret_file"))
     second = read_second_secret(others.pop("second_secret_file"), secret)
@@ -252,7 +254,7 @@ def _settings(
             node_id=node_id,
             members=raft_addresses,
             data=data,
-            http=_announced(http_address, is_https=https is not None),
+            http=_advertised_url(http_address, is_https=https is not None),
             is_single=members is None,
             raft_bind=raft_bind,
             secret=secret,
@@ -272,7 +274,7 @@ def _settings(
     )
 
 
-def _announced(http: Address, *, is_https: bool) -> str:
+def _advertised_url(http: Address, *, is_https: bool) -> str:
     return f"{'https' if is_https else 'http'}://{http._replace(host=http.host or ANY_HOSTS[0])}"
 
 
@@ -288,7 +290,7 @@ def _refuse_open(http: Address, raft: Address, access: Authenticator, *, is_prov
         refuse_open_bind({"--http": http, "--raft-bind": raft}, is_proved=is_proved)
 
 
-def _members_with(node_id: str, members: str) -> dict[str, str]:
+def _raft_addresses(node_id: str, members: str) -> dict[str, str]:
     """Parse the Raft addresses in *members*, and check that *node_id* is listed."""
     raft_addresses = parse_members(members)
     if node_id not in raft_addresses:

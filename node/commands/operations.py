@@ -8,7 +8,7 @@ from quorate.client.client import Client
 from quorate.node.commands.calls import (
     ListGroup,
     client_command,
-    hand_down,
+    defer_to_subcommand,
     number_of_tasks,
     with_client,
 )
@@ -24,13 +24,13 @@ COLUMNS = ("id", "kind", "queue", "type", "done", "total", "over", "held", "by")
 @click.pass_context
 def operations(context: click.Context, *, url: str, patience: float, wants_json: bool) -> int:
     """List the unfinished purges, and the retries, cancellations and deletions by a filter."""
-    if hand_down(context, url=url, patience=patience, wants_json=wants_json):
+    if defer_to_subcommand(context, url=url, patience=patience, wants_json=wants_json):
         return 0
 
     async def work(client: Client) -> int:
-        found = await client.operations()
+        running = await client.operations()
         defaults = {"over": None, "held": False, "by": None}
-        rows = found if wants_json else [{**defaults, **operation} for operation in found]
+        rows = running if wants_json else [{**defaults, **operation} for operation in running]
         print_table(rows, COLUMNS, wants_json=wants_json)
         return 0
 
@@ -48,6 +48,6 @@ async def cancel(client: Client, *, operation_id: str, wants_json: bool) -> int:
     operation = await client.cancel_operation(operation_id)
     is_cancelled = operation.get("cancelled", False)
     ending = "was cancelled" if is_cancelled else "had finished already"
-    said = f"{operation_id} {ending}; it has changed {number_of_tasks(operation['done'])}"
-    echo(as_json(operation) if wants_json else said)
+    message = f"{operation_id} {ending}; it has changed {number_of_tasks(operation['done'])}"
+    echo(as_json(operation) if wants_json else message)
     return 0 if is_cancelled else 1

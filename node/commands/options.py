@@ -64,10 +64,10 @@ class Span(Number):
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
     ) -> float:
-        found = _SPAN.fullmatch(str(value).strip().lower())
+        match = _SPAN.fullmatch(str(value).strip().lower())
         seconds = math.nan
-        if found:
-            number, unit = found.groups()
+        if match:
+            number, unit = match.groups()
             seconds = float(number) * _UNIT_SECONDS[unit[:1] or "s"]
         if not (self.min or 0) <= seconds <= (self.max or math.inf):
             limits = f"from {self.min:g} to {self.max:,.0f} seconds"
@@ -98,25 +98,25 @@ DIRECTORY = FileName(file_okay=False, path_type=Path)
 # Parsers for option values. Click calls them with the string that the user gave.
 
 
-def rate(written: str) -> dict[str, float]:
+def rate(text: str) -> dict[str, float]:
     """Read a rate such as 10/minute or 10/60: ten tasks in 60 seconds."""
     try:
-        return parse_rate(written)
+        return parse_rate(text)
     except ValueError as error:
         raise click.BadParameter(str(error)) from None
 
 
-def named_number(written: str) -> tuple[str, int]:
+def named_number(text: str) -> tuple[str, int]:
     """Read a name and a whole number, such as acme=3."""
-    name, _, number = written.rpartition("=")
+    name, _, number = text.rpartition("=")
     if not name or not number.isdecimal():
-        raise click.BadParameter(f"{written!r} is not a name and a whole number, such as acme=3")
+        raise click.BadParameter(f"{text!r} is not a name and a whole number, such as acme=3")
     return name, int(number)
 
 
-def share(written: str) -> tuple[str, int]:
+def share(text: str) -> tuple[str, int]:
     """Parse a limit's name and the units that a task uses: `openai=2`, or `openai` for 1."""
-    return named_number(written) if "=" in written else (written, 1)
+    return named_number(text) if "=" in text else (text, 1)
 
 
 def json_value(data: str | None) -> Any:

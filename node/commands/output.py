@@ -19,7 +19,7 @@ _PLAIN_TEXT = re.compile(r"(?!(?:true|false|null)$)(?:[^\W\d]|[(/])[^\\]*(?<! )"
 
 def as_json(value: Any) -> str:
     """Return one line of JSON. Bytes are encoded as in the HTTP API."""
-    return json_line(value, default=_tagged)
+    return json_line(value, default=_encode_bytes)
 
 
 def as_value(value: Any) -> str:
@@ -47,23 +47,23 @@ def print_object(value: Row, *, wants_json: bool = False) -> None:
         echo(as_json(value))
         return
     empty: tuple[object, ...] = (None, [], {}, "")
-    shown = {escaped_line(name): member for name, member in value.items() if member not in empty}
-    width = max(map(len, shown), default=0)
-    for name, member in shown.items():
-        echo(f"{name:<{width}}  {_written(member)}")
+    fields = {escaped_line(name): field for name, field in value.items() if field not in empty}
+    width = max(map(len, fields), default=0)
+    for name, field in fields.items():
+        echo(f"{name:<{width}}  {_format_value(field)}")
 
 
 def print_table(
     rows: Iterable[Row],
     columns: Sequence[str],
     *,
-    least_first: Sequence[str] = (),
+    drop_first: Sequence[str] = (),
     wants_json: bool = False,
 ) -> None:
     """Print each object as a line of JSON, or all of them as a table with these columns.
 
     If the terminal is too narrow, times are shown without the date, and a worker's current tasks
-    are counted instead of listed. If that is not enough, the columns in *least_first* are left out
+    are counted instead of listed. If that is not enough, the columns in *drop_first* are left out
     one by one. Piped output is never shortened.
     """
     if wants_json:
@@ -71,7 +71,7 @@ def print_table(
             echo(as_json(row))
         return
     width = shutil.get_terminal_size().columns if sys.stdout.isatty() else None
-    header, *lines = table_lines(list(rows), columns, least_first=least_first, width=width)
+    header, *lines = table_lines(list(rows), columns, drop_first=drop_first, width=width)
     echo_heading(header)
     for line in lines:
         echo(line)
@@ -83,7 +83,7 @@ def print_row(row: Row, *, wants_json: bool) -> None:
 
 
 def table_lines(
-    rows: Sequence[Row], columns: Sequence[str], *, least_first: Sequence[str], width: int | None
+    rows: Sequence[Row], columns: Sequence[str], *, drop_first: Sequence[str], width: int | None
 ) -> list[str]:
     """Return the table's lines, header first, within *width* characters if possible.
 
@@ -94,19 +94,19 @@ def table_lines(
         mark = {"data_or_result": "unavailable"}
         rows = [{**row, **mark} if row.get("body_unavailable") else row for row in rows]
 
-    def laid_out(names: Sequence[str], written: Callable[[str, Any], str]) -> list[str]:
-        return _laid_out([[written(name, row.get(name)) for name in names] for row in rows], names)
+    def lay_out(names: Sequence[str], format_cell: Callable[[str, Any], str]) -> list[str]:
+        return _align([[format_cell(name, row.get(name)) for name in names] for row in rows], names)
 
-    lines = laid_out(columns, lambda _name, value: _written(value))
-    for dropped in range(len(least_first) + 1):
+    lines = lay_out(columns, lambda _name, value: _format_value(value))
+    for dropped in range(len(drop_first) + 1):
         if width is None or max(map(len, lines)) <= width:
             break
-        left = [name for name in columns if name not in least_first[:dropped]]
-        lines = laid_out(left, _shortened)
+        remaining = [name for name in columns if name not in drop_first[:dropped]]
+        lines = lay_out(remaining, _format_short)
     return lines
 
 
-def _laid_out(cells: Sequence[Sequence[str]], columns: Sequence[str]) -> list[str]:
+def _align(cells: Sequence[Sequence[str]], columns: Sequence[str]) -> list[str]:
     table = [[column.replace("_", " ") for column in columns], *cells]
     widths = [max(map(len, column)) for column in zip(*table, strict=True)]
     return [
@@ -115,15 +115,15 @@ def _laid_out(cells: Sequence[Sequence[str]], columns: Sequence[str]) -> list[st
     ]
 
 
-def _shortened(name: str, value: Any) -> str:
+def _format_short(name: str, value: Any) -> str:
     if name.endswith("_at") and isinstance(value, str):
         return value[11:19]  # Shorten 2026-01-31T12:00:00.123Z to 12:00:00 (UTC).
     if name == "current_tasks" and isinstance(value, list):
         return str(len(value))
-    return _written(value)
+    return _format_value(value)
 
 
-def _written(value: Any) -> str:
+def _format_value(value: Any) -> str:
     """Return a value as it will be printed, so that its width is known."""
     match value:
         case None:
@@ -136,7 +136,7 @@ def _written(value: Any) -> str:
             return escaped_line(as_json(value))
 
 
-def _tagged(value: object) -> dict[str, str]:
+def _encode_bytes(value: object) -> dict[str, str]:
     if isinstance(value, bytes):
         return {"$bytes": base64.b64encode(value).decode()}
     raise TypeError(f"{type(value).__name__} cannot be written as JSON")

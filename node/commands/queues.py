@@ -14,21 +14,21 @@ from quorate.node.commands.calls import (
     client_command,
     cluster_name,
     confirm,
-    hand_down,
-    operated,
+    defer_to_subcommand,
+    follow_operation,
     strict_option,
     wait_option,
     with_client,
     yes_option,
 )
-from quorate.node.commands.limits import COUNT, add_burst, report_removed, with_rates_in_words
+from quorate.node.commands.limits import COUNT, add_burst, format_rates, report_removed
 from quorate.node.commands.options import client_options, named_number, rate
 from quorate.node.commands.output import print_object, print_table
 
 WAITING = ("pending", "scheduled", "blocked", "retrying")
 ENDED = ("completed", "failed", "cancelled", "expired")
 COLUMNS = ("name", "paused", *WAITING, "processing", *ENDED, "oldest_seconds", "wanted_slots")
-LEAST_FIRST = (
+DROP_FIRST = (
     "blocked",
     "expired",
     "cancelled",
@@ -48,13 +48,13 @@ def queues(context: click.Context, *, url: str, patience: float, wants_json: boo
     A queue is listed if it has tasks or settings, or is paused. Its wanted slots are its running
     tasks, and those that could start now if there were enough workers.
     """
-    if hand_down(context, url=url, patience=patience, wants_json=wants_json):
+    if defer_to_subcommand(context, url=url, patience=patience, wants_json=wants_json):
         return 0
 
     async def work(client: Client) -> int:
         queues = await client.queues()
         rows = queues if wants_json else [{**queue, **queue["depth"]} for queue in queues]
-        print_table(rows, COLUMNS, least_first=LEAST_FIRST, wants_json=wants_json)
+        print_table(rows, COLUMNS, drop_first=DROP_FIRST, wants_json=wants_json)
         return 0
 
     return with_client(url, patience, work)
@@ -114,8 +114,8 @@ def set_queue(
     async def work(client: Client) -> int:
         before = await client.queue(name)
         queue = await client.set_queue(name, **settings)
-        shown = queue if wants_json else {"name": name, **with_rates_in_words(queue["settings"])}
-        print_object(shown, wants_json=wants_json)
+        fields = queue if wants_json else {"name": name, **format_rates(queue["settings"])}
+        print_object(fields, wants_json=wants_json)
         report_removed(before["settings"], settings)
         return 0
 
@@ -170,7 +170,7 @@ def purge(
 
     async def work(client: Client) -> int:
         operation_id = await client.purge_queue(name)
-        return await operated(
+        return await follow_operation(
             client, operation_id, "deleted", waits=waits, wants_json=wants_json, is_strict=is_strict
         )
 

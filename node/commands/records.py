@@ -19,7 +19,7 @@ from quorate.protocol.wire.encoding import Format, Undecodable, decode
 
 SEPARATORS = ",;\t|"  # Spreadsheets use semicolons in locales with a decimal comma.
 TITLE_LINES_MAX = 20
-_MARKED_BYTES = 4  # The encoding is detected from this many bytes at the start.
+_SNIFFED_BYTES = 4  # The encoding is detected from this many bytes at the start.
 # A line such as `sep=;` before the header tells Excel the separator.
 _STATED_SEPARATOR = re.compile(r'"?sep=([,;\t|])"?\s*$')
 _QUOTED = re.compile(r'"[^"]*"')
@@ -94,7 +94,7 @@ def _lines(file: Iterable[bytes]) -> Iterator[Line]:
     """
     pieces = iter(file)
     start = b""
-    while len(start) < _MARKED_BYTES and (piece := next(pieces, b"")):
+    while len(start) < _SNIFFED_BYTES and (piece := next(pieces, b"")):
         start += piece
     encoding = json.detect_encoding(start)  # Looks for a byte-order mark or for zero bytes.
     if encoding.startswith("utf-8"):
@@ -147,7 +147,7 @@ def _rows(
 ) -> Iterator[Record]:
     """Yield each CSV row as a mapping from column name to cell text. Skip empty rows."""
     first = next(lines)
-    stated = _STATED_SEPARATOR.match(_text(*first))
+    stated = _STATED_SEPARATOR.match(_decode_line(*first))
     if stated:
         first = next(lines, first)
     if is_column is not None:
@@ -155,14 +155,14 @@ def _rows(
             chain([first], lines), lambda name: is_column(name) or name.casefold() in skipped
         )
         first = next(lines)
-    header = _text(*first)
+    header = _decode_line(*first)
     separator = stated[1] if stated else _separator(header, first.number)
-    texts = chain([header], (_text(*line) for line in lines))
+    texts = chain([header], (_decode_line(*line) for line in lines))
     before = first.number - 1
     csv.field_size_limit(PAYLOAD_BYTES_MAX)
     reader = csv.reader(texts, delimiter=separator, skipinitialspace=True, strict=True)
     try:
-        names = _names(next(reader), first.number)
+        names = _column_names(next(reader), first.number)
         if missing := skipped.difference(map(str.casefold, names)):
             problem = f"--skip-column {min(missing)!r} is not among {names}"
             raise Unreadable(f"line {first.number}: {problem}")
@@ -181,13 +181,14 @@ def _from_header(lines: Iterator[Line], is_column: Callable[[str], bool]) -> Ite
     """Skip to the header: the first of the top lines that has the most known column names."""
     top = list(islice(lines, TITLE_LINES_MAX + 1))
     words = (
-        {each.strip('" \r\n') for each in re.split(f"[{SEPARATORS}]", _text(*line))} for line in top
+        {word.strip('" \r\n') for word in re.split(f"[{SEPARATORS}]", _decode_line(*line))}
+        for line in top
     )
-    counts = [sum(map(is_column, each)) for each in words]
+    counts = [sum(map(is_column, line_words)) for line_words in words]
     return chain(top[counts.index(max(counts)) :], lines)
 
 
-def _text(number: int, line: bytes) -> str:
+def _decode_line(number: int, line: bytes) -> str:
     try:
         return line.decode()
     except UnicodeDecodeError:
@@ -198,16 +199,16 @@ def _text(number: int, line: bytes) -> str:
 
 def _separator(header: str, number: int) -> str:
     """Return the separator that the header uses outside quotes. The default is a comma."""
-    found = [separator for separator in SEPARATORS if separator in _QUOTED.sub("", header)]
-    if len(found) > 1:
+    used = [separator for separator in SEPARATORS if separator in _QUOTED.sub("", header)]
+    if len(used) > 1:
         raise Unreadable(
-            f"line {number}: the header has both {found[0]!r} and {found[1]!r}:"
+            f"line {number}: the header has both {used[0]!r} and {used[1]!r}:"
             " put column names that contain a separator into double quotes"
         )
-    return found[0] if found else ","
+    return used[0] if used else ","
 
 
-def _names(cells: list[str], number: int) -> list[str]:
+def _column_names(cells: list[str], number: int) -> list[str]:
     names = [cell.strip() for cell in cells]
     while names and not names[-1]:
         # Drop empty trailing columns, which spreadsheets save after their cells were deleted.

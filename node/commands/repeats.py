@@ -23,8 +23,8 @@ def check_repeats(command: click.Command, arguments: Sequence[str]) -> None:
     Raises:
         ConfigurationError: a filter has different values.
     """
-    single = [each for each in command.params if _takes_one_value(each)]
-    collecting = [_collecting(each) if each in single else each for each in command.params]
+    single = [param for param in command.params if _takes_one_value(param)]
+    collecting = [_as_multiple(param) if param in single else param for param in command.params]
     reader = click.Command(command.name, params=collecting)
     context = click.Context(
         reader,
@@ -32,12 +32,12 @@ def check_repeats(command: click.Command, arguments: Sequence[str]) -> None:
         ignore_unknown_options=True,
         allow_interspersed_args=not isinstance(command, click.Group),
     )
-    given, rest, _order = reader.make_parser(context).parse_args(list(arguments))
+    values, rest, _order = reader.make_parser(context).parse_args(list(arguments))
     for option in single:
-        _check(option, given.get(str(option.name), []))
+        _check(option, values.get(str(option.name), []))
     if rest and isinstance(command, click.Group):
-        if named := command.get_command(context, rest[0]):
-            check_repeats(named, rest[1:])
+        if subcommand := command.get_command(context, rest[0]):
+            check_repeats(subcommand, rest[1:])
         elif default := command.get_command(context, "list"):
             check_repeats(default, rest)
 
@@ -46,7 +46,7 @@ def _takes_one_value(parameter: click.Parameter) -> bool:
     return isinstance(parameter, click.Option) and not (parameter.is_flag or parameter.multiple)
 
 
-def _collecting(option: click.Parameter) -> click.Parameter:
+def _as_multiple(option: click.Parameter) -> click.Parameter:
     other = copy(option)
     other.multiple = True
     return other

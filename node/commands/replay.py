@@ -45,7 +45,7 @@ from quorate.worker.outcomes import CANCELLED, Completed, Failed, Suspended
 from quorate.worker.steps.errors import StepFailed
 
 _ID = re.compile(r"[0-9a-fA-F-]{32,36}")
-_REAL = "for real? The effects are real, and the task in the cluster may repeat them."
+_CONFIRMATION = "for real? The effects are real, and the task in the cluster may repeat them."
 
 
 @click.command()
@@ -133,9 +133,13 @@ class _Session:
             run = asyncio.run(self._run(with_resources=with_resources, runs_functions=False))
             findings = judge_run(self._saved, run)
             if isinstance(run.outcome, Failed):  # `_print_end` shows its error.
-                findings = [each for each in findings if each.kind not in ("stops", "fails")]
+                findings = [
+                    finding for finding in findings if finding.kind not in ("stops", "fails")
+                ]
             status |= _print_findings(findings)
-            functions = [e.step.name for e in run.starts if e.step.kind == StepKind.FUNCTION]
+            functions = [
+                start.step.name for start in run.starts if start.step.kind == StepKind.FUNCTION
+            ]
             if why_unchecked(run):
                 return 1
             if not functions or isinstance(run.outcome, Failed):
@@ -145,7 +149,7 @@ class _Session:
             echo(f"It would now run {effects}.")
             return status
         if not yes:
-            confirm(f"Run {effects} {_REAL}", cluster=None)  # It changes no cluster.
+            confirm(f"Run {effects} {_CONFIRMATION}", cluster=None)  # It changes no cluster.
         run = asyncio.run(self._run(with_resources=True, runs_functions=True))
         return status | self._print_end(run)
 
@@ -176,7 +180,7 @@ class _Session:
         return 0
 
     def _advise_on(self, name: str) -> None:
-        step = next((each for each in self._saved.steps if each["name"] == name), None)
+        step = next((step for step in self._saved.steps if step["name"] == name), None)
         if step is not None and step["task_id"]:
             echo(f"That failure is saved. To run the child here, replay {step['task_id']}.")
         elif step is not None and step["kind"] == StepKind.FUNCTION:
@@ -185,9 +189,9 @@ class _Session:
 
 def _print_findings(findings: list[Finding]) -> int:
     """Print the findings, and return the exit status: 1 if one of them is a problem."""
-    for each in findings:
-        echo(*each.lines())
-    return int(any(LEVELS[each.kind] == "problem" for each in findings))
+    for finding in findings:
+        echo(*finding.lines())
+    return int(any(LEVELS[finding.kind] == "problem" for finding in findings))
 
 
 def _debug(error: BaseException) -> None:
@@ -195,11 +199,11 @@ def _debug(error: BaseException) -> None:
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
     frames = frames_of_handler(error)
-    each, last = frames, None
-    while each is not None:
-        if not each.tb_frame.f_globals.get("__name__", "").startswith("quorate."):
-            last = each
-        each = each.tb_next
+    frame, last = frames, None
+    while frame is not None:
+        if not frame.tb_frame.f_globals.get("__name__", "").startswith("quorate."):
+            last = frame
+        frame = frame.tb_next
     if last is None:
         echo("There is nothing to debug, because your code has not raised this error.")
         return

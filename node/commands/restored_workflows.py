@@ -33,7 +33,7 @@ _IF_HELD = (
     "  quorate resubmit DIRECTORY --workflows --failed --dry-run",
     'The manual has the details: "Disaster recovery", under "Check the unfinished workflows".',
 )
-_OTHERS = (
+_FURTHER_ADVICE = (
     "Look up a dead letter too before you resume it: it may have been repaired after the backup.",
     "Workflows that began after the backup are missing. Submit one again only if it had not ended.",
     "Do that after the maintenance mode, which refuses submissions.",
@@ -62,15 +62,15 @@ def lines_about(state: State, *, date_ms: int, is_held: bool | None) -> Iterator
     types = {task.spec.type for task in tasks.values() if task.spec.has_steps}
     for task in tasks.values():
         if task.spec.type in types and not task.status.is_final:
-            own = steps_of(task) or Steps(0)
+            steps = steps_of(task) or Steps(0)
 
-            key = task.spec.type, task.status.value, _awaited(own)
+            key = task.spec.type, task.status.value, _describe_wait(steps)
             counts[key] += 1
-            overdue[key] += any(_is_overdue(state, step, date_ms) for step in own.open_steps())
+            overdue[key] += any(_is_overdue(state, step, date_ms) for step in steps.open_steps())
     if counts:
         yield from _table(counts, overdue, is_held=is_held)
     if types and is_held is not None:
-        yield from _OTHERS
+        yield from _FURTHER_ADVICE
 
 
 def lines_about_schedules(state: State, *, date_ms: int) -> Iterator[str]:
@@ -88,7 +88,7 @@ def lines_about_schedules(state: State, *, date_ms: int) -> Iterator[str]:
         {"schedule": name, "due_since": format_ms(due), "catch_up": catch_up}
         for due, name, catch_up in overdue[:_GROUPS_MAX]
     ]
-    yield from table_lines(rows, tuple(rows[0]), least_first=(), width=None)
+    yield from table_lines(rows, tuple(rows[0]), drop_first=(), width=None)
     if more := len(overdue[_GROUPS_MAX:]):
         yield f"and {more:,} more"
     yield _OVERDUE_SCHEDULES
@@ -97,8 +97,8 @@ def lines_about_schedules(state: State, *, date_ms: int) -> Iterator[str]:
 def _table(counts: Counter[_Row], overdue: Counter[_Row], *, is_held: bool | None) -> Iterator[str]:
     yield f"unfinished workflows: {counts.total():,}; with an overdue wait: {overdue.total():,}"
     keys = sorted(counts, key=lambda key: (-overdue[key], -counts[key], key))
-    rows = [dict(zip(_COLUMNS, (*e, counts[e], overdue[e]), strict=True)) for e in keys]
-    yield from table_lines(rows[:_GROUPS_MAX], _COLUMNS, least_first=(), width=None)
+    rows = [dict(zip(_COLUMNS, (*key, counts[key], overdue[key]), strict=True)) for key in keys]
+    yield from table_lines(rows[:_GROUPS_MAX], _COLUMNS, drop_first=(), width=None)
     if more := len(rows[_GROUPS_MAX:]):
         yield f"and {more:,} more rows"
     if is_held is not None:
@@ -117,10 +117,10 @@ def _is_overdue(state: State, step: Step, date_ms: int) -> bool:
     return is_sleep and (end_ms if step.is_dated else calendar.date_ms(state, end_ms)) <= date_ms
 
 
-def _awaited(own: Steps) -> str:
+def _describe_wait(steps: Steps) -> str:
     """Name what a workflow waits for: a signal, or else its first open step, or else a worker."""
-    for name in () if own.wait is None else own.wait.lists:
+    for name in () if steps.wait is None else steps.wait.lists:
         if name.startswith(SIGNAL_PREFIX):
             return f"the signal {signal_of(name)[0]}"
-    names = (step.name.rpartition("#")[0] or step.name for step in own.open_steps())
+    names = (step.name.rpartition("#")[0] or step.name for step in steps.open_steps())
     return next(names, "a worker")

@@ -55,7 +55,7 @@ from quorate.node.commands.calls import LOOKUPS_MAX, number_of_tasks, task_if_kn
 from quorate.node.commands.ended_elsewhere import (
     compare,
     describe,
-    list_ahead,
+    list_further_along,
     list_stale,
     list_unfinished,
     print_commands,
@@ -103,7 +103,12 @@ _REASONS = (
 )
 # A submission cannot carry these options, because only a digest of their key is stored.
 _NOT_COPIED = ("unique", "debounce")
-_COPIED = ("id", "type", "run_at", *(each.name for each in STORED if each.name not in _NOT_COPIED))
+_COPIED = (
+    "id",
+    "type",
+    "run_at",
+    *(field.name for field in STORED if field.name not in _NOT_COPIED),
+)
 
 
 @click.command()
@@ -181,14 +186,14 @@ def resubmit(
     """
     if has_workflows and repeats_steps:
         raise click.UsageError("--workflows cannot be combined with --repeat-steps")
-    content = _read(source, identities or [])
+    content = _read_source(source, identities or [])
     while has_workflows and endings.follow_up(content.machine.state):
         pass  # A request to cancel may not have reached all children yet.
     flags = _Flags(has_workflows, repeats_steps, has_debounced, has_removed)
     choice = _Choice(queues, from_index, has_finished or bool(ids), has_failed, frozenset(ids))
-    for each in ids:
-        if content.machine.state.answer(lookups.read_task, each, {}) is None:
-            raise click.BadParameter(f"{source} has no task {each!r}.", param_hint="'--id'")
+    for task_id in ids:
+        if content.machine.state.answer(lookups.read_task, task_id, {}) is None:
+            raise click.BadParameter(f"{source} has no task {task_id!r}.", param_hint="'--id'")
     work = partial(_resubmit, source=str(source), content=content, choice=choice, flags=flags)
     return with_client(url, patience, partial(work, is_dry_run=is_dry_run, wants_json=wants_json))
 
@@ -206,37 +211,37 @@ async def _resubmit(
     machine, place = content
     queues, from_index, has_finished, has_failed, _ = choice
     is_visible = partial(matches, queues_with(await client.call("access"), Role.SUBMIT))
-    view = await _view(client)
+    view = await _cluster_view(client)
     twins = Twins(client, machine.state, takes_keys=view.get("rules", 0) >= RESUBMIT_FROM)
     # The source may be a backup of the same cluster, for example to undo a purge.
-    is_own = view.get("cluster_id") == place.configuration.cluster_id
+    is_same_cluster = view.get("cluster_id") == place.configuration.cluster_id
     flags = flags._replace(
-        has_removed=flags.has_removed or is_own or "cluster_id" not in view,
+        has_removed=flags.has_removed or is_same_cluster or "cluster_id" not in view,
         is_held=bool(view.get("maintenance")) and not is_dry_run,
         can_resume=view.get("rules", 0) >= RESUME_FROM,
     )
     selection = _Selection(client, machine, flags, twins)
     tasks = filter(choice.is_wanted, choice.among(machine, has_archived=has_finished or has_failed))
-    async for lacked in selection.among(tasks, is_visible):
+    async for missing in selection.among(tasks, is_visible):
         if is_dry_run:
-            selection.lines["new"] += [describe(machine.state, task) for task in lacked]
-        for task in lacked if is_dry_run else await selection.send(lacked):
+            selection.lines["new"] += [describe(machine.state, task) for task in missing]
+        for task in missing if is_dry_run else await selection.send(missing):
             echo(as_json({"task_id": task.id}) if wants_json else task.id)
     counts, time = selection.counts, whole_workflows.time_of(machine.state)
     _report(counts, time, selection.lines, is_dry_run=is_dry_run)
     if not is_dry_run and flags.can_resume and selection.unfinished:
         echo("To let the unfinished ones go on, when you have checked them:", err=True)
         print_commands(selection.unfinished, "resume {ids}")
-    if is_dry_run and counts["new"] and not is_own:
+    if is_dry_run and counts["new"] and not is_same_cluster:
         echo(_MAY_BE_REMOVED, err=True)
     # A cluster knows how the tasks in its own backups ended, unless it has lost its last entries.
-    if from_index or not is_own:
+    if from_index or not is_same_cluster:
         await _compare(selection, source, choice, is_visible, is_dry_run=is_dry_run)
     if twins.has_ignored_keys:
         echo(_KEYS_IGNORED, err=True)
     if not any(counts.values()):
-        wanted = _in_words(queues, from_index, has_finished=has_finished)
-        echo(f"{source} has no {wanted}", err=True)
+        criteria = _format_criteria(queues, from_index, has_finished=has_finished)
+        echo(f"{source} has no {criteria}", err=True)
     return 1 if any(map(counts.get, _ERRORS)) else 0
 
 
@@ -252,15 +257,19 @@ async def _compare(
     client, machine, twins = selection.client, selection.machine, selection.twins
 
     def visible() -> Iterator[Task]:
-        return (e for e in choice.among(machine, has_archived=True) if is_visible(e.spec.queue))
+        return (
+            task for task in choice.among(machine, has_archived=True) if is_visible(task.spec.queue)
+        )
 
     state = machine.state
     stale = await list_stale(client, state, visible(), source)
-    ended = (e for e in visible() if not (choice.is_wanted(e) or e.id in stale))
+    ended = (task for task in visible() if not (choice.is_wanted(task) or task.id in stale))
     await compare(client, state, twins, ended, is_dry_run=is_dry_run)
-    await list_ahead(client, state, twins, [e for e in selection.shared if e.id not in stale])
-    own = filter(is_visible, () if choice.ids else choice.queues or twins.queues())
-    await list_unfinished(client, await twins.copy_keys_of_removed(own, is_dry_run=is_dry_run))
+    await list_further_along(
+        client, state, twins, [task for task in selection.shared if task.id not in stale]
+    )
+    queues = filter(is_visible, () if choice.ids else choice.queues or twins.queues())
+    await list_unfinished(client, await twins.copy_keys_of_removed(queues, is_dry_run=is_dry_run))
 
 
 class _Choice(NamedTuple):
@@ -296,7 +305,7 @@ class _Flags(NamedTuple):
         return self.has_workflows and task.spec.has_steps
 
 
-async def _view(client: Client) -> Object:
+async def _cluster_view(client: Client) -> Object:
     try:
         view: Object = await client.call("cluster")
     except Forbidden:
@@ -327,13 +336,13 @@ def _report(
         echo(line, err=True)
 
 
-def _in_words(queues: tuple[str, ...], from_index: int, *, has_finished: bool) -> str:
+def _format_criteria(queues: tuple[str, ...], from_index: int, *, has_finished: bool) -> str:
     kind = "task" if has_finished else "unfinished task"
     where = f" in the queue {' or '.join(queues)}" if queues else ""
     return kind + where + (f" from entry {from_index} on" if from_index else "")
 
 
-def _read(source: places.Place | None, identities: list[age.Identity]) -> Backup:
+def _read_source(source: places.Place | None, identities: list[age.Identity]) -> Backup:
     if source is None or (isinstance(source, Path) and not source.exists()):
         raise click.BadParameter(f"{str(source or '-')!r} does not exist.", param_hint="'SOURCE'")
     if isinstance(source, Path) and source.is_dir():
@@ -349,9 +358,9 @@ def _tasks_of(machine: StateMachine, *, has_archived: bool) -> Iterator[Task]:
         return list(islice(search.oldest_first(number), EXAMINED_MAX))
 
     number = 0
-    while looks := machine.state.answer(after, number, {}):
-        yield from (look.task for look in looks if look.task is not None)
-        number = looks[-1].cursor
+    while steps := machine.state.answer(after, number, {}):
+        yield from (step.task for step in steps if step.task is not None)
+        number = steps[-1].cursor
 
 
 class _Selection:
@@ -375,23 +384,23 @@ class _Selection:
         self, tasks: Iterator[Task], is_visible: Callable[[str], bool]
     ) -> AsyncIterator[list[Task]]:
         """Yield the selected tasks in their order, some at a time."""
-        while some := list(islice(tasks, LOOKUPS_MAX)):
-            await self._look_up({task.id for task in some})
-            absent = (task for task in some if not self._exists[task.id])
+        while batch := list(islice(tasks, LOOKUPS_MAX)):
+            await self._look_up({task.id for task in batch})
+            absent = (task for task in batch if not self._exists[task.id])
             await self.twins.find([task for task in absent if is_visible(task.spec.queue)])
-            await self._look_up({id_ for task in some for id_ in _dependencies(task, self.twins)})
-            lacked = []
-            for task in some:
+            await self._look_up({id_ for task in batch for id_ in _dependencies(task, self.twins)})
+            missing = []
+            for task in batch:
                 if task.id in self._descendants:
                     continue
-                fate = await self._fate(task) if is_visible(task.spec.queue) else _HIDDEN
-                self.counts[fate] += 1
-                if fate == "new":
+                verdict = await self._classify(task) if is_visible(task.spec.queue) else _HIDDEN
+                self.counts[verdict] += 1
+                if verdict == "new":
                     self._exists[task.id] = True
-                    lacked.append(task)
-                elif fate in ("had", _TWIN) and steps_of(task) is not None:
+                    missing.append(task)
+                elif verdict in ("had", _TWIN) and steps_of(task) is not None:
                     self.shared.append(task)
-            yield lacked
+            yield missing
 
     async def send(self, tasks: list[Task]) -> list[Task]:
         """Submit *tasks*, and return them without those that have got a twin in the meantime."""
@@ -403,8 +412,8 @@ class _Selection:
         except BaseException:
             echo(_UNFINISHED, err=True)
             raise
-        whole_ones = filter(self._flags.keeps_steps, sent)
-        self.unfinished += [task.id for task in whole_ones if not task.status.is_final]
+        workflows = filter(self._flags.keeps_steps, sent)
+        self.unfinished += [task.id for task in workflows if not task.status.is_final]
         self.counts.update({"new": len(sent) - len(tasks), _TWIN: len(tasks) - len(sent)})
         return sent
 
@@ -415,10 +424,10 @@ class _Selection:
         return twin is not None
 
     async def _look_up(self, task_ids: set[str]) -> None:
-        unknown = (each for each in task_ids if each not in self._exists)
-        while some := list(islice(unknown, LOOKUPS_MAX)):
-            found = await asyncio.gather(*(task_if_known(self.client, each) for each in some))
-            for id_, task in zip(some, found, strict=True):
+        unknown = (id_ for id_ in task_ids if id_ not in self._exists)
+        while batch := list(islice(unknown, LOOKUPS_MAX)):
+            found = await asyncio.gather(*(task_if_known(self.client, id_) for id_ in batch))
+            for id_, task in zip(batch, found, strict=True):
                 # An id from an outbox may lead to another task.
                 self._exists[id_] = task is not None and task["id"] == id_
                 error = (task["error"] or "") if task and task["status"] == "failed" else ""
@@ -427,27 +436,27 @@ class _Selection:
                 if INCOMPLETE.matches(error) or RESUBMITTED.matches(error):
                     self._unretried.add(id_)
 
-    async def _fate(self, task: Task) -> str:
+    async def _classify(self, task: Task) -> str:
         """Return "new" if the task must be submitted, "had" if it exists, or why it is left out."""
-        if reason := await self._existence(task) or self._exclusion(task):
+        if reason := await self._reason_if_present(task) or self._reason_if_excluded(task):
             return reason
         if self._flags.is_held and not (self._flags.keeps_steps(task) and self._flags.can_resume):
             return _IN_MAINTENANCE  # The cluster would take its keys, but not the task.
         try:
             if self._flags.keeps_steps(task):
-                return await self._fate_of_whole(task)
+                return await self._classify_workflow(task)
             self.machine.answer(GetTask(task.id))
             self.machine.state.answer(read_whole, task.payload, {})
         except StorageDamaged:
             return _DAMAGED
-        if not all(self._exists[each] for each in _dependencies(task, self.twins)):
+        if not all(self._exists[id_] for id_ in _dependencies(task, self.twins)):
             return _DEPENDANT
         if not self._unretried.isdisjoint(_dependencies(task, self.twins)):
             return _EARLY
         self._count_repeated(task)
         return "new"
 
-    async def _existence(self, task: Task) -> str | None:
+    async def _reason_if_present(self, task: Task) -> str | None:
         if task.id in self._incomplete:
             return None if self._flags.keeps_steps(task) else _INCOMPLETE
         if self._exists[task.id]:
@@ -458,7 +467,7 @@ class _Selection:
             return _REMOVED
         return _TWIN if await self._list_twin(task) else None
 
-    def _exclusion(self, task: Task) -> str | None:
+    def _reason_if_excluded(self, task: Task) -> str | None:
         if _is_debounced(task) and not self._flags.has_debounced:
             return _DEBOUNCED
         if task.spec.is_child:
@@ -469,7 +478,7 @@ class _Selection:
             return _BEGUN
         return None if task.spec.schedule is None else _SCHEDULED
 
-    async def _fate_of_whole(self, root: Task) -> str:
+    async def _classify_workflow(self, root: Task) -> str:
         if (steps_of(root) or Steps(0)).source:
             return _DAMAGED  # The backup was made while only a part of it was back.
         parts = whole_workflows.parts(self.machine.state, root)
@@ -487,11 +496,11 @@ class _Selection:
 
     def _count_repeated(self, task: Task) -> None:
         """Count the completed work of *task* and its descendants, which a new start repeats."""
-        own = steps_of(task) or Steps(0)
-        for step in own.by_name.values():
+        steps = steps_of(task) or Steps(0)
+        for step in steps.by_name.values():
             is_work = step.kind in (StepKind.FUNCTION, StepKind.TASK) and ":" not in step.name
             self.counts["repeated"] += is_work and step.status is StepStatus.COMPLETED
-        for child_id in {*children_of(own.by_name.values()), *own.resumable_children()}:
+        for child_id in {*children_of(steps.by_name.values()), *steps.resumable_children()}:
             self.counts["replaced"] += 1
             with suppress(StorageDamaged):
                 child = self.machine.state.answer(lookups.read_task, child_id, {})
@@ -505,22 +514,22 @@ def _is_debounced(task: Task) -> bool:
 
 def _dependencies(task: Task, twins: Twins) -> list[str]:
     """The ids of the tasks that *task* waits for. For duplicates, they differ from `depends_on`."""
-    own = steps_of(task)
-    if own is None:
+    steps = steps_of(task)
+    if steps is None:
         return []
-    given = (task.extras or NO_EXTRAS).depends_on
-    return [twins.id_here(own.by_name[DEPENDENCY_PREFIX + each].task_id or each) for each in given]
+    ids = (task.extras or NO_EXTRAS).depends_on
+    return [twins.id_here(steps.by_name[DEPENDENCY_PREFIX + id_].task_id or id_) for id_ in ids]
 
 
 async def _send(
     client: Client, machine: StateMachine, tasks: list[Task], flags: _Flags, twins: Twins
 ) -> None:
-    for keeps_steps, some in groupby(tasks, flags.keeps_steps):
+    for keeps_steps, group in groupby(tasks, flags.keeps_steps):
         if keeps_steps:
-            for root in some:
+            for root in group:
                 await whole_workflows.send(client, machine.state, root)
         else:
-            await _submit(client, machine, list(some), twins)
+            await _submit(client, machine, list(group), twins)
 
 
 async def _submit(client: Client, machine: StateMachine, tasks: list[Task], twins: Twins) -> None:
@@ -533,11 +542,11 @@ async def _submit(client: Client, machine: StateMachine, tasks: list[Task], twin
 
 async def _send_signals(client: Client, machine: StateMachine, task: Task) -> None:
     """Send the task's signals again, because their senders will not."""
-    own = steps_of(task)
-    if own is None:
+    steps = steps_of(task)
+    if steps is None:
         return
-    ids = {step: signal_id for signal_id, step in (own.signal_ids or {}).items()}
-    for step in own.by_name.values():
+    ids = {step: signal_id for signal_id, step in (steps.signal_ids or {}).items()}
+    for step in steps.by_name.values():
         if step.kind is StepKind.SIGNAL:
             body, content_type, _, _ = step.outcome or StepOutcome()
             stored = machine.state.answer(State.read, body or b"", {})
@@ -551,9 +560,9 @@ def _submission(machine: StateMachine, task: Task, twins: Twins) -> Object:
     assert view is not None
     exact = {"argument": task.spec.argument, "depends_on": _dependencies(task, twins) or None}
     exact["origin_tenant"] = (task.extras or NO_EXTRAS).origin_tenant  # Its origin may be gone.
-    shown = dict(serialize_task(view)) | exact
+    fields = dict(serialize_task(view)) | exact
     if _is_debounced(task):
-        shown["run_at"] = None  # While it waited, a newer task of its key could overtake it.
-    options = {name: shown[name] for name in _COPIED if shown.get(name) is not None}
+        fields["run_at"] = None  # While it waited, a newer task of its key could overtake it.
+    options = {name: fields[name] for name in _COPIED if fields.get(name) is not None}
     payload = machine.state.answer(read_whole, task.payload, {})
     return options | {"data": decode_stored(payload, view.content_type)}

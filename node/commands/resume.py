@@ -15,11 +15,11 @@ from quorate.client.client import Client
 from quorate.node.commands.calls import (
     cluster_name,
     confirm,
+    follow_operation,
     is_terminal,
     number_of_tasks,
-    operated,
     over_option,
-    paced,
+    pace_arguments,
     wait_option,
     with_client,
     yes_option,
@@ -27,12 +27,17 @@ from quorate.node.commands.calls import (
 from quorate.node.commands.filters import advised_resume, as_arguments, filter_options
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import Row, as_json
-from quorate.node.commands.task_actions import all_option, dry_run_option, each, ids_argument
+from quorate.node.commands.task_actions import (
+    all_option,
+    apply_to_tasks,
+    dry_run_option,
+    ids_argument,
+)
 from quorate.protocol import types
 from quorate.runtime.terminal import echo
 
 _OPTIONS = ("from_step", "keep_keys", "signals", "group")
-_IDS_A_COMMAND = 100
+_IDS_PER_COMMAND = 100
 
 
 @click.command(short_help="Continue failed workflows and their children.")
@@ -68,7 +73,7 @@ _IDS_A_COMMAND = 100
 @yes_option
 @wait_option
 @client_options
-def resume(*, task_ids: tuple[str, ...], url: str, patience: float, **given: Any) -> int:
+def resume(*, task_ids: tuple[str, ...], url: str, patience: float, **options: Any) -> int:
     """Continue the failed workflows with the given IDs, or all that match the filters.
 
     Failed steps and children run again with their old step keys. No completed step runs again. A
@@ -77,68 +82,72 @@ def resume(*, task_ids: tuple[str, ...], url: str, patience: float, **given: Any
     A workflow that has compensated is left out: it must start over, with --from. Of a schedule that
     allows no overlap, filters take only the oldest failed run.
     """
-    if bool(task_ids) == bool(given["filters"] or given["all"]):
+    if bool(task_ids) == bool(options["filters"] or options["all"]):
         raise click.UsageError("give either IDs, or filters or --all")
-    if given["group"] is not None and (task_ids or given["from_step"] is None):
+    if options["group"] is not None and (task_ids or options["from_step"] is None):
         raise click.UsageError("--group requires --from, and filters or --all")
-    if given["signals"] == "discard" and (given["keep_keys"] or given["from_step"] is None):
+    if options["signals"] == "discard" and (options["keep_keys"] or options["from_step"] is None):
         raise click.UsageError("--signals discard requires --from, without --keep-keys")
-    request = _Resume(paced(given.pop("over"), task_ids), **given)
-    work = partial(request.by_ids, task_ids) if task_ids else request.many
+    request = _Resume(pace_arguments(options.pop("over"), task_ids), **options)
+    work = partial(request.by_ids, task_ids) if task_ids else request.by_filters
     return with_client(url, patience, work)
 
 
 class _Resume:
     """One invocation of `quorate resume`: shows a preview, asks if needed, and resumes."""
 
-    def __init__(self, pace: dict[str, Any], *, filters: Any, **given: Any) -> None:
-        self._filters: Any = filters | ({"all": True} if given["all"] else {})
-        self._selection = as_arguments(filters) + (["--all"] if given["all"] else [])
+    def __init__(self, pace: dict[str, Any], *, filters: Any, **options: Any) -> None:
+        self._filters: Any = filters | ({"all": True} if options["all"] else {})
+        self._selection = as_arguments(filters) + (["--all"] if options["all"] else [])
         self._options: Any = {
-            key: given[key] for key in _OPTIONS if given[key] not in (None, False)
+            key: options[key] for key in _OPTIONS if options[key] not in (None, False)
         }
-        self._named: tuple[str, ...] = ()
+        self._task_ids: tuple[str, ...] = ()
         self._pace = pace
-        self._is_dry = given["dry_run"]
-        self._wants_json = given["wants_json"]
-        self._asks = not given["yes"] and is_terminal()
-        self._waits = given["waits"]
+        self._is_dry = options["dry_run"]
+        self._wants_json = options["wants_json"]
+        self._asks = not options["yes"] and is_terminal()
+        self._waits = options["waits"]
 
     async def by_ids(self, task_ids: tuple[str, ...], client: Client) -> int:
         """Resume the tasks one by one, so that one refusal does not stop the others."""
-        self._named = task_ids
-        one = partial(self._one, client)
-        return await each(task_ids, one, wants_json=self._wants_json, is_quiet=self._is_dry)
+        self._task_ids = task_ids
+        resume_one = partial(self._resume_one, client)
+        return await apply_to_tasks(
+            task_ids, resume_one, wants_json=self._wants_json, is_quiet=self._is_dry
+        )
 
-    async def many(self, client: Client) -> int:
+    async def by_filters(self, client: Client) -> int:
         """Resume the tasks that match."""
-        found = await client.resume_preview(**self._filters, **self._options)
-        is_mixed = "from_step" in self._options and len(found["groups"]) > 1
+        preview = await client.resume_preview(**self._filters, **self._options)
+        is_mixed = "from_step" in self._options and len(preview["groups"]) > 1
         if is_mixed and not self._is_dry:
-            found["summary"] = "nothing was resumed, because the causes or the compensations differ"
-        self._show(found, self._selection, needs_commands=is_mixed)
+            preview["summary"] = (
+                "nothing was resumed, because the causes or the compensations differ"
+            )
+        self._show(preview, self._selection, needs_commands=is_mixed)
         if self._is_dry or is_mixed:
             return 0 if self._is_dry else 1  # Mixed groups are an error.
-        if found["matching"]:
+        if preview["matching"]:
             await self._confirm(client, "Resume them?")
         elif self._asks:
             return 0  # The operation would search again, and resume new failures unconfirmed.
         # Naming the group limits the operation to the tasks that the user has seen.
-        has_group = "from_step" in self._options and found["matching"]
-        seen = {"group": found["groups"][0]["group"]} if has_group else {}
+        has_group = "from_step" in self._options and preview["matching"]
+        seen = {"group": preview["groups"][0]["group"]} if has_group else {}
         operation_id = await client.resume_tasks(
             **self._filters | self._options | seen | self._pace
         )
-        return await operated(
+        return await follow_operation(
             client, operation_id, "resumed", waits=self._waits, wants_json=self._wants_json
         )
 
-    async def _one(self, client: Client, task_id: str) -> Row:
-        found = await client.resume_preview(task_id, **self._options)
-        self._show(found, [task_id])
+    async def _resume_one(self, client: Client, task_id: str) -> Row:
+        preview = await client.resume_preview(task_id, **self._options)
+        self._show(preview, [task_id])
         if self._is_dry:
-            return found
-        if found["warning"]:
+            return preview
+        if preview["warning"]:
             await self._confirm(client, f"Resume {task_id}?")
         return await client.resume(task_id, **self._options)
 
@@ -147,28 +156,30 @@ class _Resume:
             confirm(question, cluster=await cluster_name(client))
 
     def _show(
-        self, found: types.ResumePreview, selection: list[str], *, needs_commands: bool = False
+        self, preview: types.ResumePreview, selection: list[str], *, needs_commands: bool = False
     ) -> None:
         if self._is_dry and self._wants_json:
-            echo(as_json(found))
+            echo(as_json(preview))
             return
-        lines = [found["summary"]]
-        for group in found["groups"]:
-            lines += ["", *_lists(group)]
+        lines = [preview["summary"]]
+        for group in preview["groups"]:
+            lines += ["", *_group_lines(group)]
             lines += self._commands(selection, group, is_refused=needs_commands)
-        if found["other_groups"]:
-            lines += ["", f"{found['other_groups']:,} more groups are not shown: add a filter."]
-        if found["compensated"] or (needs_commands and "keep_keys" not in self._options):
+        if preview["other_groups"]:
+            lines += ["", f"{preview['other_groups']:,} more groups are not shown: add a filter."]
+        if preview["compensated"] or (needs_commands and "keep_keys" not in self._options):
             lines += ["", "For STEP, name the first step that the compensations have undone."]
-        if found["reason"]:
-            lines += ["", f"Left out, for example: {found['reason']}"]
-        for text in filter(None, (found["warning"], found["signals_advice"])):
+        if preview["reason"]:
+            lines += ["", f"Left out, for example: {preview['reason']}"]
+        for text in filter(None, (preview["warning"], preview["signals_advice"])):
             lines += ["", text]
         # Nodes of 0.8 send neither of these.
-        for runs in found.get("waiting_runs", ()):
-            lines += ["", *_of_waiting_runs(runs)]
-        if dependants := [e for e in found.get("dependants", ()) if e not in self._named]:
-            lines += ["", *_of_dependants(dependants)]
+        for runs in preview.get("waiting_runs", ()):
+            lines += ["", *_waiting_run_lines(runs)]
+        if dependants := [
+            id_ for id_ in preview.get("dependants", ()) if id_ not in self._task_ids
+        ]:
+            lines += ["", *_dependant_lines(dependants)]
         echo(*lines, err=not self._is_dry)
 
     def _commands(
@@ -189,21 +200,21 @@ class _Resume:
             yield f"  To start over, if the work is still wanted: {command}"
 
 
-def _of_waiting_runs(runs: types.WaitingRuns) -> Iterator[str]:
+def _waiting_run_lines(runs: types.WaitingRuns) -> Iterator[str]:
     more = ", …" if runs["count"] > len(runs["tasks"]) else ""
     yield f"The schedule {runs['schedule']} allows no overlap, so these failed runs are left out:"
     yield f"  {', '.join(runs['tasks'])}{more}"
     yield "Repeat this command each time that its run has ended. A resume by id starts one at once."
 
 
-def _of_dependants(ids: list[str]) -> Iterator[str]:
+def _dependant_lines(ids: list[str]) -> Iterator[str]:
     yield f"These failures have cancelled {number_of_tasks(len(ids))} with `depends_on`."
     yield "After this resume has finished, bring them back:"
-    for start in range(0, len(ids), _IDS_A_COMMAND):
-        yield f"  {advised_resume(*ids[start : start + _IDS_A_COMMAND])}"
+    for start in range(0, len(ids), _IDS_PER_COMMAND):
+        yield f"  {advised_resume(*ids[start : start + _IDS_PER_COMMAND])}"
 
 
-def _lists(group: types.ResumeGroup) -> Iterator[str]:
+def _group_lines(group: types.ResumeGroup) -> Iterator[str]:
     count, example = group["count"], group["example"]
     which = example if count == 1 else f"{count:,} tasks, such as {example}"
     yield f"{group['type']}: {which}" + ("" if group["resumed"] else " (left out)")

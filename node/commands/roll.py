@@ -28,10 +28,10 @@ from quorate.node.local.cluster import wait_until
 from quorate.node.shell import execute
 from quorate.runtime.terminal import echo
 
-PLACES = ("{id}", "{host}")
+PLACEHOLDERS = ("{id}", "{host}")
 NODES_MIN = 3  # With fewer nodes, no majority is left while one restarts.
 LEAD_SECONDS = 30.0  # How long the nodes may take to agree on a new leader.
-TELL_SECONDS = 20.0  # During a longer wait, the command says this often what it waits for.
+REPORT_SECONDS = 20.0  # During a longer wait, the command says this often what it waits for.
 
 
 class Stopped(QuorateError):
@@ -81,9 +81,9 @@ def roll(
     and hands over leadership before it restarts. If anything fails, the command stops and prints
     how to continue.
     """
-    if not any(place in restart for place in PLACES):
+    if not any(place in restart for place in PLACEHOLDERS):
         raise click.UsageError("--restart must contain {id} or {host}, to tell the nodes apart")
-    options = _typed(
+    options = _typed_options(
         url=("--url", ",".join(map(without_password, parse_urls(url)))),
         patience=("--patience", f"{patience:g}"),
         timeout_seconds=("--timeout", f"{timeout_seconds:g}"),
@@ -91,7 +91,7 @@ def roll(
     )
 
     async def work(client: Client) -> int:
-        rolling = Rolling(
+        rolling = RollingRestart(
             client, restart, options=options, timeout_seconds=timeout_seconds, wants_json=wants_json
         )
         await rolling.run(node_ids, is_dry=dry_run)
@@ -100,14 +100,14 @@ def roll(
     return with_client(url, patience, work)
 
 
-def _typed(**words: Sequence[str]) -> list[str]:
+def _typed_options(**words: Sequence[str]) -> list[str]:
     """Return the *words* of each parameter that was given on the command line."""
     source_of = click.get_current_context().get_parameter_source
     given = [name for name in words if source_of(name) is ParameterSource.COMMANDLINE]
     return [word for name in given for word in words[name]]
 
 
-class Rolling:
+class RollingRestart:
     """One rolling restart. If it stops, it prints a command with *options* that continues it."""
 
     def __init__(
@@ -137,18 +137,20 @@ class Rolling:
         _check(nodes, node_ids)
         leader = _leader_of(nodes)
         chosen = [node for node in nodes if not node_ids or node.id in node_ids]
-        left = sorted(chosen, key=lambda node: (node.id == leader, node.id))
+        remaining = sorted(chosen, key=lambda node: (node.id == leader, node.id))
         if is_dry:
-            for node in left:
+            for node in remaining:
                 command = self._command(node)
-                self._say(f"{node.id} would be restarted by: {command}", node, "planned", command)
+                self._report(
+                    f"{node.id} would be restarted by: {command}", node, "planned", command
+                )
             return
-        while left:
+        while remaining:
             try:
-                await self._roll(left[0])
+                await self._restart_node(remaining[0])
             except (QuorateError, TimeoutError) as error:
-                raise self._stopped(left, error) from None
-            del left[0]
+                raise self._stop_error(remaining, error) from None
+            del remaining[0]
         if not self._wants_json and (await self._client.cluster())["upgrade_pending"]:
             echo("`quorate cluster upgrade` enables the features of the new version")
 
@@ -166,7 +168,7 @@ class Rolling:
                 f" {Role.ADMIN}, which is needed to transfer leadership"
             )
 
-    async def _roll(self, node: MemberStatus) -> None:
+    async def _restart_node(self, node: MemberStatus) -> None:
         """Restart *node*, and wait until the cluster is healthy again."""
         clock = asyncio.get_running_loop()
         await self._wait("the cluster to be healthy", lambda _: None, seconds=LEAD_SECONDS)
@@ -177,21 +179,21 @@ class Rolling:
                 lambda nodes: f"{node.id} still leads" if _leader_of(nodes) == node.id else None,
                 seconds=LEAD_SECONDS,
             )
-            self._say(f"{node.id} has handed over its leadership", node, "handed_over")
+            self._report(f"{node.id} has handed over its leadership", node, "handed_over")
         command, began = self._command(node), clock.time()
-        self._say(f"restarting {node.id} with: {command}", node, "restarting", command)
+        self._report(f"restarting {node.id} with: {command}", node, "restarting", command)
         await execute(command, timeout_seconds=self._timeout_seconds)
 
         def not_restarted(nodes: Sequence[MemberStatus]) -> str | None:
-            view = next(each.view for each in nodes if each.id == node.id)
+            view = next(other.view for other in nodes if other.id == node.id)
             # Nodes of version 0.1 report no uptime, so they are assumed to have restarted.
             is_old = view is not None and view.get("uptime_seconds", 0) > clock.time() - began
             return f"{node.id} was not restarted by the --restart command" if is_old else None
 
-        left = max(1, round(began + self._timeout_seconds - clock.time()))
-        await self._wait(f"{node.id} to be up to date", not_restarted, seconds=left)
+        seconds_left = max(1, round(began + self._timeout_seconds - clock.time()))
+        await self._wait(f"{node.id} to be up to date", not_restarted, seconds=seconds_left)
         seconds = clock.time() - began
-        self._say(f"{node.id} is up to date after {seconds:.1f} s", node, "ready")
+        self._report(f"{node.id} is up to date after {seconds:.1f} s", node, "ready")
 
     async def _wait(
         self,
@@ -213,22 +215,22 @@ class Rolling:
         behind: dict[str, tuple[int, int]] = {}  # The applied index and disk use of lagging nodes.
         has_moved = False
         clock = asyncio.get_running_loop()
-        told_at = clock.time()
+        reported_at = clock.time()
 
         async def is_healthy() -> bool:
-            nonlocal problem, committed, has_moved, told_at
+            nonlocal problem, committed, has_moved, reported_at
             try:
                 nodes = await self._nodes()
             except QuorateError as error:
                 problem = str(error)
                 return False
-            committed = committed or max(each.view["commit_index"] for each in nodes if each.view)
-            for node_id, mark in _behind(nodes, committed).items():
-                has_moved |= mark > behind.setdefault(node_id, mark)
-                behind[node_id] = max(behind[node_id], mark)
+            committed = committed or max(node.view["commit_index"] for node in nodes if node.view)
+            for node_id, progress in _lagging_progress(nodes, committed).items():
+                has_moved |= progress > behind.setdefault(node_id, progress)
+                behind[node_id] = max(behind[node_id], progress)
             problem = _problem(nodes, committed) or problem_of(nodes)
-            if problem is not None and clock.time() >= told_at + TELL_SECONDS:
-                told_at = clock.time()
+            if problem is not None and clock.time() >= reported_at + REPORT_SECONDS:
+                reported_at = clock.time()
                 echo(f"waiting for {what}: {problem}. The node's log may say why", err=True)
             return problem is None
 
@@ -256,16 +258,18 @@ class Rolling:
         command = self._restart.replace("{id}", shlex.quote(node.id))
         return command.replace("{host}", shlex.quote(node.host))
 
-    def _stopped(self, left: Sequence[MemberStatus], error: Exception) -> Stopped:
-        words = (*self._options, "--restart", self._restart, *(node.id for node in left))
+    def _stop_error(self, remaining: Sequence[MemberStatus], error: Exception) -> Stopped:
+        words = (*self._options, "--restart", self._restart, *(node.id for node in remaining))
         command = f"quorate cluster roll {shlex.join(words)}"
         return Stopped(
-            f"stopped at {left[0].id}: {error}. Solve this, then continue with: {command}"
+            f"stopped at {remaining[0].id}: {error}. Solve this, then continue with: {command}"
         )
 
-    def _say(self, text: str, node: MemberStatus, event: str, command: str | None = None) -> None:
-        told = {"node": node.id, "event": event, "command": command}
-        echo(as_json(told) if self._wants_json else text)
+    def _report(
+        self, text: str, node: MemberStatus, event: str, command: str | None = None
+    ) -> None:
+        fields = {"node": node.id, "event": event, "command": command}
+        echo(as_json(fields) if self._wants_json else text)
 
 
 def _check(nodes: Sequence[MemberStatus], node_ids: Sequence[str]) -> None:
@@ -299,7 +303,7 @@ def _problem(nodes: Sequence[MemberStatus], committed: int) -> str | None:
     return None if len(leaders) == 1 else "the nodes do not agree on a leader"
 
 
-def _behind(nodes: Sequence[MemberStatus], committed: int) -> dict[str, tuple[int, int]]:
+def _lagging_progress(nodes: Sequence[MemberStatus], committed: int) -> dict[str, tuple[int, int]]:
     """The progress of each lagging node. While a node copies bodies, only its disk use grows."""
     return {
         node.id: (node.view["applied_index"], node.view.get("disk_bytes", 0))

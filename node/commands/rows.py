@@ -55,7 +55,7 @@ class Rows:
         Raises:
             ValueError: a column is unknown, or a cell is not clear. The message names the column.
         """
-        names_open = self._open and any(_found(header, self._open) for header in row)
+        names_open = self._open and any(_find_column(header, self._open) for header in row)
         return (self._usual if self._has_others and not names_open else self._widest).data_of(row)
 
 
@@ -65,7 +65,7 @@ class _Columns:
     def __init__(self, name: str, reading: Reading, notation: Notation) -> None:
         self._name = name
         self._notation = notation
-        shapes = {each: shape_of(reading.annotation_of(each).hint) for each in reading.names}
+        shapes = {key: shape_of(reading.annotation_of(key).hint) for key in reading.names}
         self.parameters = [
             _column(p.name, (), shapes[p.name], is_required=p.default is p.empty)
             for p in reading.parameters
@@ -84,9 +84,9 @@ class _Columns:
         data: dict[str, Any] = {}
         headers: dict[str, str] = {}
         for header, text in row.items():
-            column = _found(header, columns)
+            column = _find_column(header, columns)
             if column is None and not takes_any:
-                known = ", ".join(each.key for each in columns) or "no data"
+                known = ", ".join(column.key for column in columns) or "no data"
                 raise ValueError(f"column {header!r} is unknown: {self._name} takes {known}")
             key = header if column is None else column.key
             if (other := headers.setdefault(key, header)) != header:
@@ -95,35 +95,37 @@ class _Columns:
                 data[key] = text
             elif text.strip():
                 data[key] = self._cell(header, text.strip(), column.options)
-        return dict.fromkeys(each.key for each in columns if each.needs_none) | data
+        return dict.fromkeys(column.key for column in columns if column.needs_none) | data
 
     def knows(self, header: str) -> bool:
         if self._takes_any or self._has_var_keyword:  # Then any first line may be the header.
             return False
-        return any(_found(header, each) for each in (self.parameters, self._fields or []))
+        return any(
+            _find_column(header, columns) for columns in (self.parameters, self._fields or [])
+        )
 
     def _names_parameter(self, row: Mapping[str, str]) -> bool:
         if len(self.parameters) == 1:
             return self.parameters[0].key in row
-        return any(_found(header, self.parameters) for header in row)
+        return any(_find_column(header, self.parameters) for header in row)
 
     def _take_whole(self, shape: Shape) -> None:
         options = _options(shape)
         if len(options) == 1 and isinstance(record := options[0], Record):
             self._fields = [
                 _column(
-                    member.keys[0],
-                    (member.name, member.written_as, *member.keys),
+                    field.keys[0],
+                    (field.name, field.written_as, *field.keys),
                     part,
-                    is_required=member.is_required,
+                    is_required=field.is_required,
                 )
-                for member, part in record.members
-                if member.keys
+                for field, part in record.members
+                if field.keys
             ]
             self._takes_any = getattr(record.kind, "model_config", {}).get("extra") == "allow"
         elif any(
-            not isinstance(each, Simple | Constants) and may_be_object(each.hint)
-            for each in options
+            not isinstance(option, Simple | Constants) and may_be_object(option.hint)
+            for option in options
         ):
             self._fields, self._takes_any = [], True
 
@@ -142,7 +144,7 @@ class _Columns:
 def _column(key: str, aliases: tuple[str, ...], shape: Shape, *, is_required: bool) -> Column:
     needs_none = is_required and isinstance(shape, Choice) and shape.holds(None)
     # Try `int` first, so that "5" does not become a float.
-    options = sorted(_options(shape), key=lambda each: each.hint is not int)
+    options = sorted(_options(shape), key=lambda option: option.hint is not int)
     return Column(key, (key, *aliases), options, needs_none)
 
 
@@ -153,18 +155,22 @@ def _options(shape: Shape) -> list[Shape]:
 
 
 def _takes_text(options: list[Shape]) -> bool:
-    return not options or any(type(each) is Shape or each.hint in (str, bytes) for each in options)
+    return not options or any(
+        type(option) is Shape or option.hint in (str, bytes) for option in options
+    )
 
 
-def _found(header: str, columns: list[Column]) -> Column | None:
+def _find_column(header: str, columns: list[Column]) -> Column | None:
     """The column of this name, or else the only one that differs just in case or in separators."""
-    found = [column for column in columns if header in column.names]
-    if not found:
-        found = [column for column in columns if _folded(header) in map(_folded, column.names)]
-    return found[0] if len(found) == 1 else None
+    matches = [column for column in columns if header in column.names]
+    if not matches:
+        matches = [
+            column for column in columns if _normalize(header) in map(_normalize, column.names)
+        ]
+    return matches[0] if len(matches) == 1 else None
 
 
-def _folded(name: str) -> str:
+def _normalize(name: str) -> str:
     return _NOT_IN_NAMES.sub("", name).casefold()
 
 
@@ -201,12 +207,16 @@ def _number(text: str, kind: type, notation: Notation) -> float:
 
 def _constant(text: str, constants: tuple[Any, ...]) -> Any:
     """Find a constant by its value, then by its value in any case, then by an enum's name."""
-    written = {each: str(plain(each)) for each in constants}
-    found = (
-        [each for each in constants if written[each] == text]
-        or [each for each in constants if written[each].casefold() == text.casefold()]
-        or [each for each in constants if _folded(getattr(each, "name", "")) == _folded(text) != ""]
+    texts = {item: str(plain(item)) for item in constants}
+    matches = (
+        [item for item in constants if texts[item] == text]
+        or [item for item in constants if texts[item].casefold() == text.casefold()]
+        or [
+            item
+            for item in constants
+            if _normalize(getattr(item, "name", "")) == _normalize(text) != ""
+        ]
     )
-    if len(found) != 1:
-        raise ValueError(f"is not one of {', '.join(written.values())}")
-    return plain(found[0])
+    if len(matches) != 1:
+        raise ValueError(f"is not one of {', '.join(texts.values())}")
+    return plain(matches[0])

@@ -9,7 +9,7 @@ import click
 from quorate.client.client import Client
 from quorate.client.failover import Object
 from quorate.cluster.errors import ConfigurationError
-from quorate.node.commands.calls import ListGroup, client_command, hand_down, with_client
+from quorate.node.commands.calls import ListGroup, client_command, defer_to_subcommand, with_client
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import print_object, print_row, print_table
 from quorate.protocol import types
@@ -30,7 +30,7 @@ COLUMNS = (
     "skipped",
     "owners",
 )
-LEAST_FIRST = ("owners", "submitted", "timezone", "last_at", "every", "skipped", "missed")
+DROP_FIRST = ("owners", "submitted", "timezone", "last_at", "every", "skipped", "missed")
 
 
 @click.group("schedules", cls=ListGroup)
@@ -38,13 +38,13 @@ LEAST_FIRST = ("owners", "submitted", "timezone", "last_at", "every", "skipped",
 @click.pass_context
 def schedules(context: click.Context, *, url: str, patience: float, wants_json: bool) -> int:
     """List the schedules, with their next due time and last task."""
-    if hand_down(context, url=url, patience=patience, wants_json=wants_json):
+    if defer_to_subcommand(context, url=url, patience=patience, wants_json=wants_json):
         return 0
 
     async def work(client: Client) -> int:
-        found = await client.schedules()
-        rows = found if wants_json else [_row(schedule) for schedule in found]
-        print_table(rows, COLUMNS, least_first=LEAST_FIRST, wants_json=wants_json)
+        listed = await client.schedules()
+        rows = listed if wants_json else [_row(schedule) for schedule in listed]
+        print_table(rows, COLUMNS, drop_first=DROP_FIRST, wants_json=wants_json)
         return 0
 
     return with_client(url, patience, work)
@@ -119,14 +119,14 @@ def apply(
 
     Unlike `quorate apply`, this command records no owners.
     """
-    stated = load_schedules(modules)
-    if prune and not stated:
+    declared = load_schedules(modules)
+    if prune and not declared:
         raise ConfigurationError(
             f"no schedule is defined in {', '.join(modules)}: --prune would delete all schedules"
         )
 
     async def work(client: Client) -> int:
-        changes = _applied(client, stated, prune=prune, dry_run=dry_run)
+        changes = _apply_changes(client, declared, prune=prune, dry_run=dry_run)
         rows = [{"name": name, "change": change} async for name, change in changes]
         print_table(rows, ("name", "change"), wants_json=wants_json)
         return 0
@@ -134,18 +134,18 @@ def apply(
     return with_client(url, patience, work)
 
 
-async def _applied(
-    client: Client, stated: Mapping[str, Stated], *, prune: bool, dry_run: bool
+async def _apply_changes(
+    client: Client, declared: Mapping[str, Stated], *, prune: bool, dry_run: bool
 ) -> AsyncIterator[tuple[str, str]]:
     """Create, update or delete the schedules, and yield each name with the change that was made."""
-    for name, (task, options) in stated.items():
+    for name, (task, options) in declared.items():
         changed = await client.put_schedule(name, task, dry_run=dry_run, **options)
         yield name, "unchanged" if changed["change"] == "none" else changed["change"]
     if not prune:
         return
     for schedule in await client.schedules():
         name = schedule["name"]
-        if name not in stated:
+        if name not in declared:
             if not dry_run:
                 await client.delete_schedule(name)
             yield name, "deleted"

@@ -29,7 +29,7 @@ def shared_options(command: Callable[..., int]) -> Callable[..., int]:
     @option(
         "--monitor-meta",
         variable="QUORATE_MONITOR_META",
-        type=_Names(_check_member),
+        type=_Names(_check_meta_field),
         multiple=True,
         help="Fields of meta that the role monitor may see and search, such as order,document.",
     )
@@ -52,7 +52,7 @@ def shared_options(command: Callable[..., int]) -> Callable[..., int]:
     @wraps(command)
     def with_settings(**options: Any) -> int:
         name, *lists = map(options.pop, SharedSettings._fields)
-        shared = SharedSettings(name, *map(_joined, lists))
+        shared = SharedSettings(name, *map(_merge_names, lists))
         if shared.audit_reads_by and options["tokens_file"] is None:
             raise click.UsageError("--audit-reads-by needs --tokens-file, which names the readers")
         return command(shared=shared, **options)
@@ -80,21 +80,21 @@ class _Names(click.ParamType):  # type: ignore[type-arg]  # In Click 8.1, it is 
         return names
 
 
-def _joined(lists: Iterable[Iterable[str]]) -> tuple[str, ...]:
+def _merge_names(lists: Iterable[Iterable[str]]) -> tuple[str, ...]:
     """Merge the lists, and sort the names so that the nodes can compare their settings."""
     return tuple(sorted({name for names in lists for name in names}))
 
 
-def _cluster_name(written: str) -> str:
-    name = written.strip()
+def _cluster_name(text: str) -> str:
+    name = text.strip()
     if not 1 <= len(name) <= NAME_CHARACTERS_MAX or not name.isprintable():
         raise click.BadParameter(
-            f"must be 1 to {NAME_CHARACTERS_MAX} printable characters, not {written!r:.80}"
+            f"must be 1 to {NAME_CHARACTERS_MAX} printable characters, not {text!r:.80}"
         )
     return name
 
 
-def _check_member(name: str) -> None:
+def _check_meta_field(name: str) -> None:
     if "*" in name or "=" in name or name.startswith("meta."):
         raise click.BadParameter(f"list exact names, such as order,document, not {name!r:.80}")
 

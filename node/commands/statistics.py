@@ -18,10 +18,10 @@ from quorate.node.commands.repeats import Filter
 from quorate.runtime.terminal import echo
 
 FIGURES = ("completed", "failed", "failure_rate", "wait", "wait_p95", "run", "run_p95")
-LEAST_FIRST = ("wait_p95", "failed", "first_seen", "wait", "run_p95")
+DROP_FIRST = ("wait_p95", "failed", "first_seen", "wait", "run_p95")
 
 
-_selecting = combine(
+_selection_options = combine(
     click.argument("name", required=False),
     click.option(
         "--range",
@@ -35,7 +35,7 @@ _selecting = combine(
 
 
 @click.command()
-@_selecting
+@_selection_options
 @limit_options("types", default=100, most=PAGE_LIMIT)
 @client_command
 async def types(client: Client, *, name: str | None, wants_json: bool, **selection: Any) -> int:
@@ -45,8 +45,8 @@ async def types(client: Client, *, name: str | None, wants_json: bool, **selecti
     counts attempts, also those that were retried. `refused_starts` counts the runs whose data or
     saved steps were incompatible with the worker's code.
     """
-    answer = await client.type_statistics(name, **selection)
-    rows: Sequence[Row] = answer["types"]
+    reply = await client.type_statistics(name, **selection)
+    rows: Sequence[Row] = reply["types"]
     columns = ["type", *FIGURES]
     if name is not None and rows and not wants_json:
         newest, *older = rows[0]["versions"] or rows
@@ -54,53 +54,53 @@ async def types(client: Client, *, name: str | None, wants_json: bool, **selecti
         columns[:1] = "code_version", "first_seen"
     if any(row.get("change") for row in rows):
         columns.append("change")
-    _print(answer, rows, columns, wants_json=wants_json)
-    _note_others(answer, len(answer["types"]), selection["limit"])
+    _print(reply, rows, columns, wants_json=wants_json)
+    _note_others(reply, len(reply["types"]), selection["limit"])
     return 0
 
 
 @click.command("list", short_help="List the busiest, or show one. This is the default command.")
-@_selecting
+@_selection_options
 @limit_options("tenants", default=100, most=PAGE_LIMIT)
 @client_command
 async def tenants(client: Client, *, name: str | None, wants_json: bool, **selection: Any) -> int:
     """List the busiest tenants, or show the tenant NAME. `wait` and `run` are medians."""
-    answer = await client.tenant_statistics(name, **selection)
-    _print(answer, answer["tenants"], ("tenant", *FIGURES), wants_json=wants_json)
-    _note_others(answer, len(answer["tenants"]), selection["limit"])
+    reply = await client.tenant_statistics(name, **selection)
+    _print(reply, reply["tenants"], ("tenant", *FIGURES), wants_json=wants_json)
+    _note_others(reply, len(reply["tenants"]), selection["limit"])
     return 0
 
 
-def _print(answer: Row, rows: Sequence[Row], columns: Sequence[str], *, wants_json: bool) -> None:
+def _print(reply: Row, rows: Sequence[Row], columns: Sequence[str], *, wants_json: bool) -> None:
     if wants_json:
         print_table(rows, columns, wants_json=True)
     elif rows:
         if any(row.get("refused_starts") for row in rows):  # Nodes of 0.3 do not count them.
             columns = [*columns, "refused_starts"]
-        others = [{columns[0]: "(others)", **answer["other"]}] if answer["other"] else []
-        print_table(map(_in_words, [*rows, *others]), columns, least_first=LEAST_FIRST)
+        others = [{columns[0]: "(others)", **reply["other"]}] if reply["other"] else []
+        print_table(map(_format_row, [*rows, *others]), columns, drop_first=DROP_FIRST)
     else:
-        echo(f"no such tasks have run in the last {answer['range']}")
+        echo(f"no such tasks have run in the last {reply['range']}")
 
 
-def _note_others(answer: Row, shown: int, limit: int) -> None:
-    if answer["other"] and shown == limit:
-        note_more_groups(shown, otherwise="give a NAME, --queue or a shorter --range")
-    elif answer["other"]:
+def _note_others(reply: Row, count: int, limit: int) -> None:
+    if reply["other"] and count == limit:
+        note_more_groups(count, otherwise="give a NAME, --queue or a shorter --range")
+    elif reply["other"]:
         echo("quorate: there were more, but the cluster keeps only the busiest by name", err=True)
 
 
-def _in_words(row: Row) -> Row:
-    shown = {**row, "change": row.get("change") and _change(row["change"])}
+def _format_row(row: Row) -> Row:
+    cells = {**row, "change": row.get("change") and _format_change(row["change"])}
     if row["attempts"]:
-        shown["failure_rate"] = f"{row['failure_rate']:.1%}"
+        cells["failure_rate"] = f"{row['failure_rate']:.1%}"
         for name in ("wait", "run"):
-            shown[name] = _duration(row[name]["median_seconds"])
-            shown[f"{name}_p95"] = _duration(row[name]["p95_seconds"])
-    return shown
+            cells[name] = _format_duration(row[name]["median_seconds"])
+            cells[f"{name}_p95"] = _format_duration(row[name]["p95_seconds"])
+    return cells
 
 
-def _change(change: Row) -> str:
+def _format_change(change: Row) -> str:
     ratios = f"median x{change['run_median_ratio']:.2f}, p95 x{change['run_p95_ratio']:.2f}"
     verdicts = {
         "failing": f"fails more ({change['failure_rate_difference']:+.1%})",
@@ -111,7 +111,7 @@ def _change(change: Row) -> str:
     return f"{change['code_version'] or 'no version'}: {verdict}"
 
 
-def _duration(seconds: float) -> str:
+def _format_duration(seconds: float) -> str:
     for unit, length in (("h", 3600), ("min", 60), ("s", 1)):
         if seconds >= length:
             return f"{seconds / length:.1f} {unit}"

@@ -32,10 +32,10 @@ def key_options(command: Callable[..., int]) -> Callable[..., int]:
     """Add both options. The command gets `keep_keys`, which is None if neither was given."""
 
     @wraps(command)
-    def with_choice(*, keep_keys: bool, new_keys: bool, **given: Any) -> int:
+    def with_choice(*, keep_keys: bool, new_keys: bool, **options: Any) -> int:
         if keep_keys and new_keys:
             raise click.UsageError("--keep-keys cannot be combined with --new-keys")
-        return command(keep_keys=keep_keys if keep_keys or new_keys else None, **given)
+        return command(keep_keys=keep_keys if keep_keys or new_keys else None, **options)
 
     return _KEEP(_NEW(with_choice))
 

@@ -16,7 +16,7 @@ from quorate.node.commands.calls import (
     client_command,
     cluster_name,
     confirm,
-    hand_down,
+    defer_to_subcommand,
     with_client,
     yes_option,
 )
@@ -45,7 +45,7 @@ def store(context: click.Context, *, url: str, patience: float, wants_json: bool
 
     The commands for one key exit with 1 if the key is missing, or the value is not stored.
     """
-    if hand_down(context, url=url, patience=patience, wants_json=wants_json):
+    if defer_to_subcommand(context, url=url, patience=patience, wants_json=wants_json):
         return 0
 
     async def work(client: Client) -> int:
@@ -87,7 +87,7 @@ async def get(client: Client, *, bucket: str, key: str, wait: float, wants_json:
     """Print the value of KEY as JSON. With --json, print its version and options too."""
     entry = await client.bucket(bucket).get(key, wait=wait)
     if entry is None:
-        return _failed(f"there is no key {key} in {bucket}")
+        return _fail(f"there is no key {key} in {bucket}")
     echo(as_json(_fields(entry) if wants_json else entry.value))
     return 0
 
@@ -113,14 +113,14 @@ def put(
     value = json_value(data)
 
     async def work(client: Client) -> int:
-        written = await client.bucket(bucket).put(key, value, **options)
+        result = await client.bucket(bucket).put(key, value, **options)
         if wants_json:
-            fields = {"stored": written.stored, "version": written.version, "count": written.count}
+            fields = {"stored": result.stored, "version": result.version, "count": result.count}
             echo(as_json(fields))
-        elif written:
-            echo(str(written.version))
+        elif result:
+            echo(str(result.version))
         final = "is final, and " if options["if_version"] is None else ""
-        return 0 if written else _failed(f"not stored: {key} {final}has version {written.version}")
+        return 0 if result else _fail(f"not stored: {key} {final}has version {result.version}")
 
     return with_client(url, patience, work)
 
@@ -136,7 +136,7 @@ async def delete(
     """Delete KEY."""
     if not await client.bucket(bucket).delete(key, if_version=if_version):
         version = "" if if_version is None else f" with version {if_version}"
-        return _failed(f"there is no key {key}{version} in {bucket}")
+        return _fail(f"there is no key {key}{version} in {bucket}")
     print_row({"key": key, "change": "deleted"}, wants_json=wants_json)
     return 0
 
@@ -175,6 +175,6 @@ def _fields(entry: Entry) -> Object:
     return asdict(entry) | {"expires_at": expires}
 
 
-def _failed(message: str) -> int:
+def _fail(message: str) -> int:
     echo(f"quorate: {message}", err=True)
     return 1

@@ -23,7 +23,7 @@ from quorate.node.commands.options import client_options, json_value
 from quorate.node.commands.output import as_json
 from quorate.node.commands.records import Unreadable
 from quorate.node.commands.task_flags import chosen_options, task_flags
-from quorate.node.commands.waiting import finished, wait_options
+from quorate.node.commands.waiting import wait_for_end, wait_options
 from quorate.protocol import types
 from quorate.protocol.wire.saved_text import as_utf8
 from quorate.runtime.terminal import echo
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from quorate.node.commands.checked_tasks import Application
 
 
-class NotTaken(Exception):
+class BatchRefused(Exception):
     """Some tasks were rejected. The message gives the reason and their location in the file."""
 
 
@@ -160,7 +160,7 @@ def submit(
     )
 
 
-def _why_no_task(body: Object, task: Object) -> str:
+def _explain_duplicate(body: Object, task: Object) -> str:
     if "debounce" not in body:
         return "No new task was submitted, because this one already exists."
     if "data" not in task or "data_bytes" in task or "content_hidden" in task:
@@ -181,14 +181,14 @@ def _submit_one(
         except ValueError as error:  # The client itself refuses oversized values.
             raise click.ClickException(str(error)) from None
         if task.get("duplicate") and not wants_json:
-            echo(_why_no_task(body, task), err=True)
+            echo(_explain_duplicate(body, task), err=True)
         if not waits:
             echo(as_json(task) if wants_json else task["id"])
             return 0
-        task = await finished(client, task["id"], timeout=timeout)
+        task = await wait_for_end(client, task["id"], timeout=timeout)
         if "result_bytes" in task:
             task["result"] = await client.result(task["id"])
-        return _show_end(task, wants_json=wants_json)
+        return _print_outcome(task, wants_json=wants_json)
 
     return with_client(url, patience, work)
 
@@ -228,37 +228,39 @@ def _application(modules: tuple[str, ...]) -> Iterator[Application]:
         raise click.ClickException(f"{last} (no task was submitted)") from None
 
 
-def _submit_all(found: Iterator[Batch], url: str, patience: float, *, wants_json: bool) -> int:
+def _submit_all(
+    all_batches: Iterator[Batch], url: str, patience: float, *, wants_json: bool
+) -> int:
     async def work(client: Client) -> int:
-        taken = 0
+        count = 0
         try:
-            for batch in found:
-                task_ids = await _submitted(client, batch)
-                taken += len(task_ids)
+            for batch in all_batches:
+                task_ids = await _submit_batch(client, batch)
+                count += len(task_ids)
                 for task_id in task_ids:
                     echo(as_json({"task_id": task_id}) if wants_json else task_id)
-        except (NotTaken, Unreadable) as error:
+        except (BatchRefused, Unreadable) as error:
             raise click.ClickException(
-                f"{error} ({taken} tasks before it were submitted)"
+                f"{error} ({count} tasks before it were submitted)"
             ) from None
         return 0
 
     return with_client(url, patience, work)
 
 
-async def _submitted(client: Client, batch: Batch) -> list[str]:
+async def _submit_batch(client: Client, batch: Batch) -> list[str]:
     """Submit the batch and return the ids of its tasks.
 
     Raises:
         NotTaken: none of its tasks was accepted.
     """
     try:
-        answer = await client.call("submit_batch", {"tasks": batch.tasks})
+        reply = await client.call("submit_batch", {"tasks": batch.tasks})
     except InvalidRequest as error:
-        raise NotTaken("; ".join(_mistakes(batch, error))) from None
+        raise BatchRefused("; ".join(_mistakes(batch, error))) from None
     except (RequestRefused, ValueError) as error:  # The client itself refuses oversized values.
-        raise NotTaken(f"{_places(batch)}: {error}") from None
-    task_ids: list[str] = answer["task_ids"]
+        raise BatchRefused(f"{_places(batch)}: {error}") from None
+    task_ids: list[str] = reply["task_ids"]
     return task_ids
 
 
@@ -275,7 +277,7 @@ def _mistakes(batch: Batch, error: InvalidRequest) -> Iterator[str]:
         yield f"{place}: {field.removeprefix('.')} {mistake['message']}"
 
 
-def _show_end(task: types.Task, *, wants_json: bool) -> int:
+def _print_outcome(task: types.Task, *, wants_json: bool) -> int:
     is_completed = task["status"] == "completed"
     for text in () if wants_json else task.get("warnings", ()):
         echo(f"quorate: warning: {text}", err=True)

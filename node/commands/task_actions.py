@@ -19,11 +19,11 @@ from quorate.node.commands.calls import (
     check_strict,
     cluster_name,
     confirm,
+    follow_operation,
     is_terminal,
     number_of_tasks,
-    operated,
     over_option,
-    paced,
+    pace_arguments,
     strict_option,
     wait_option,
     with_client,
@@ -32,7 +32,7 @@ from quorate.node.commands.calls import (
 from quorate.node.commands.filters import filter_options
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import Row, as_json
-from quorate.node.commands.retry_notices import Previewer, tell_of_retry, warn_of_workflows
+from quorate.node.commands.retry_notices import Previewer, report_retry, warn_of_workflows
 from quorate.node.commands.step_keys import ask_to_keep_keys, choose_keys, key_options
 from quorate.protocol import types
 from quorate.runtime.terminal import echo
@@ -66,7 +66,10 @@ _RETRY = _Action("retry", "retried", Client.retry, Client.retry_tasks)
 _RUN_NOW = _Action("run_now", "made due", Client.run_now, Client.run_tasks_now)
 _WAKE = _Action("wake", "woken", Client.wake, Client.wake_tasks)
 _DELETE = _Action(
-    "delete", "deleted", lambda client, id_: removed(id_, client.delete_task), Client.delete_tasks
+    "delete",
+    "deleted",
+    lambda client, id_: delete_and_report(id_, client.delete_task),
+    Client.delete_tasks,
 )
 
 
@@ -83,15 +86,15 @@ _DELETE = _Action(
 @yes_option
 @wait_option
 @client_options
-def cancel(*, force: bool, **given: Any) -> int:
+def cancel(*, force: bool, **options: Any) -> int:
     """Cancel the tasks with the given IDs, or all unfinished tasks that match the filters.
 
     If a task is running, its worker stops it. A task with steps first cancels its children, and may
     then undo its work.
     """
-    if force and not given["task_ids"]:
+    if force and not options["task_ids"]:
         raise click.UsageError("--force requires IDs")
-    return _run(_CANCEL._replace(one=partial(Client.cancel, force=force)), **given)
+    return _run(_CANCEL._replace(one=partial(Client.cancel, force=force)), **options)
 
 
 @click.command(short_help="Retry failed, cancelled or expired tasks.")
@@ -143,7 +146,7 @@ def retry(
     keep_keys: bool | None,
     children: bool,
     alone: bool,
-    **given: Any,
+    **options: Any,
 ) -> int:
     """Run the tasks with the given IDs again, or all failed tasks that match the filters.
 
@@ -156,32 +159,32 @@ def retry(
     A retry does not bring back the dependants that the task's failure has cancelled.
     `quorate resume` names them.
     """
-    if from_step is not None and not given["task_ids"]:
+    if from_step is not None and not options["task_ids"]:
         raise click.UsageError("--from requires IDs")
     if signals is not None and from_step is None:
         raise click.UsageError("--signals requires --from")
-    if anew and len(given["task_ids"]) != 1:
+    if anew and len(options["task_ids"]) != 1:
         raise click.UsageError("--anew requires one ID")
     if keep_keys and from_step is not None:
         raise click.UsageError("--keep-keys cannot be combined with --from, which gives new keys")
-    if alone and not (given["task_ids"] or children or "parent" in given["filters"]):
+    if alone and not (options["task_ids"] or children or "parent" in options["filters"]):
         raise click.UsageError("--alone requires IDs, --parent or --children")
-    if not given["task_ids"] and (given["filters"] or given["all"]):
+    if not options["task_ids"] and (options["filters"] or options["all"]):
         flags = {"children": children or None, "alone": alone or None, "keep_keys": keep_keys}
-        given["filters"] |= without_none(flags)
-    preview = Previewer(from_step, anew, alone, keep_keys, given["wants_json"])
-    asks = not given["yes"] and is_terminal()
+        options["filters"] |= without_none(flags)
+    preview = Previewer(from_step, anew, alone, keep_keys, options["wants_json"])
+    asks = not options["yes"] and is_terminal()
 
     async def one(client: Client, task_id: str) -> types.RetriedTask:
         choice = signals or (await _ask_about_signals(client, task_id, from_step))
         keeps = await preview.announce(client, task_id, asks=asks)
         options: Any = {"anew": anew, "keep_keys": keeps, "alone": alone}
         task = await client.retry(task_id, from_step=from_step, signals=choice or "keep", **options)
-        tell_of_retry(task, has_chosen=choice is not None)
+        report_retry(task, has_chosen=choice is not None)
         return task
 
-    given["yes"] = bool(given["task_ids"]) or not asks  # With ids, `one` asks for each task.
-    return _run(_RETRY._replace(one=one, dry=preview.show), **given)
+    options["yes"] = bool(options["task_ids"]) or not asks  # With ids, `one` asks for each task.
+    return _run(_RETRY._replace(one=one, dry=preview.show), **options)
 
 
 async def _ask_about_signals(client: Client, task_id: str, step: str | None) -> SignalChoice | None:
@@ -208,13 +211,13 @@ async def _ask_about_signals(client: Client, task_id: str, step: str | None) -> 
 @dry_run_option
 @wait_option
 @client_options
-def run_now(**given: Any) -> int:
+def run_now(**options: Any) -> int:
     """Start the next attempt of the retrying tasks with the given IDs, or that match the filters.
 
     Use this when you have fixed the cause of their errors. It also ends the backoff of a
     workflow's steps. The attempt counts as usual, and still needs a worker and its limits.
     """
-    return _run(_RUN_NOW, yes=True, **given)
+    return _run(_RUN_NOW, yes=True, **options)
 
 
 @click.command(short_help="Let blocked workflows replay.")
@@ -224,13 +227,13 @@ def run_now(**given: Any) -> int:
 @dry_run_option
 @wait_option
 @client_options
-def wake(**given: Any) -> int:
+def wake(**options: Any) -> int:
     """Let the workflows with the given IDs replay, or all blocked ones that match the filters.
 
     Use this after a deployment that has changed what they wait for. Wait until the old workers have
     stopped. A workflow whose wait is the same blocks again.
     """
-    return _run(_WAKE, yes=True, **given)
+    return _run(_WAKE, yes=True, **options)
 
 
 @click.command(short_help="Delete tasks permanently.")
@@ -243,15 +246,15 @@ def wake(**given: Any) -> int:
 @wait_option
 @strict_option
 @client_options
-def delete(*, damaged: bool, **given: Any) -> int:
+def delete(*, damaged: bool, **options: Any) -> int:
     """Permanently delete tasks by their IDs or by filters, except running ones.
 
     Deleting a workflow also deletes its descendants. The command says how many matching tasks it
     has skipped.
     """
     if damaged:
-        given["filters"]["damaged"] = True
-    return _run(_DELETE, **given)
+        options["filters"]["damaged"] = True
+    return _run(_DELETE, **options)
 
 
 def _run(
@@ -274,7 +277,7 @@ def _run(
         filters = {**filters, "all": True}
     if bool(task_ids) == bool(filters):
         raise click.UsageError("give either IDs, or filters or --all")
-    pace = paced(over, task_ids)
+    pace = pace_arguments(over, task_ids)
     previewed_max = 0 if action in (_WAKE, _RUN_NOW) else _PREVIEWED_MAX
     if dry_run and len(task_ids) > previewed_max:
         most = f", or up to {previewed_max} IDs" if previewed_max else ""
@@ -284,14 +287,16 @@ def _run(
         if task_ids and not dry_run:
             if not yes:
                 await confirm_children(client, action.name, task_ids)
-            return await each(task_ids, partial(action.one, client), wants_json=wants_json)
+            return await apply_to_tasks(
+                task_ids, partial(action.one, client), wants_json=wants_json
+            )
         skips = await _prepare(client, action, filters, asks=not (yes or dry_run))
         if skips is not None:
             return int(skips and is_strict)
         if dry_run:
-            return await _dry(client, action, task_ids, filters, wants_json=wants_json)
+            return await _dry_run(client, action, task_ids, filters, wants_json=wants_json)
         operation_id = await action.many(client, **filters, **pace)
-        return await operated(
+        return await follow_operation(
             client,
             operation_id,
             action.done,
@@ -319,16 +324,16 @@ async def _prepare(client: Client, action: _Action, filters: Any, *, asks: bool)
     return skips
 
 
-async def _dry(
+async def _dry_run(
     client: Client, action: _Action, task_ids: tuple[str, ...], filters: Any, *, wants_json: bool
 ) -> int:
     if task_ids and action.dry is not None:
         return await action.dry(client, task_ids)
-    found = await client.preview(action.name, *task_ids, **filters)
+    preview = await client.preview(action.name, *task_ids, **filters)
     if action is _DELETE and not task_ids:
         await _warn_of_running(client, filters)
-    what, notes = _in_words(found)
-    echo(as_json(found) if wants_json else f"{what} would be {action.done}{notes}")
+    what, notes = _summarize(preview)
+    echo(as_json(preview) if wants_json else f"{what} would be {action.done}{notes}")
     return 0
 
 
@@ -338,29 +343,31 @@ async def _ask(client: Client, action: _Action, filters: Any) -> bool | None:
     If it would change no task, return whether it would skip any. The user's choice of step keys is
     added to *filters*.
     """
-    found = await client.preview(action.name, **filters)
+    preview = await client.preview(action.name, **filters)
     skips = action is _DELETE and await _warn_of_running(client, filters)
-    if found["matching"] == 0:
-        _, notes = _in_words(found)
+    if preview["matching"] == 0:
+        _, notes = _summarize(preview)
         echo(f"no task can be {action.done}{notes}", err=True)
-        return skips or "reach" in found
+        return skips or "reach" in preview
     is_broad = cause_of(filters.get("error")).variant != NO_VARIANT
-    if action.name != "retry" or "reach" in found or is_broad:
-        confirm(_question(action.name, found), cluster=await cluster_name(client))
-        if action.name == "retry" and "reach" in found and "keep_keys" not in filters:
+    if action.name != "retry" or "reach" in preview or is_broad:
+        confirm(_question(action.name, preview), cluster=await cluster_name(client))
+        if action.name == "retry" and "reach" in preview and "keep_keys" not in filters:
             filters["keep_keys"] = ask_to_keep_keys()
     return None
 
 
-def _in_words(found: types.Matching) -> tuple[str, str]:
+def _summarize(preview: types.Matching) -> tuple[str, str]:
     """The tasks that an action reaches, and the remarks that follow them."""
-    summary = found["reach"]["summary"] if "reach" in found else number_of_tasks(found["matching"])
+    summary = (
+        preview["reach"]["summary"] if "reach" in preview else number_of_tasks(preview["matching"])
+    )
     what, semicolon, notes = summary.partition(";")
     return what, semicolon + notes
 
 
-def _question(action: ActionName, found: types.Matching) -> str:
-    what, notes = _in_words(found)
+def _question(action: ActionName, preview: types.Matching) -> str:
+    what, notes = _summarize(preview)
     remark = f" ({notes[2:]})" if notes else ""  # The notes begin with "; ".
     return f"{action.capitalize()} {what}{remark}?"
 
@@ -371,14 +378,16 @@ async def confirm_children(client: Client, action: ActionName, task_ids: tuple[s
         return
     for start in range(0, len(task_ids), _PREVIEWED_MAX):
         try:
-            found = await client.preview(action, *task_ids[start : start + _PREVIEWED_MAX])
+            preview = await client.preview(action, *task_ids[start : start + _PREVIEWED_MAX])
         except RequestRefused:  # The action reports the reason, unless the node is only too old.
             return
-        if "reach" in found:
-            confirm(_question(action, found), cluster=await cluster_name(client))
+        if "reach" in preview:
+            confirm(_question(action, preview), cluster=await cluster_name(client))
 
 
-async def removed(task_id: str, delete: Callable[[str], Awaitable[types.Reach | None]]) -> Row:
+async def delete_and_report(
+    task_id: str, delete: Callable[[str], Awaitable[types.Reach | None]]
+) -> Row:
     """Delete a task, and print what else was deleted with it."""
     reach = await delete(task_id)
     if reach is None:
@@ -399,11 +408,11 @@ async def _warn_of_ended(client: Client, filters: Any) -> None:
     """Warn if a bulk cancel skips ended tasks that are likely to run again."""
     with suppress(RequestRefused):  # The token may lack the role `read`.
         if task := await _first_match(client, filters, status="failed"):
-            told = f"failed tasks match, and are not cancelled. One is {task['id']}"
+            message = f"failed tasks match, and are not cancelled. One is {task['id']}"
             advice = advice_for_failed(task.get("parent"))
             if task.get("step_counts") and not task.get("parent"):
                 advice = f"It may have steps to undo: `quorate cancel {task['id']}` says how"
-            echo(f"quorate: {told}. {advice}", err=True)
+            echo(f"quorate: {message}. {advice}", err=True)
         if task := await _first_match(client, filters, status="cancelled", error=DORMANT):
             echo(
                 f"quorate: children from a backup match, such as {task['id']}. They go on when"
@@ -413,38 +422,38 @@ async def _warn_of_ended(client: Client, filters: Any) -> None:
             )
 
 
-async def _first_match(client: Client, filters: Any, **further: Any) -> types.Task | None:
-    """A task that matches the *further* filters too, unless the user has given one of those."""
-    if filters.keys() & {*further, "damaged"}:
+async def _first_match(client: Client, filters: Any, **extra: Any) -> types.Task | None:
+    """A task that matches the *extra* filters too, unless the user has given one of those."""
+    if filters.keys() & {*extra, "damaged"}:
         return None
-    wanted = {name: value for name, value in filters.items() if name != "all"}
-    async with aclosing(client.tasks(**wanted, **further)) as found:
-        return await anext(found, None)
+    query = {name: value for name, value in filters.items() if name != "all"}
+    async with aclosing(client.tasks(**query, **extra)) as tasks:
+        return await anext(tasks, None)
 
 
-async def each(
+async def apply_to_tasks(
     task_ids: tuple[str, ...],
-    do: Callable[[str], Awaitable[Row]],
+    action: Callable[[str], Awaitable[Row]],
     *,
     wants_json: bool,
     is_quiet: bool = False,
 ) -> int:
-    """Call *do* for each task and print its new status; return 1 if any call was refused."""
+    """Call *action* for each task and print its new status; return 1 if any call was refused."""
     status = 0
     for task_id in task_ids:
         try:
-            told = await do(task_id)
+            task = await action(task_id)
         except RequestRefused as error:
             echo(f"quorate: {error}", err=True)
             status = 1
             continue
         if is_quiet:
             continue
-        echo(as_json(told) if wants_json else f"{task_id}  {told['status']}")
-        if spared := ", ".join(told.get("spared", ())):
+        echo(as_json(task) if wants_json else f"{task_id}  {task['status']}")
+        if spared := ", ".join(task.get("spared", ())):
             advice = f"`quorate cancel --force {task_id}` stops them"
             echo(f"quorate: these compensations go on: {spared}; {advice}", err=True)
-        elif told.get("step_counts") and told["cancel_requested"] and not told["finished_at"]:
+        elif task.get("step_counts") and task["cancel_requested"] and not task["finished_at"]:
             advice = "`quorate cancel --force` ends it now"
             effect = "its handler decides what is undone, which may be nothing"
             echo(f"quorate: {task_id} is being cancelled: {effect}; {advice}", err=True)

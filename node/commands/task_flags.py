@@ -17,10 +17,10 @@ from quorate.protocol.validation.task_options import OF_USERS, OPTIONS, Option
 Schema = Mapping[str, Any]
 
 
-def _notification(written: str) -> dict[str, Any]:
-    type_, has_statuses, statuses = written.rpartition("=")
+def _notification(text: str) -> dict[str, Any]:
+    type_, has_statuses, statuses = text.rpartition("=")
     if not has_statuses:
-        return {"type": written}
+        return {"type": text}
     return {"type": type_, "on": statuses.replace(",", " ").split()}
 
 
@@ -113,7 +113,7 @@ def _settings(schema: Schema) -> dict[str, Any]:
             return {"type": _type_of(schema["items"]), "multiple": True}
         case "object":
             names = "|".join(schema.get("properties", ["NAME"]))
-            return {"type": _Member(schema), "multiple": True, "metavar": f"{names}=VALUE"}
+            return {"type": _Field(schema), "multiple": True, "metavar": f"{names}=VALUE"}
         case "boolean":
             return {"is_flag": True, "default": None}
     return {"type": _type_of(schema)}
@@ -132,16 +132,16 @@ def _type_of(schema: Schema) -> Any:
     return click.STRING
 
 
-def _word_or_number(written: str) -> str | float:
-    if not written[:1].isdecimal():
-        return written
+def _word_or_number(text: str) -> str | float:
+    if not text[:1].isdecimal():
+        return text
     try:
-        return float(written)
+        return float(text)
     except ValueError:
-        raise click.BadParameter(f"{written} is not a number") from None
+        raise click.BadParameter(f"{text} is not a number") from None
 
 
-class _Member(click.types.StringParamType):
+class _Field(click.types.StringParamType):
     """One field of an option whose value is an object, written as NAME=VALUE."""
 
     name = "member"
@@ -150,11 +150,11 @@ class _Member(click.types.StringParamType):
         self._schema = schema
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        name, is_pair, written = value.partition("=")
+        name, is_pair, text = value.partition("=")
         if not is_pair:
             self.fail(f"{value!r} is not NAME=VALUE", param, ctx)
-        known = self._schema.get("properties", {})
-        schema = known.get(name) or self._schema["additionalProperties"]
+        properties = self._schema.get("properties", {})
+        schema = properties.get(name) or self._schema["additionalProperties"]
         if not schema:
-            self.fail(f"{name!r} is not one of {', '.join(known)}", param, ctx)
-        return name, _type_of(schema)(written, param, ctx)
+            self.fail(f"{name!r} is not one of {', '.join(properties)}", param, ctx)
+        return name, _type_of(schema)(text, param, ctx)

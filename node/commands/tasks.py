@@ -19,7 +19,7 @@ from quorate.client.errors import InvalidRequest, RequestRefused
 from quorate.node.checking.exports import write_export
 from quorate.node.checking.saved_tasks import read_task
 from quorate.node.commands.calls import with_client
-from quorate.node.commands.events import when
+from quorate.node.commands.events import event_time
 from quorate.node.commands.filters import (
     IF_COMPENSATED,
     advised_resume,
@@ -29,15 +29,15 @@ from quorate.node.commands.filters import (
 from quorate.node.commands.listings import limit_options, note_more_groups, print_pages
 from quorate.node.commands.options import FILE, client_options
 from quorate.node.commands.output import Row, abridged, as_json, as_value, print_object, print_table
-from quorate.node.commands.waiting import finished, wait_options
+from quorate.node.commands.waiting import wait_for_end, wait_options
 from quorate.node.commands.workflows import print_steps, print_tree
 from quorate.protocol import types
 from quorate.runtime.terminal import echo, echo_text, escaped_line
 
 COLUMNS = ("id", "type", "queue", "priority", "status", "attempts", "created_at", "error")
-LEAST_FIRST = ("error", "attempts", "queue", "priority", "created_at")
+DROP_FIRST = ("error", "attempts", "queue", "priority", "created_at")
 FAILURE_COLUMNS = ("count", "type", "error", "first_at", "last_at", "last_task_id")
-FAILURE_LEAST_FIRST = ("first_at", "last_task_id")
+FAILURE_DROP_FIRST = ("first_at", "last_task_id")
 # The fields with a user's values, each with the option that prints it in full.
 _VALUES = {"data": "--data", "result": "--result"}
 _VALUES |= dict.fromkeys(("progress", "last_progress", "checkpoint"), "--json")
@@ -85,7 +85,7 @@ def show_task(
 
     async def work(client: Client) -> int:
         if waits or wait_timeout is not None:
-            task = await finished(client, task_id, timeout=wait_timeout)
+            task = await wait_for_end(client, task_id, timeout=wait_timeout)
         else:
             task = await client.task(task_id)
         if export_file is None:
@@ -131,9 +131,9 @@ async def _show(
 def _print_events(timeline: types.Timeline, *, wants_json: bool) -> None:
     events: list[Row] = [*timeline["events"]]
     if not wants_json:
-        events = [{"by": None, **each, "date": when(each)} for each in events]
-    least = ("lease_token", "worker_id", "error")
-    print_table(events, EVENT_COLUMNS, least_first=least, wants_json=wants_json)
+        events = [{"by": None, **event, "date": event_time(event)} for event in events]
+    drop_first = ("lease_token", "worker_id", "error")
+    print_table(events, EVENT_COLUMNS, drop_first=drop_first, wants_json=wants_json)
     if dropped := timeline.get("dropped"):
         echo(f"quorate: events after the first that are no longer kept: {dropped:,}", err=True)
 
@@ -207,7 +207,7 @@ def list_tasks(
             "tasks",
             limit=limit,
             columns=COLUMNS,
-            least_first=LEAST_FIRST,
+            drop_first=DROP_FIRST,
             wants_json=wants_json,
         )
         return 0
@@ -236,18 +236,18 @@ def list_failures(
         body = {"limit": limit, **as_parameters(filters)}
         if of_children:
             body["children"] = True
-        answer = await client.call("failures", body, answer_seconds=SEARCH_SECONDS)
-        rows = answer["failures"]
+        reply = await client.call("failures", body, answer_seconds=SEARCH_SECONDS)
+        rows = reply["failures"]
         if of_children and not children:
             if not rows:
                 return
             echo("", "Children of workflows:")
-        print_table(rows, FAILURE_COLUMNS, least_first=FAILURE_LEAST_FIRST, wants_json=wants_json)
-        if answer["others"]:
+        print_table(rows, FAILURE_COLUMNS, drop_first=FAILURE_DROP_FIRST, wants_json=wants_json)
+        if reply["others"]:
             command = "tasks --status failed" if of_children else "dlq"
             rest = f"add a filter, or list the tasks with `quorate {command} --all`"
-            note_more_groups(len(rows), tasks=answer["others"], otherwise=rest)
-        types_seen.update(each["type"] for each in rows)
+            note_more_groups(len(rows), tasks=reply["others"], otherwise=rest)
+        types_seen.update(row["type"] for row in rows)
 
     async def work(client: Client) -> int:
         await show(client, of_children=children)

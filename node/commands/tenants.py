@@ -9,7 +9,7 @@ import click
 from quorate.client.client import Client
 from quorate.node.commands import statistics
 from quorate.node.commands.calls import (
-    PAUSE_SECONDS,
+    POLL_SECONDS,
     cluster_name,
     confirm,
     number_of_tasks,
@@ -39,8 +39,8 @@ class _ListingByDefault(click.Group):
     """A group that runs `list` if no subcommand is given. Unlike `ListGroup`, it passes a name."""
 
     def parse_args(self, context: click.Context, arguments: list[str]) -> list[str]:
-        is_own = bool(arguments) and arguments[0] in (*self.commands, *context.help_option_names)
-        return super().parse_args(context, arguments if is_own else ["list", *arguments])
+        is_known = bool(arguments) and arguments[0] in (*self.commands, *context.help_option_names)
+        return super().parse_args(context, arguments if is_known else ["list", *arguments])
 
 
 @click.group(cls=_ListingByDefault, commands={"list": statistics.tenants})
@@ -80,7 +80,7 @@ def erase(*, name: str, yes: bool, waits: bool, url: str, patience: float, wants
         echo_text(as_json(erasure) if wants_json else _report(erasure))
         if not erasure["deleted"]:
             echo(f"quorate: no task had the tenant {name!r}. Is the name right?", err=True)
-        return int(erasure["stage"] != "finished" or any(each["kept"] for each in erasure["nodes"]))
+        return int(erasure["stage"] != "finished" or any(node["kept"] for node in erasure["nodes"]))
 
     return with_client(url, patience, work)
 
@@ -88,22 +88,22 @@ def erase(*, name: str, yes: bool, waits: bool, url: str, patience: float, wants
 async def _follow(client: Client, operation_id: str, patience: float) -> types.Erasure:
     """Wait for the erasure. Give up if all remaining nodes have problems for *patience* seconds."""
     loop = asyncio.get_running_loop()
-    told = ""
+    last_message = ""
     deadline = loop.time() + patience
     while (erasure := await client.erasure(operation_id))["stage"] in _STAGES:
-        left = [each for each in erasure["nodes"] if not each["erased"]]
-        if not left or not all(each["problem"] for each in left):
+        remaining = [node for node in erasure["nodes"] if not node["erased"]]
+        if not remaining or not all(node["problem"] for node in remaining):
             deadline = loop.time() + patience
         elif loop.time() >= deadline:
             break
-        doing = _STAGES[erasure["stage"]]
-        awaited = [each["id"] for each in left] or erasure["workers"]
+        message = _STAGES[erasure["stage"]]
+        awaited = [node["id"] for node in remaining] or erasure["workers"]
         if awaited and erasure["stage"] != "tasks":
-            doing += f": {', '.join(awaited)}"
-        if doing != told:
-            echo(doing, err=True)
-            told = doing
-        await asyncio.sleep(PAUSE_SECONDS)
+            message += f": {', '.join(awaited)}"
+        if message != last_message:
+            echo(message, err=True)
+            last_message = message
+        await asyncio.sleep(POLL_SECONDS)
     return erasure
 
 

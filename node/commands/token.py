@@ -13,10 +13,10 @@ from quorate.protocol.wire.ids import wall_ms
 from quorate.runtime.terminal import echo_text
 
 
-def _grant(written: str) -> tuple[list[str], list[str]]:
-    roles, _, patterns = written.partition("=")
+def _grant(text: str) -> tuple[list[str], list[str]]:
+    roles, _, patterns = text.partition("=")
     if not roles or not patterns:
-        raise click.BadParameter(f"{written!r} is not roles and queues, such as submit=billing.*")
+        raise click.BadParameter(f"{text!r} is not roles and queues, such as submit=billing.*")
     return roles.split(","), patterns.split(",")
 
 

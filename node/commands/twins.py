@@ -51,18 +51,20 @@ class Twins:
 
     async def find(self, tasks: list[Task]) -> None:
         """Add the twins of *tasks* to `ids`."""
-        await self._send([*self._unique(tasks), *self._idempotent(tasks)], is_dry_run=True)
+        await self._send(
+            [*self._unique_keys(tasks), *self._idempotency_keys(tasks)], is_dry_run=True
+        )
         for task in tasks:
             if task.spec.schedule is not None and not task.spec.is_child:
                 await self._find_occurrence(task, task.spec.schedule)
 
     async def copy_keys(self, tasks: list[Task]) -> None:
         """Reserve the idempotency keys for *tasks*. This too adds to `ids`."""
-        await self._send(self._idempotent(tasks))
+        await self._send(self._idempotency_keys(tasks))
 
     async def copy_unique(self, tasks: list[Task]) -> None:
         """Make *tasks* unique again, after their submission."""
-        await self._send(self._unique(tasks))
+        await self._send(self._unique_keys(tasks))
 
     async def copy_keys_of_removed(self, queues: Iterable[str], *, is_dry_run: bool) -> list[str]:
         """Copy the keys that have outlived their tasks in the backup. Return the twins' ids."""
@@ -83,30 +85,30 @@ class Twins:
 
     async def _send(self, keys: Iterable[SavedKey], *, is_dry_run: bool = False) -> None:
         rest = iter(keys)
-        while some := list(islice(rest, RECORDS_MAX)):
+        while batch := list(islice(rest, RECORDS_MAX)):
             if not self._takes_keys:
                 self.has_ignored_keys = True
                 return
-            body = {"keys": msgspec.msgpack.encode(some), "dry_run": is_dry_run}
+            body = {"keys": msgspec.msgpack.encode(batch), "dry_run": is_dry_run}
             owners = (await self._client.call("copy_keys", body))["task_ids"]
-            for key, owner in zip(some, owners, strict=True):
-                self._note(key.task_id, owner)
+            for key, owner in zip(batch, owners, strict=True):
+                self._record_twin(key.task_id, owner)
                 if owner == key.task_id:
                     self.remembered.add(owner)
 
-    def _note(self, task_id: str, other: str | None) -> None:
+    def _record_twin(self, task_id: str, other: str | None) -> None:
         """Record *other* as the twin of *task_id*, unless the backup has both tasks."""
         if other and self._state.answer(lookups.read_task, other, {}) is None:
             self.ids[task_id] = other
 
     async def _find_occurrence(self, task: Task, name: str) -> None:
         if name not in self._occurrences:
-            listed = self._client.tasks(schedule=name)
-            self._occurrences[name] = {each["run_at"]: each["id"] async for each in listed}
+            runs = self._client.tasks(schedule=name)
+            self._occurrences[name] = {run["run_at"]: run["id"] async for run in runs}
         time = format_ms(calendar.run_date_ms(self._state, task) or 0)
-        self._note(task.id, self._occurrences[name].get(time))
+        self._record_twin(task.id, self._occurrences[name].get(time))
 
-    def _idempotent(self, tasks: list[Task]) -> Iterator[SavedKey]:
+    def _idempotency_keys(self, tasks: list[Task]) -> Iterator[SavedKey]:
         for task in tasks:
             for key in self._keys.get(task.id, ()):
                 if task.status not in SETTLED or self._is_current(key):
@@ -118,7 +120,7 @@ class Twins:
     def _left_ms(self, until_ms: int) -> int:
         return max(0, calendar.date_ms(self._state, until_ms) - wall_ms())
 
-    def _unique(self, tasks: list[Task]) -> Iterator[SavedKey]:
+    def _unique_keys(self, tasks: list[Task]) -> Iterator[SavedKey]:
         """Yield the `unique` keys of *tasks* that would still block an equal task."""
         for task in tasks:
             unique, spec = (task.extras or NO_EXTRAS).unique, task.spec

@@ -31,7 +31,7 @@ def wait_options(*, help: str) -> Callable[[F], F]:  # noqa: A002 - As in `click
     return combine(waits, timeout)
 
 
-async def finished(client: Client, task_id: str, *, timeout: float | None) -> types.Task:  # noqa: ASYNC109 - On timeout, it reports why the task has not ended.
+async def wait_for_end(client: Client, task_id: str, *, timeout: float | None) -> types.Task:  # noqa: ASYNC109 - On timeout, it reports why the task has not ended.
     """Wait for the task to end and return it.
 
     Raises:
@@ -48,10 +48,10 @@ async def finished(client: Client, task_id: str, *, timeout: float | None) -> ty
                 task = await client.task(task_id, wait=min(wait, left))
                 if task["status"] in FINAL:
                     return task
-                known, reason = reason, await _reason(client, task)
+                previous, reason = reason, await _reason(client, task)
                 if left <= wait:
                     break
-                if reason != known:
+                if reason != previous:
                     echo(f"quorate: {reason}; still waiting for task {task_id}", err=True)
                 wait = NEXT_SECONDS
     raise click.ClickException(f"task {task_id} has not ended after {timeout} seconds: {reason}")
@@ -61,7 +61,7 @@ async def _reason(client: Client, task: types.Task) -> str:
     """Return why the task has not ended."""
     match task["status"], task["waiting_for"]:
         case "pending", "worker":
-            return _unserved(task)
+            return _describe_unserved(task)
         case (
             "pending",
             "key" | "earlier_run" | "queue" | "tenant" | "rate" | "free_worker" | "batch",
@@ -86,9 +86,9 @@ async def _reason(client: Client, task: types.Task) -> str:
             return f"the task is {status}"
 
 
-def _unserved(task: types.Task) -> str:
+def _describe_unserved(task: types.Task) -> str:
     """Return a message saying that no connected worker serves the task's type, queue and tags."""
-    wanted = f"type {task['type']!r} from queue {task['queue']!r}"
+    work = f"type {task['type']!r} from queue {task['queue']!r}"
     tags = f" with {', '.join(task['requires'])}" if task["requires"] else ""
-    able = " that can run steps" if task.get("step_counts") and task["deliveries"] else ""
-    return f"no connected worker{able} serves {wanted}{tags}"
+    qualifier = " that can run steps" if task.get("step_counts") and task["deliveries"] else ""
+    return f"no connected worker{qualifier} serves {work}{tags}"

@@ -42,9 +42,9 @@ async def send(client: Client, state: State, root: Task) -> None:
         try:
             command = replace(
                 part,
-                tasks=tuple([await _with_data(uploads, each) for each in part.tasks]),
-                runs=tuple([await _with_result(uploads, each) for each in part.runs]),
-                steps=tuple([await _with_result(uploads, each) for each in part.steps]),
+                tasks=tuple([await _with_data(uploads, task) for task in part.tasks]),
+                runs=tuple([await _with_result(uploads, run) for run in part.runs]),
+                steps=tuple([await _with_result(uploads, step) for step in part.steps]),
             )
             await client.call("resubmit", {"id": root.id, "part": codec.pack_command(command)})
         finally:

@@ -241,7 +241,7 @@ def worker(
         adopt_cluster(parse_urls(settings.urls), {})  # The credentials are in the environment.
     process_exit = ProcessExit()
     if programs:
-        handlers = _beside_programs(programs, modules, settings.queues)
+        handlers = _load_with_programs(programs, modules, settings.queues)
     else:
         handlers = _load(modules, settings.queues)
     surroundings = surroundings_in(modules, handlers.values(), queues=settings.queues)
@@ -256,7 +256,11 @@ def worker(
 
 def _load(modules: Sequence[str], queues: Sequence[str] | None) -> dict[str, Handler[..., Any]]:
     """Import the handlers to serve, and warn about other handlers that the import has defined."""
-    overlooked = [e for e in load_overlooked(modules) if queues is None or queue_of(e) in queues]
+    overlooked = [
+        handler
+        for handler in load_overlooked(modules)
+        if queues is None or queue_of(handler) in queues
+    ]
     caveat = "unless other workers serve them, "  # They may be the stubs of a TypeScript worker.
     warn_of_overlooked("this worker does not serve", overlooked, modules, caveat=caveat)
     handlers = load_handlers(modules or (BUILT_IN,))
@@ -265,7 +269,7 @@ def _load(modules: Sequence[str], queues: Sequence[str] | None) -> dict[str, Han
     return handlers
 
 
-def _beside_programs(
+def _load_with_programs(
     programs: Mapping[str, Handler[..., Any]], modules: Sequence[str], queues: Sequence[str] | None
 ) -> dict[str, Handler[..., Any]]:
     """The handlers of `--exec`, and those of the modules if there are any."""
@@ -367,19 +371,19 @@ async def _work(task_worker: Worker, settings: WorkerSettings, declarations: Dec
     is_supervised = worker_number() is not None
     # A signal to all processes reaches a child twice, so its parent counts them.
     is_child = is_supervised or has_reloader()
-    asked = stop_signals()[0] if is_child else stop_signal(end_at_next_signal)
-    beside = [
-        asyncio.create_task(_stop_when(asked, task_worker, settings.drain_seconds)),
+    stopping = stop_signals()[0] if is_child else stop_signal(end_at_next_signal)
+    background = [
+        asyncio.create_task(_stop_when(stopping, task_worker, settings.drain_seconds)),
         asyncio.create_task(keep_ticking()),
         asyncio.create_task(_check_applied(task_worker, settings, declarations)),
     ]
     try:
         with log_thread():
             await task_worker.run()
-        if not (asked.is_set() or task_worker.wants_restart):
+        if not (stopping.is_set() or task_worker.wants_restart):
             announce_drained()
         status = 0
-        restarts = task_worker.wants_restart and not (asked.is_set() or is_supervised)
+        restarts = task_worker.wants_restart and not (stopping.is_set() or is_supervised)
     except Exception:
         if settings.burst:  # A replacement would fail too, and the command would never end.
             announce_drained()
@@ -389,13 +393,13 @@ async def _work(task_worker: Worker, settings: WorkerSettings, declarations: Dec
     finally:
         kill_abandoned_multiprocessing()
         limit_wait_for_threads(_restart if restarts else partial(exit_now, status))
-        for task in beside:
+        for task in background:
             task.cancel()
-        await asyncio.wait(beside)
+        await asyncio.wait(background)
 
 
-async def _stop_when(asked: asyncio.Event, task_worker: Worker, drain_seconds: float) -> None:
-    await asked.wait()
+async def _stop_when(stopping: asyncio.Event, task_worker: Worker, drain_seconds: float) -> None:
+    await stopping.wait()
     if worker_number() or has_reloader():  # The parent gets the SIGHUP of a terminal.
         leave_terminal()
     else:
@@ -422,9 +426,9 @@ def _restart() -> None:
     os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])  # noqa: S606 - Reruns our own command line.
 
 
-def _queue_name(written: str) -> str:
+def _queue_name(text: str) -> str:
     try:
-        return field_types.name().read(written)
+        return field_types.name().read(text)
     except field_types.Invalid as invalid:
         raise ConfigurationError(f"queues: each name {invalid.errors[0][1]}") from None
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 import click
 
 from quorate.client.client import Client
-from quorate.node.commands.calls import ListGroup, client_command, hand_down, with_client
+from quorate.node.commands.calls import ListGroup, client_command, defer_to_subcommand, with_client
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json, print_table
 from quorate.runtime.terminal import echo
 
 COLUMNS = ("id", "name", "status", "node", "queues", "slots", "current_tasks", "tasks_processed")
 # These columns are shown only if at least one worker has a value in them.
-WHERE_GIVEN = ("blocked_slots", "code_version")
+OPTIONAL_COLUMNS = ("blocked_slots", "code_version")
 
 
 @click.group("workers", cls=ListGroup)
@@ -23,16 +23,16 @@ def workers(
     context: click.Context, *, wants_active: bool, url: str, patience: float, wants_json: bool
 ) -> int:
     """List the connected workers, and those that were lost recently."""
-    if hand_down(context, url=url, patience=patience, wants_json=wants_json):
+    if defer_to_subcommand(context, url=url, patience=patience, wants_json=wants_json):
         return 0
 
     async def work(client: Client) -> int:
         rows = await client.workers()
         if wants_active:
             rows = [row for row in rows if row["status"] == "active"]
-        least = ("queues", "slots", "tasks_processed", "node", "current_tasks")
-        given = [name for name in WHERE_GIVEN if any(row.get(name) for row in rows)]
-        print_table(rows, (*COLUMNS, *given), least_first=least, wants_json=wants_json)
+        drop_first = ("queues", "slots", "tasks_processed", "node", "current_tasks")
+        optional = [name for name in OPTIONAL_COLUMNS if any(row.get(name) for row in rows)]
+        print_table(rows, (*COLUMNS, *optional), drop_first=drop_first, wants_json=wants_json)
         return 0
 
     return with_client(url, patience, work)

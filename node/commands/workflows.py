@@ -25,10 +25,10 @@ from quorate.protocol.wire.ids import new_id
 from quorate.runtime.terminal import echo
 
 STEP_COLUMNS = ("name", "kind", "status", "created_at", "finished_at", "task_id", "detail")
-STEP_LEAST_FIRST = ("created_at", "task_id", "kind", "finished_at")
+STEP_DROP_FIRST = ("created_at", "task_id", "kind", "finished_at")
 TREE_COLUMNS = ("step", "type", "status", "id", "detail")
 WAIT_COLUMNS = ("type", "kind", "step", "count", "first_at", "until", "first_task_id")
-WAIT_LEAST_FIRST = ("first_task_id", "until")
+WAIT_DROP_FIRST = ("first_task_id", "until")
 DETAIL_CHARACTERS_MAX = 100
 
 
@@ -43,15 +43,15 @@ async def list_waits(client: Client, *, wants_json: bool, **selection: Any) -> i
     The largest group comes first. The task `first_task_id` has waited longest, since `first_at`.
     The next of the waits ends by itself at `until`.
     """
-    answer = await client.waits(**selection)
-    waits = answer["waits"]
+    reply = await client.waits(**selection)
+    waits = reply["waits"]
     if waits or wants_json:
-        print_table(waits, WAIT_COLUMNS, least_first=WAIT_LEAST_FIRST, wants_json=wants_json)
+        print_table(waits, WAIT_COLUMNS, drop_first=WAIT_DROP_FIRST, wants_json=wants_json)
     else:
         echo("no workflow is blocked")
-    if answer["others"]:
+    if reply["others"]:
         advice = "add a filter, or list the tasks with `quorate tasks --status blocked --all`"
-        note_more_groups(len(waits), tasks=answer["others"], otherwise=advice)
+        note_more_groups(len(waits), tasks=reply["others"], otherwise=advice)
     return 0
 
 
@@ -89,14 +89,14 @@ def send_signal(
 
     async def work(client: Client) -> int:
         send = client.signal_in_maintenance if in_maintenance else client.signal
-        answer = await send(task_id, name, value, id=signal_id)
-        if answer.get("duplicate") and signal_id is not None and not wants_json:
+        reply = await send(task_id, name, value, id=signal_id)
+        if reply.get("duplicate") and signal_id is not None and not wants_json:
             echo(
                 "No new signal was stored, because the task has had one with this id. If that was"
                 " discarded, and the task must get it again, use another id or none.",
                 err=True,
             )
-        echo(as_json(answer) if wants_json else answer["step"])
+        echo(as_json(reply) if wants_json else reply["step"])
         return 0
 
     return with_client(url, patience, work)
@@ -143,10 +143,10 @@ def send_message(
     body = {"name": name, "data": json_value(data), "id": given_id, "task": task}
 
     async def work(client: Client) -> int:
-        answer = await client.call("send", body)
-        if answer.get("duplicate") and message_id is not None and not wants_json:
+        reply = await client.call("send", body)
+        if reply.get("duplicate") and message_id is not None and not wants_json:
             echo("No new message was stored, because this one already exists.", err=True)
-        echo(as_json(answer) if wants_json else answer["task_id"])
+        echo(as_json(reply) if wants_json else reply["task_id"])
         return 0
 
     return with_client(url, patience, work)
@@ -156,7 +156,7 @@ async def print_steps(client: Client, task: types.Task, *, wants_json: bool) -> 
     """Print the task's steps, oldest first, and what the task waits for."""
     steps = await _steps_of(client, task)
     rows = steps if wants_json else [{**step, "detail": _detail_of(step)} for step in steps]
-    print_table(rows, STEP_COLUMNS, least_first=STEP_LEAST_FIRST, wants_json=wants_json)
+    print_table(rows, STEP_COLUMNS, drop_first=STEP_DROP_FIRST, wants_json=wants_json)
     if task["status"] == "blocked" and not wants_json:  # An awaited signal has no step yet.
         echo(f"quorate: {task['waiting_detail']}", err=True)
     for text in () if wants_json else task.get("warnings", ()):
@@ -166,10 +166,10 @@ async def print_steps(client: Client, task: types.Task, *, wants_json: bool) -> 
 async def print_tree(client: Client, task: types.Task, *, wants_json: bool) -> None:
     """Print the task and its descendants, with the direct dependencies of each."""
     rows: list[Object] = [{**task, "depth": 0, "step": None}]
-    rows += [row async for row in _below(client, task, 1)]
+    rows += [row async for row in _rows_below(client, task, 1)]
     if not wants_json:
         rows = [row | {"step": _branch_of(row), "detail": _detail_of(row)} for row in rows]
-    print_table(rows, TREE_COLUMNS, least_first=("detail", "type"), wants_json=wants_json)
+    print_table(rows, TREE_COLUMNS, drop_first=("detail", "type"), wants_json=wants_json)
 
 
 async def _steps_of(client: Client, task: types.Task) -> list[types.Step]:
@@ -177,19 +177,19 @@ async def _steps_of(client: Client, task: types.Task) -> list[types.Step]:
     return await client.steps(task["id"]) if task.get("step_counts") else []
 
 
-async def _below(client: Client, task: types.Task, depth: int) -> AsyncIterator[Object]:
+async def _rows_below(client: Client, task: types.Task, depth: int) -> AsyncIterator[Object]:
     """Yield the tasks of the steps, depth first. If a task is gone, its step describes it."""
     steps = [step for step in await _steps_of(client, task) if step["task_id"]]
     for start in range(0, len(steps), LOOKUPS_MAX):
-        some = steps[start : start + LOOKUPS_MAX]
-        ids = filter(None, (step["task_id"] for step in some))
-        found = await asyncio.gather(*(task_if_known(client, each) for each in ids))
-        for step, other in zip(some, found, strict=True):
+        batch = steps[start : start + LOOKUPS_MAX]
+        ids = filter(None, (step["task_id"] for step in batch))
+        found = await asyncio.gather(*(task_if_known(client, task_id) for task_id in ids))
+        for step, other in zip(batch, found, strict=True):
             fields = ("status", "result", "result_bytes", "error")
             kept: Object = {name: value for name, value in step.items() if name in fields}
             yield {"id": step["task_id"], **(other or kept), "depth": depth, "step": step["name"]}
             if other is not None and other["parent"] == task["id"]:
-                async for row in _below(client, other, depth + 1):
+                async for row in _rows_below(client, other, depth + 1):
                     yield row
 
 

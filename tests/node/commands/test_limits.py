@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 import pytest
 
-from quorate.node.commands.limits import add_burst, with_rates_in_words
+from quorate.node.commands.limits import add_burst, format_rates
 from quorate.node.commands.options import named_number, rate, share
 
 
@@ -42,6 +42,6 @@ def test_a_burst_belongs_to_a_rate() -> None:
 
 def test_rates_are_shown_in_words() -> None:
     ten = {"count": 10, "seconds": 60, "burst": 1}
-    shown = with_rates_in_words({"rate": ten, "tenant_rate": ten | {"burst": 3}, "weight": 1})
+    shown = format_rates({"rate": ten, "tenant_rate": ten | {"burst": 3}, "weight": 1})
 
     assert shown == {"rate": "10 in 60 s", "tenant_rate": "10 in 60 s, 3 at once", "weight": 1}

@@ -15,7 +15,7 @@ COLUMNS = ("id", "type", "queue", "status", "created_at")
 
 
 def lines(width: int | None) -> list[str]:
-    return table_lines([TASK], COLUMNS, least_first=("queue", "created_at"), width=width)
+    return table_lines([TASK], COLUMNS, drop_first=("queue", "created_at"), width=width)
 
 
 def test_in_a_pipe_a_table_is_whole() -> None:
@@ -40,13 +40,13 @@ def test_a_narrower_one_leaves_the_least_columns_out_and_cuts_no_cell() -> None:
 
 
 def test_an_empty_table_is_its_header() -> None:
-    assert table_lines([], ("id", "name"), least_first=(), width=80) == ["id  name"]
+    assert table_lines([], ("id", "name"), drop_first=(), width=80) == ["id  name"]
 
 
 def test_a_text_of_several_lines_stays_in_its_row() -> None:
     rows = [{"id": "a", "error": "ValueError: one\ntwo"}]
 
-    lines = table_lines(rows, ("id", "error"), least_first=(), width=None)
+    lines = table_lines(rows, ("id", "error"), drop_first=(), width=None)
 
     assert lines == ["id  error", "a   ValueError: one\\ntwo"]
 
@@ -54,6 +54,6 @@ def test_a_text_of_several_lines_stays_in_its_row() -> None:
 def test_a_task_whose_body_is_lost_is_marked() -> None:
     rows = [TASK, TASK | {"body_unavailable": True}]
 
-    shown = table_lines(rows, ("status",), least_first=(), width=20)
+    shown = table_lines(rows, ("status",), drop_first=(), width=20)
 
     assert shown == ["status     data or result", "completed", "completed  unavailable"]
