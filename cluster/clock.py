@@ -91,10 +91,8 @@ class MajorityClock:
         """
         now_ms = self._loop_ms()
         before_ms, self._wall_minus_loop_ms = self._wall_minus_loop_ms, self._wall_ms() - now_ms
-        if (
-            abs(self._wall_minus_loop_ms - before_ms) < JUMP_MS
-            or self._machine.version < DATES_FROM
-        ):
+        jump_ms = abs(self._wall_minus_loop_ms - before_ms)
+        if jump_ms < JUMP_MS or self._machine.version < DATES_FROM:
             return False
         self._jumped_ms = now_ms
         self._driver.mesh.ask_clocks()

@@ -102,9 +102,7 @@ def unpack_commands(packed: Iterable[object]) -> tuple[Command[Any], ...]:
 
 
 def pack_entry(
-    cluster_time_ms: int,
-    wall_time_ms: int,
-    groups: Sequence[tuple[str, int, Sequence[bytes]]],
+    cluster_time_ms: int, wall_time_ms: int, groups: Sequence[tuple[str, int, Sequence[bytes]]]
 ) -> bytes:
     """Pack an entry. The commands in its groups are packed already."""
     parts: list[bytes] = [
@@ -225,9 +223,8 @@ def _unwritten_of_archive(bodies: Bodies, manifests: list[Manifest]) -> list[Sto
         near = [by_range[number] for number in manifest.ranges if number in by_range]
         content = bodies.get(manifest.body) if near else None
         if content is None:
-            unwritten += [
-                body for part in near for body in part if body.number < manifest.body.number
-            ]
+            manifest_number = manifest.body.number
+            unwritten += [body for part in near for body in part if body.number < manifest_number]
         else:
             unwritten += [body for body in packing.references_in(content) if bodies.unwritten(body)]
     return unwritten

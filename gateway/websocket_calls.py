@@ -100,7 +100,7 @@ class CallsInFlight:
             if len(calls) != 1 or self._in_flight or _group_of(calls[0]) != "submit":
                 self._take_small(calls)
             else:
-                self._gather(cast("Called", calls[0]), len(message))
+                self._gather(cast("CallFrame", calls[0]), len(message))
             return
         is_short = len(message) <= SPLIT_BYTES_MAX
         split = frames.split(message) if is_short else await run_on_thread(frames.split, message)

@@ -83,7 +83,9 @@ async def _submit(node: _Node, bodies: list[dict[str, object]]) -> float:
     prefer = {"prefer": MINIMAL}
     message = pack([["call", n, "submit", body, prefer] for n, body in enumerate(bodies, start=1)])
     start = time.thread_time()
-    calls = [*filter(submit_groups.fits, cast("list[frames.Called]", frames.read_calls(message)))]
+    calls = [
+        *filter(submit_groups.fits, cast("list[frames.CallFrame]", frames.read_calls(message)))
+    ]
     outcomes = await submit_groups.submit(cast("Service", node), calls, OPEN)
     taken = time.thread_time() - start
     assert [type(each) for each in outcomes] == [bytes] * len(bodies), "a call failed"

@@ -127,9 +127,8 @@ class Collector:
             )
         self._is_due |= not self._packs.damaged <= self._reported
         self.missing = shortfall.bodies
-        self._store.lost = (
-            self._store.lost & shortfall.bodies if shortfall.silent else shortfall.bodies
-        )
+        # While a peer is silent, it may have the bodies, so no further body counts as lost.
+        self._store.lost = self._store.lost & self.missing if shortfall.silent else self.missing
 
     async def _rescue_carried(self) -> None:
         """Hold in memory the bodies of which only a snapshot has an intact copy.
@@ -143,7 +142,7 @@ class Collector:
                     self._store.memory.add(stored, content)
 
     def _report_damage(self) -> bool:
-        """Report the newly damaged packs. Return whether there are any."""
+        """Report the newly damaged packs, and return whether there are any."""
         before, self._reported = self._reported, self._packs.damaged.copy()
         for pack in sorted(self._reported - before):
             self._on_damage(f"{self._packs.storage.path(pack.name)} is damaged or missing")

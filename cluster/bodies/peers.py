@@ -24,9 +24,7 @@ LARGE_BYTES = 4 * 1024 * 1024  # The time limit is extended for a body above thi
 BYTES_PER_SECOND_MIN = 4 * 1024 * 1024  # The extension assumes a link of this speed.
 _OVERSIZED_FROM = 5  # A node with older rules closes the connection at a frame that is too large.
 
-RunInBackground = Callable[
-    [Coroutine[Any, Any, None]], asyncio.Task[None]
-]  # Starts a background task.
+RunInBackground = Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]]
 
 
 class Fetched(NamedTuple):
@@ -132,11 +130,8 @@ class Peers:
         requester = self._driver.mesh.connections.get(peer)
         if any(stored.number > self._machine.newest_body for stored in bodies):
             bodies = []  # They may be in this node's log. An empty reply counts as silence.
-        is_old = (
-            requester
-            and requester.handshake
-            and requester.handshake.machine_version < _OVERSIZED_FROM
-        )
+        handshake = requester.handshake if requester else None
+        is_old = handshake and handshake.machine_version < _OVERSIZED_FROM
         if is_old and pack.size_of(bodies) > FRAME_BYTES_MAX - REQUEST_BYTES:
             bodies = []
         found = await self._read(bodies)

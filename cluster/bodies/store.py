@@ -139,9 +139,7 @@ class BodyStore:
         return await self.complete(live, first=sender)
 
     async def complete(self, live: LiveList, *, first: str | None = None) -> Shortfall:
-        """Store in packs the bodies that a snapshot needs and does not carry.
-
-        The peer named by *first* is asked before the others.
+        """Store in packs what a snapshot needs and does not carry. *first* is the preferred peer.
 
         Raises:
             OSError: a pack cannot be written.
@@ -180,13 +178,10 @@ class BodyStore:
             missing = [stored for stored in batch if stored not in found]
             fetched = await self.peers.fetch(missing, timeout_seconds=FETCH_SECONDS, first=first)
             await self.on_thread(self.packs.write, found | fetched.bodies)
-            shortfall = shortfall._replace(
-                restored=shortfall.restored + len(found) + len(fetched.bodies)
-            )
+            restored = shortfall.restored + len(found) + len(fetched.bodies)
+            shortfall = shortfall._replace(restored=restored)
             if len(fetched.bodies) < len(missing):
-                shortfall.bodies.update(
-                    stored for stored in missing if stored not in fetched.bodies
-                )
+                shortfall.bodies.update(body for body in missing if body not in fetched.bodies)
                 shortfall.silent.update(fetched.silent)
             if first in shortfall.silent:
                 break

@@ -30,9 +30,8 @@ def descendants_of(roots: Collection[int], *, spared: Iterable[int] = ()) -> set
     def trees_of(tops: Iterable[int]) -> set[int]:
         found = list(tops)
         for pid in found:
-            found += (
-                child for child in children.pop(pid, ()) if sessions[child] == sessions.get(pid)
-            )
+            session = sessions.get(pid)
+            found += (child for child in children.pop(pid, ()) if sessions[child] == session)
         return set(found)
 
     left_out = trees_of(pid for pid in spared if pid not in roots)

@@ -39,9 +39,7 @@ if sys.platform != "win32":
 
     USER_SIGNALS = (signal.SIGUSR1, signal.SIGUSR2)
     ENDING_SIGNALS = (*STOP_SIGNALS, signal.SIGHUP)
-    _parent_handlers: dict[
-        signal.Signals, object
-    ] = {}  # Signal handlers that a forked child must reset.
+    _parent_handlers: dict[signal.Signals, object] = {}  # A forked child must reset these.
     _masks = threading.local()  # Each thread has its own mask, and several may fork at once.
 
     def send(pid: int, number: int) -> None:
@@ -183,7 +181,7 @@ else:
         signal.signal(number, signal.SIG_DFL)
 
     def handle_last(number: int, end: Callable[[int, object], None], descriptor: int) -> None:
-        """Windows itself ends the process, and `processes.end_descendants_at_exit` ends the others."""
+        """Windows ends the process, and `processes.end_descendants_at_exit` ends the others."""
 
     def handle_hang_up(loop: AbstractEventLoop, callback: Callback) -> None:
         """Closing a console ends all its processes at once."""

@@ -115,11 +115,7 @@ class Child:
     """A `quorate` process. After `start`, its output is read line by line and saved in a file."""
 
     def __init__(
-        self,
-        name: str,
-        process: Process,
-        reader: asyncio.Task[int],
-        announcements: Announcements,
+        self, name: str, process: Process, reader: asyncio.Task[int], announcements: Announcements
     ) -> None:
         self.name = name
         self.announcements = announcements
@@ -263,12 +259,7 @@ async def _spawn(
 
 
 async def _follow(
-    name: str,
-    process: Process,
-    output: int,
-    log: Path,
-    on_line: OnLine,
-    on_exit: OnExit,
+    name: str, process: Process, output: int, log: Path, on_line: OnLine, on_exit: OnExit
 ) -> int:
     stream = asyncio.StreamReader()
     end_stream = await pipes.follow(output, stream)

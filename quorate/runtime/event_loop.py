@@ -109,6 +109,7 @@ def tidied() -> Iterator[None]:
     """Inside the `with` block, collect garbage from a timer on the running event loop."""
     tidier = Tidier()
     loop = asyncio.get_running_loop()
+    timer: asyncio.TimerHandle
 
     def poll() -> None:
         nonlocal timer
@@ -117,7 +118,7 @@ def tidied() -> Iterator[None]:
         finally:
             timer = loop.call_later(tidier.seconds, poll)
 
-    timer: asyncio.TimerHandle = loop.call_later(tidier.seconds, poll)
+    timer = loop.call_later(tidier.seconds, poll)
     try:
         yield
     finally:

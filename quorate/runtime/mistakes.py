@@ -6,7 +6,7 @@ import sys
 import warnings
 from collections.abc import Iterable
 
-_SKIPPED_MODULES = ("quorate.", "weakref")  # The modules between a program and a warning.
+_SKIPPED = ("quorate.", "weakref")  # The modules between a program and a warning.
 
 
 def suggestion(unknown: Iterable[str], known: Iterable[str]) -> str:
@@ -25,8 +25,6 @@ def suggestion(unknown: Iterable[str], known: Iterable[str]) -> str:
 def warn(message: str, category: type[Warning] = UserWarning) -> None:
     """Warn at the nearest line outside Quorate."""
     level, frame = 2, sys._getframe(1)
-    while frame.f_back is not None and frame.f_globals.get("__name__", "").startswith(
-        _SKIPPED_MODULES
-    ):
+    while frame.f_back is not None and frame.f_globals.get("__name__", "").startswith(_SKIPPED):
         level, frame = level + 1, frame.f_back
     warnings.warn(message, category, stacklevel=level)

@@ -1,4 +1,4 @@
-"""Whether this process records traces, and with which tracer provider.
+"""Decides whether this process records traces, and with which tracer provider.
 
 A tracer provider set by the application takes precedence. Otherwise, the standard `OTEL_*`
 environment variables configure tracing. If they are not set either, OpenTelemetry is not imported,

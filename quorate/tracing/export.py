@@ -72,7 +72,9 @@ class Export(SpanProcessor):
             self._failed(f"more than {self._waiting_max:,} spans are waiting")
             return
         self._waiting.append(span)
-        self._wake()
+        if not self._has_thread and forks.allows_threads():
+            self._start()
+        self._has_spans.set()
         if len(self._waiting) >= self._batch_max:
             self._is_due.set()
 
@@ -96,11 +98,6 @@ class Export(SpanProcessor):
         del timeout_millis  # Exporters have their own time limit.
         self._send_all()
         return not self._is_failing
-
-    def _wake(self) -> None:
-        if not self._has_thread and forks.allows_threads():
-            self._start()
-        self._has_spans.set()
 
     def _start(self) -> None:
         with self._lock:

@@ -54,9 +54,8 @@ def _resource(service: str | None, instance: str | None) -> Resource:
     named = {SERVICE_NAME} if is_named else set()
     if SERVICE_INSTANCE_ID in os.environ.get("OTEL_RESOURCE_ATTRIBUTES", ""):
         named.add(SERVICE_INSTANCE_ID)
-    return resource.merge(
-        Resource({name: text for name, text in defaults.items() if text and name not in named})
-    )
+    missing = {name: text for name, text in defaults.items() if text and name not in named}
+    return resource.merge(Resource(missing))
 
 
 def _exporters() -> list[Callable[[], SpanExporter]]:

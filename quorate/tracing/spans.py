@@ -102,9 +102,9 @@ class Spans:
         stored = received or drawn
         if is_dropped:
             return stored, None
-        parent = (
-            _EMPTY if received is None else _W3C.extract(trace_context.carrier(received), _EMPTY)
-        )
+        parent = _EMPTY
+        if received is not None:
+            parent = _W3C.extract(trace_context.carrier(received), _EMPTY)
         tracer = self._sampling.tracer_for(drawn)
         span = tracer.start_span("commit", parent, attributes=conventions.commit(node_id))
         if stored is None:

@@ -28,15 +28,9 @@ class Field(Generic[T_co]):
     """One field of an object: its name, rule, description and default."""
 
     __slots__ = (
-        "check",
-        "default",
-        "default_value",
-        "description",
-        "has_default",
-        "is_required",
-        "name",
+        "check", "default", "default_value", "description", "has_default", "is_required", "name",
         "takes_null",
-    )
+    )  # fmt: skip
 
     def __init__(
         self,

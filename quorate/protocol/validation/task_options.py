@@ -221,10 +221,8 @@ def _check_unique() -> Check[tuple[UniqueAmong, int]]:
         try:
             return UniqueAmong.RECENT, seconds(value)
         except Invalid:
-            message = (
-                f"must be {', '.join(words)}, or a number of seconds from 1 to {SECONDS_MAX:,}"
-            )
-            raise field_types.refused(f"{message}, not {field_types.format_value(value)}") from None
+            rule = f"must be {', '.join(words)}, or a number of seconds from 1 to {SECONDS_MAX:,}"
+            raise field_types.refused(f"{rule}, not {field_types.format_value(value)}") from None
 
     return Check(read, {"anyOf": [{"type": "string", "enum": list(words)}, seconds.schema]})
 

@@ -22,6 +22,7 @@ from typing import Any
 
 import msgpack
 import msgspec
+from msgspec import EncodeError
 
 from quorate.cluster.frozen_texts import TOO_DEEP
 from quorate.protocol.wire import c_encoding, pieces
@@ -331,14 +332,7 @@ def _check_number(item: object) -> None:
 def _json_text(encoder: json.JSONEncoder, value: object) -> str:
     try:
         is_small = len(pack(value)) <= pieces.WHOLE_BYTES_MAX  # Packing is far faster than JSON.
-    except (
-        TypeError,
-        ValueError,
-        OverflowError,
-        RecursionError,
-        msgspec.EncodeError,
-        _OtherFormat,
-    ):
+    except (TypeError, ValueError, OverflowError, RecursionError, EncodeError, _OtherFormat):
         is_small = False  # The encoder decides whether this is an error.
     return encoder.encode(value) if is_small else pieces.json_text(encoder, value)
 
@@ -358,9 +352,6 @@ _compact = json.JSONEncoder(
 )
 _sorted = json.JSONEncoder(sort_keys=True, default=_tagged)
 _lenient = json.JSONEncoder(ensure_ascii=False, default=_tagged)
-_json_value = json.JSONDecoder(
-    object_pairs_hook=_json_object, parse_constant=_refuse_constant
-).decode
-_json_value_in_pieces = pieces.JsonDecoder(
-    object_pairs_hook=_json_object, parse_constant=_refuse_constant
-).decode
+_HOOKS: dict[str, Any] = {"object_pairs_hook": _json_object, "parse_constant": _refuse_constant}
+_json_value = json.JSONDecoder(**_HOOKS).decode
+_json_value_in_pieces = pieces.JsonDecoder(**_HOOKS).decode
