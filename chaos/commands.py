@@ -19,7 +19,7 @@ from quorate.chaos.lab.runner import LOCAL, TARGETS, ClusterSite, Outcome, run
 from quorate.chaos.lab.undo_journal import all_journals
 from quorate.chaos.report import Record, page
 from quorate.chaos.report.record import of_experiment
-from quorate.chaos.report.wording import witness_told
+from quorate.chaos.report.wording import format_witness
 from quorate.chaos.targets.target import Unsupported
 from quorate.cluster.errors import QuorateError
 from quorate.node.commands.options import FILE
@@ -141,7 +141,7 @@ def _conclude(
     else:
         _print_verdicts(outcome, record)
         if not is_broken:
-            echo_text(f"\n{record.onward}: {record.onward_command}")
+            echo_text(f"\n{record.next_run}: {record.next_command}")
         echo_text(f"\nReport: {file}")
 
 
@@ -186,7 +186,7 @@ def _print_verdicts(outcome: Outcome, record: Record) -> None:
         if name in outcome.sheet.promises:
             echo_text(f"  {verdict.status.word:12}  {name:20} {verdict.checked:7}  {verdict.why}")
             for witness in verdict.witness:
-                echo_text(f"                {witness_told(witness)}")
+                echo_text(f"                {format_witness(witness)}")
     # Repeat the verdict below the table, because users look at the end of the output first.
     echo_text(f"\n{headline(record)}\n\n{record.why}")
 

@@ -9,7 +9,7 @@ import click
 
 from quorate.chaos.lab.healing import run_to_the_end
 from quorate.chaos.lab.setting import TEACHING_PACE
-from quorate.chaos.playground.connection import only_lab, send, wait_for_end
+from quorate.chaos.playground.connection import send, single_lab_lock, wait_for_end
 from quorate.chaos.playground.orders import DOWN, Order, Rows
 from quorate.chaos.playground.session import run_lab
 from quorate.cluster.errors import ConfigurationError
@@ -21,7 +21,7 @@ from quorate.runtime.terminal import echo, echo_text
 
 COLUMNS = ("name", "state", "view", "hears", "url")
 
-_names = click.argument("names", nargs=-1, required=True, metavar="NAME...")
+_names_argument = click.argument("names", nargs=-1, required=True, metavar="NAME...")
 
 
 @click.group()
@@ -60,7 +60,7 @@ def up(*, nodes: int, workers: int, port: int, lease_seconds: float, is_paced: b
         say=say,
     )
     try:
-        with only_lab():
+        with single_lab_lock():
             run_to_the_end(running)
     except KeyboardInterrupt:
         pass  # Ctrl-C is the normal way to end the lab.
@@ -73,7 +73,7 @@ def up(*, nodes: int, workers: int, port: int, lease_seconds: float, is_paced: b
 @json_option
 def status(*, wants_json: bool) -> None:
     """Show the nodes and workers, and how each node sees the cluster."""
-    print_table(_order(Order("status")), COLUMNS, wants_json=wants_json)
+    print_table(_send_order(Order("status")), COLUMNS, wants_json=wants_json)
 
 
 @lab.command()
@@ -83,39 +83,39 @@ def kill(names: Sequence[str], *, are_all: bool) -> None:
     """Kill nodes or workers with SIGKILL. If you name several, they are killed at once."""
     if are_all == bool(names):
         raise click.UsageError("give either names or --all")
-    _order(Order("kill", names))
+    _send_order(Order("kill", names))
 
 
 @lab.command()
-@_names
+@_names_argument
 def stop(names: Sequence[str]) -> None:
     """Ask nodes or workers to stop, with SIGTERM. A worker finishes its tasks first."""
-    _order(Order("stop", names))
+    _send_order(Order("stop", names))
 
 
 @lab.command()
-@_names
+@_names_argument
 def restart(names: Sequence[str]) -> None:
     """Restart nodes or workers. The nodes keep their data."""
-    _order(Order("restart", names))
+    _send_order(Order("restart", names))
 
 
 @lab.command()
-@_names
+@_names_argument
 def freeze(names: Sequence[str]) -> None:
     """Freeze nodes or workers with SIGSTOP, until `quorate lab heal`."""
-    _order(Order("freeze", names))
+    _send_order(Order("freeze", names))
 
 
 @lab.command()
-@_names
+@_names_argument
 def damage(names: Sequence[str]) -> None:
     """Flip one bit in the log of each given node. The nodes must be down."""
-    _order(Order("damage", names))
+    _send_order(Order("damage", names))
 
 
 @lab.command()
-@_names
+@_names_argument
 @click.option("--one-way", "is_one_way", is_flag=True,
               help="The named nodes can send to the others, but receive nothing.")  # fmt: skip
 def partition(names: Sequence[str], *, is_one_way: bool) -> None:
@@ -123,36 +123,36 @@ def partition(names: Sequence[str], *, is_one_way: bool) -> None:
 
     This replaces an earlier partition.
     """
-    _order(Order("partition", names, is_one_way=is_one_way))
+    _send_order(Order("partition", names, is_one_way=is_one_way))
 
 
 @lab.command()
 def heal() -> None:
     """Undo all faults: repair the network, and restart or resume every node and worker."""
-    _order(Order("heal"))
+    _send_order(Order("heal"))
 
 
 @lab.command("add-worker")
 @click.argument("count", type=click.IntRange(1, 100), default=1)
 def add_worker(count: int) -> None:
     """Start COUNT more workers, by default one."""
-    _order(Order("add-worker", workers=count))
+    _send_order(Order("add-worker", workers=count))
 
 
 @lab.command()
 def down() -> None:
     """Stop the lab and delete its data."""
-    _order(Order(DOWN))
+    _send_order(Order(DOWN))
     wait_for_end()
     echo("the lab was stopped, and its data was deleted")
 
 
-def _order(order: Order) -> Rows:
+def _send_order(order: Order) -> Rows:
     """Send a command to the lab, print what the lab did, and return the output rows."""
-    answer = send(order)
-    if "error" in answer:
-        raise ConfigurationError(answer["error"])
-    for sentence in answer["said"]:
+    reply = send(order)
+    if "error" in reply:
+        raise ConfigurationError(reply["error"])
+    for sentence in reply["said"]:
         echo_text(sentence)
-    rows: Rows = answer["rows"]
+    rows: Rows = reply["rows"]
     return rows

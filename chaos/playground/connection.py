@@ -21,15 +21,15 @@ from quorate.cluster.errors import ConfigurationError, QuorateError
 from quorate.cluster.system import files
 
 # This timeout is long because `restart` answers only when the process is ready.
-ANSWER_SECONDS = 120.0
+REPLY_SECONDS = 120.0
 
-Answer = dict[str, Any]  # Has the keys `said` (messages) and `rows` (a table), or `error`.
+Reply = dict[str, Any]  # Has the keys `said` (messages) and `rows` (a table), or `error`.
 
 _log = logging.getLogger(__name__)
 
 
 @contextmanager
-def only_lab() -> Iterator[None]:
+def single_lab_lock() -> Iterator[None]:
     """Hold a lock while the context is open, so that this user cannot start a second lab.
 
     Raises:
@@ -60,20 +60,20 @@ def only_lab() -> Iterator[None]:
 
 
 @asynccontextmanager
-async def listening(answer: Callable[[Order], Awaitable[Answer]]) -> AsyncIterator[None]:
+async def listening(handle: Callable[[Order], Awaitable[Reply]]) -> AsyncIterator[None]:
     """Serve `quorate lab` commands from the same user while the context is open."""
 
-    async def answer_or_error(order: Order) -> Answer:
+    async def reply_to(order: Order) -> Reply:
         try:
-            return await answer(order)
+            return await handle(order)
         except Exception as error:  # noqa: BLE001 - The lab goes on, and the user gets the error.
             _log.exception("`quorate lab %s` failed", order.name)
             return {"error": f"`quorate lab {order.name}` failed: {type(error).__name__}: {error}"}
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
-            told = await answer_or_error(Order(**json.loads(await reader.readline())))
-            writer.write(json.dumps(told).encode() + b"\n")
+            reply = await reply_to(Order(**json.loads(await reader.readline())))
+            writer.write(json.dumps(reply).encode() + b"\n")
             await writer.drain()
         except (OSError, ValueError, TypeError):
             pass  # The command was interrupted, so nobody waits for the answer.
@@ -91,28 +91,28 @@ async def listening(answer: Callable[[Order], Awaitable[Answer]]) -> AsyncIterat
         path.unlink(missing_ok=True)
 
 
-def send(order: Order) -> Answer:
+def send(order: Order) -> Reply:
     """Send a command to the running lab, and wait for the answer.
 
     Raises:
         QuorateError: no lab is running, or it did not answer.
     """
     with socket.socket(socket.AF_UNIX) as connection:
-        connection.settimeout(ANSWER_SECONDS)
+        connection.settimeout(REPLY_SECONDS)
         try:
             connection.connect(str(_socket_path()))
             connection.sendall(json.dumps(order._asdict()).encode() + b"\n")
             line = connection.makefile("rb").readline()
         except TimeoutError:
-            raise QuorateError(f"the lab did not answer within {ANSWER_SECONDS:g} s") from None
+            raise QuorateError(f"the lab did not answer within {REPLY_SECONDS:g} s") from None
         except OSError:
             raise QuorateError(
                 "no lab is running: start one with `quorate lab up` in another terminal"
             ) from None
     if not line:
         raise QuorateError("the lab ended before it answered")
-    answer: Answer = json.loads(line)
-    return answer
+    reply: Reply = json.loads(line)
+    return reply
 
 
 def wait_for_end() -> None:

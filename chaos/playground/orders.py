@@ -46,7 +46,7 @@ class Playground:
         self._last_lines = last_lines  # The last line that each process wrote.
         self._ended: dict[str, str] = {}  # For each process that is down, how it was stopped.
         self._cut_off: tuple[str, ...] = ()  # One side of the partition.
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self.is_over = asyncio.Event()
 
     async def carry_out(self, order: Order) -> Rows:
@@ -67,54 +67,54 @@ class Playground:
             "add-worker": self._add_workers,
             DOWN: self._down,
         }
-        async with self._turn:
+        async with self._lock:
             return await orders[order.name](order) or []
 
     async def _status(self, _order: Order) -> Rows:
         rows: Rows = []
-        for name in self._everyone:
+        for name in self._processes:
             row = {"name": name, "state": self._state(name)}
-            sight = self._newest.get(name)
-            if sight is not None:
+            view = self._newest.get(name)
+            if view is not None:
                 row |= {
-                    "view": format_role(sight),
-                    "hears": ", ".join(sight.hears) or "no other node",
+                    "view": format_role(view),
+                    "hears": ", ".join(view.hears) or "no other node",
                 }
             rows.append(row | {"url": self._target.urls.get(name, "")})
         return rows
 
     async def _kill(self, order: Order) -> None:
-        chosen = order.names or filter(self._runs, self._everyone)
-        running = list(filter(self._is_running, self._known(chosen, self._everyone)))
+        chosen = order.names or filter(self._is_running, self._processes)
+        running = list(filter(self._check_running, self._validate(chosen, self._processes)))
         await asyncio.gather(*map(self._target.kill, running))
         for name in running:
-            self._end(name, "killed", f"{name} was killed (SIGKILL)")
+            self._record_end(name, "killed", f"{name} was killed (SIGKILL)")
 
     async def _stop(self, order: Order) -> None:
-        for name in filter(self._is_running, self._known(order.names, self._everyone)):
+        for name in filter(self._check_running, self._validate(order.names, self._processes)):
             await self._target.thaw(name)
             await self._target.end(name)
-            self._end(name, "stopped", f"{name} was stopped (SIGTERM)")
+            self._record_end(name, "stopped", f"{name} was stopped (SIGTERM)")
 
     async def _restart(self, order: Order) -> None:
-        for name in self._known(order.names, self._everyone):
-            if self._runs(name):
+        for name in self._validate(order.names, self._processes):
+            if self._is_running(name):
                 await self._stop(Order("stop", [name]))
             await self._start(name)
 
     async def _freeze(self, order: Order) -> None:
-        for name in filter(self._is_running, self._known(order.names, self._everyone)):
+        for name in filter(self._check_running, self._validate(order.names, self._processes)):
             await self._target.freeze(name)
             self._tell(f"{name} is frozen (SIGSTOP): it does nothing, but keeps its connections")
 
     async def _damage(self, order: Order) -> None:
-        for name in self._known(order.names, self._target.nodes):
+        for name in self._validate(order.names, self._target.nodes):
             place = await self._target.flip_bit(name, "log")
             self._tell(f"one bit of {name}'s log was flipped: {place}")
 
     async def _partition(self, order: Order) -> None:
         nodes = self._target.nodes
-        some = self._known(order.names, nodes)
+        some = self._validate(order.names, nodes)
         others = [name for name in nodes if name not in some]
         if not others:
             raise ConfigurationError(
@@ -137,12 +137,12 @@ class Playground:
             await self._target.mend()
             self._cut_off = ()
             self._tell("the network works again")
-        for name in filter(self._runs, self._everyone):
+        for name in filter(self._is_running, self._processes):
             if self._target.is_stopped(name):
                 await self._target.thaw(name)
                 self._tell(f"{name} continues")
         for names in (self._target.nodes, self._target.workers):
-            ended = [name for name in names if not self._runs(name)]
+            ended = [name for name in names if not self._is_running(name)]
             await asyncio.gather(*map(self._start, ended))
 
     async def _add_workers(self, order: Order) -> None:
@@ -161,10 +161,10 @@ class Playground:
         """Wait until a process that was started is ready, or has ended again."""
         child = self._target.cluster.children[name]
         # A node announces that it is listening, and a worker that it has a session.
-        announced = "listening" if name in self._target.nodes else "session"
+        announcement = "listening" if name in self._target.nodes else "session"
 
         async def outcome() -> str | None:
-            if child.announcements.get(announced):
+            if child.announcements.get(announcement):
                 return f"{name} was started"
             if not child.is_running and child.is_drained:
                 return f"{name} did not start: {self._last_lines.get(name, 'it wrote no output')}"
@@ -173,32 +173,32 @@ class Playground:
         what = f"{name} to start"
         self._tell(await wait_until(outcome, what=what, timeout_seconds=READY_TIMEOUT_SECONDS))
 
-    def _end(self, name: str, how: str, told: str) -> None:
+    def _record_end(self, name: str, how: str, message: str) -> None:
         self._ended[name] = how
-        self._tell(told)
+        self._tell(message)
 
     def _state(self, name: str) -> str:
-        if not self._runs(name):
+        if not self._is_running(name):
             return self._ended.get(name, "ended")
         if self._target.is_stopped(name):
             return "frozen"
         return "cut off" if name in self._cut_off else "running"
 
-    def _is_running(self, name: str) -> bool:
+    def _check_running(self, name: str) -> bool:
         """Return whether the process is running, and tell the user if it is not."""
-        if not self._runs(name):
+        if not self._is_running(name):
             self._tell(f"{name} is not running")
-        return self._runs(name)
+        return self._is_running(name)
 
-    def _runs(self, name: str) -> bool:
+    def _is_running(self, name: str) -> bool:
         return not self._target.has_ended(name)
 
     @property
-    def _everyone(self) -> Sequence[str]:
+    def _processes(self) -> Sequence[str]:
         return (*self._target.nodes, *self._target.workers)
 
     @staticmethod
-    def _known(names: Iterable[str], valid: Sequence[str]) -> list[str]:
+    def _validate(names: Iterable[str], valid: Sequence[str]) -> list[str]:
         chosen = list(dict.fromkeys(names))
         unknown = [name for name in chosen if name not in valid]
         if unknown:

@@ -11,7 +11,7 @@ from tempfile import TemporaryDirectory
 
 from quorate.chaos.lab import observer
 from quorate.chaos.lab.observer import Observer
-from quorate.chaos.playground.connection import Answer, listening
+from quorate.chaos.playground.connection import Reply, listening
 from quorate.chaos.playground.orders import Order, Playground
 from quorate.chaos.targets.local import LocalTarget
 from quorate.cluster.errors import QuorateError
@@ -24,12 +24,12 @@ class LastLines:
     """Keeps the last line that each process wrote, which usually says why it ended."""
 
     def __init__(self) -> None:
-        self.of: dict[str, str] = {}
+        self.by_process: dict[str, str] = {}
 
     def on_line(self, name: str, line: str) -> None:
         """Keep the line, unless it is empty."""
         if line.strip():
-            self.of[name] = line.strip().removeprefix("quorate: ")
+            self.by_process[name] = line.strip().removeprefix("quorate: ")
 
     def on_exit(self, name: str, status: int) -> None:
         """Ignore the exit. The lab checks whether a process is running when it needs to know."""
@@ -60,46 +60,48 @@ async def run_lab(
         say(f"starting {nodes} nodes and {workers} workers; their data is in {data}")
         try:
             await target.start()
-            await _obey(target, lines, say)
+            await _serve_orders(target, lines, say)
         finally:
             say("stopping all processes of the lab")
             await target.stop()
 
 
-async def _obey(target: LocalTarget, lines: LastLines, say: Callable[[str], None]) -> None:
-    async with Observer(target.urls, time.monotonic) as seen:
-        heard: list[str] = []
+async def _serve_orders(target: LocalTarget, lines: LastLines, say: Callable[[str], None]) -> None:
+    async with Observer(target.urls, time.monotonic) as watcher:
+        messages: list[str] = []
 
         def tell(sentence: str) -> None:
-            heard.append(sentence)
+            messages.append(sentence)
             say(sentence)
 
-        playground = Playground(target, newest=seen.newest, tell=tell, last_lines=lines.of)
+        playground = Playground(
+            target, newest=watcher.newest, tell=tell, last_lines=lines.by_process
+        )
 
-        async def answer(order: Order) -> Answer:
-            heard.clear()
+        async def handle(order: Order) -> Reply:
+            messages.clear()
             try:
                 rows = await playground.carry_out(order)
             except (QuorateError, TimeoutError) as error:
                 return {"error": str(error)}
-            return {"said": list(heard), "rows": rows}
+            return {"said": list(messages), "rows": rows}
 
-        await seen.until("every node answers", lambda views: None not in views.values())
-        say(await _greeting(target, seen))
-        async with listening(answer):
-            telling = asyncio.create_task(_tell_changes(seen, say))
+        await watcher.until("every node answers", lambda views: None not in views.values())
+        say(await _welcome_text(target, watcher))
+        async with listening(handle):
+            printing = asyncio.create_task(_print_changes(watcher, say))
             try:
                 await playground.is_over.wait()
             finally:
-                telling.cancel()
+                printing.cancel()
                 with suppress(asyncio.CancelledError):
-                    await telling
+                    await printing
 
 
-async def _greeting(target: LocalTarget, seen: Observer) -> str:
+async def _welcome_text(target: LocalTarget, watcher: Observer) -> str:
     first, *_others = target.urls.values()
     return (
-        f"ready: {await seen.leader()} leads\n\n"
+        f"ready: {await watcher.leader()} leads\n\n"
         f"  dashboard:   {first}/\n"
         f"  to connect:  export {URL_VARIABLE}={','.join(target.urls.values())}\n"
         "  to try:      quorate lab kill node1\n"
@@ -109,10 +111,10 @@ async def _greeting(target: LocalTarget, seen: Observer) -> str:
     )
 
 
-async def _tell_changes(seen: Observer, say: Callable[[str], None]) -> None:
-    before = dict(seen.newest)
+async def _print_changes(watcher: Observer, say: Callable[[str], None]) -> None:
+    before = dict(watcher.newest)
     while True:
-        after = await seen.next_poll()
+        after = await watcher.next_poll()
         for sentence in observer.changes(before, after):
             say(sentence)
         before = dict(after)

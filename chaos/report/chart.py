@@ -12,8 +12,8 @@ from quorate.chaos.report.markup import Html, join, tag
 WIDE, NARROW = 1080, 480  # Widths of a figure in SVG units, for wide and narrow screens.
 LEFT, RIGHT = 68, 10  # Margins beside the plot, for labels.
 TICKS_WIDE, TICKS_NARROW = 10, 5
-LETTER = 5.6  # Average width of a letter.
-LABEL_FITS = 13.0  # A fault's bar must be this wide to be labelled with the fault's number.
+LETTER_WIDTH = 5.6  # Average width of a letter.
+LABEL_WIDTH_MIN = 13.0  # A fault's bar must be this wide to be labelled with the fault's number.
 ROW = 15.0  # Height of a row of faults.
 
 
@@ -67,11 +67,11 @@ def figure(name: str, caption: Html, draw: Callable[[int, str], Html]) -> Html:
 
     *draw* is called with the width and a prefix for element ids.
     """
-    drawn = [
+    versions = [
         tag("div", draw(width, f"{name}-{kind}"), class_=kind)
         for kind, width in (("wide", WIDE), ("narrow", NARROW))
     ]
-    return tag("figure", *drawn, tag("figcaption", caption))
+    return tag("figure", *versions, tag("figcaption", caption))
 
 
 def svg(prefix: str, title: str, description: str, width: int, height: float, body: Html) -> Html:
@@ -125,9 +125,9 @@ def fault_rows(scale: Scale, faults: Sequence[Fault], top: float) -> tuple[Html,
         y = top + row * ROW
         parts.append(tag("rect", x=x, y=y, width=width, height=ROW - 3, class_="fault"))
         label = f"#{number} {fault.name}: {fault.target}"
-        if width > len(label) * LETTER + 8:
+        if width > len(label) * LETTER_WIDTH + 8:
             parts.append(tag("text", label, x=x + 4, y=y + 10, class_="onfault"))
-        elif width >= LABEL_FITS:
+        elif width >= LABEL_WIDTH_MIN:
             middle = round(x + width / 2, 1)
             parts.append(tag("text", number, x=middle, y=y + 10, class_="middle onfault"))
     title = tag("text", "faults", x=LEFT - 8, y=top + 10, class_="end") if faults else None

@@ -39,13 +39,17 @@ def latency(evidence: Evidence) -> Html:
 
 def quantiles(rows: Sequence[Row]) -> tuple[float, float, float] | None:
     """Median, 99th percentile and maximum latency in seconds, or None if nothing was answered."""
-    took = sorted(row.returned - row.invoked for row in rows if math.isfinite(row.returned))
-    if not took:
+    latencies = sorted(row.returned - row.invoked for row in rows if math.isfinite(row.returned))
+    if not latencies:
         return None
-    return took[len(took) // 2], took[min(len(took) - 1, len(took) * 99 // 100)], took[-1]
+    return (
+        latencies[len(latencies) // 2],
+        latencies[min(len(latencies) - 1, len(latencies) * 99 // 100)],
+        latencies[-1],
+    )
 
 
-def seconds_told(seconds: float) -> str:
+def format_seconds(seconds: float) -> str:
     """A duration as text: `3.1 ms`, `2.50 s`."""
     return f"{seconds:.2f} s" if seconds >= 1 else f"{seconds * 1000:.3g} ms"
 
@@ -67,7 +71,7 @@ def _draw(evidence: Evidence, scale: Scale, prefix: str) -> Html:
         legend,
     )
     title = "Latency of requests over time"
-    return chart.svg(prefix, title, _in_words(evidence.rows), scale.width, height, body)
+    return chart.svg(prefix, title, _describe(evidence.rows), scale.width, height, body)
 
 
 def _y(seconds: float) -> float:
@@ -82,12 +86,12 @@ def _points(rows: Sequence[Row], scale: Scale) -> Iterator[marks.Point]:
         yield marks.Point(scale.x(row.invoked), y, scale.x(row.returned), row)
 
 
-def _in_words(rows: Sequence[Row]) -> str:
+def _describe(rows: Sequence[Row]) -> str:
     done = [row for row in rows if row.type is Type.OK]
-    told = quantiles(done)
-    if told is None:
+    figures = quantiles(done)
+    if figures is None:
         return "No request succeeded."
-    median, high, slowest = map(seconds_told, told)
+    median, high, slowest = map(format_seconds, figures)
     others = ", ".join(
         f"{sum(row.type is type_ for row in rows)} {word}"
         for type_, word in ((Type.FAIL, "failed"), (Type.INFO, "unknown"))

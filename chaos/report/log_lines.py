@@ -32,13 +32,13 @@ def read(logs: Mapping[str, str], began: float) -> list[Line]:
     for process, text in logs.items():
         at = 0.0
         for line in text.splitlines():
-            parsed = _parsed(line)
+            parsed = _parse(line)
             if parsed is None:
-                lines.append(Line(at, process, "", _cut(line)))
+                lines.append(Line(at, process, "", _truncate(line)))
                 continue
-            moment, level, told = parsed
+            moment, level, message = parsed
             at = moment - began
-            lines.append(Line(at, process, level, _cut(told)))
+            lines.append(Line(at, process, level, _truncate(message)))
     return sorted(lines, key=lambda line: line.at)
 
 
@@ -48,15 +48,15 @@ def around(lines: Sequence[Line], fault: Fault) -> tuple[list[Line], int]:
     Only the first `LINES_MAX` lines are returned, together with the number of lines left out.
     """
     begin, end = fault.injected - BEFORE_SECONDS, fault.healed + AFTER_SECONDS
-    found = [line for line in lines if begin <= line.at <= end]
-    return found[:LINES_MAX], max(0, len(found) - LINES_MAX)
+    nearby = [line for line in lines if begin <= line.at <= end]
+    return nearby[:LINES_MAX], max(0, len(nearby) - LINES_MAX)
 
 
-def _parsed(line: str) -> tuple[float, str, str] | None:
+def _parse(line: str) -> tuple[float, str, str] | None:
     """Time, level and message; None if the line is not from Quorate's logger."""
-    for stamp, level, told in _candidates(line):
+    for stamp, level, message in _candidates(line):
         try:
-            return datetime.fromisoformat(stamp).timestamp(), level, told
+            return datetime.fromisoformat(stamp).timestamp(), level, message
         except ValueError:
             continue
     return None
@@ -64,8 +64,8 @@ def _parsed(line: str) -> tuple[float, str, str] | None:
 
 def _candidates(line: str) -> Iterator[tuple[str, str, str]]:
     if match := _STAMPED.fullmatch(line):
-        stamp, level, _process, told = match.groups()
-        yield stamp, level, told
+        stamp, level, _process, message = match.groups()
+        yield stamp, level, message
     elif line.startswith("{"):
         try:
             row = json.loads(line)
@@ -74,7 +74,7 @@ def _candidates(line: str) -> Iterator[tuple[str, str, str]]:
             return
 
 
-def _cut(line: str) -> str:
+def _truncate(line: str) -> str:
     if len(line) <= LINE_CHARACTERS_MAX:
         return line
     return f"{line[:LINE_CHARACTERS_MAX]} … ({len(line)} characters)"

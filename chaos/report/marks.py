@@ -16,7 +16,9 @@ from quorate.chaos.report.markup import Html, join, tag
 from quorate.gateway.schema.problems import PROBLEM_TYPES
 
 # Error codes that are caused by the task's state, not by a failure of the node.
-ANSWERS = frozenset(code for code, each in PROBLEM_TYPES.items() if each.status in (404, 409, 410))
+REFUSAL_CODES = frozenset(
+    code for code, problem in PROBLEM_TYPES.items() if problem.status in (404, 409, 410)
+)
 SUBMIT, READ, CANCEL, OTHER = "submit", "read", "cancel", "other"
 _KINDS = {"submit": SUBMIT, "task": READ, "cancel": CANCEL}
 _SHAPES = {  # SVG paths relative to the mark's centre.
@@ -53,7 +55,7 @@ class Point(NamedTuple):
 class Sample(NamedTuple):
     """An entry of a legend."""
 
-    drawn: Html  # The symbol, 14 units wide. Its coordinates are relative to this legend entry.
+    symbol: Html  # The symbol, 14 units wide. Its coordinates are relative to this legend entry.
     text: str
 
 
@@ -65,11 +67,11 @@ def kind(row: Row) -> str:
 def outcome(row: Row) -> Outcome:
     """The outcome of the request."""
     if row.type is Type.FAIL:
-        return Outcome.REFUSED if row.value in ANSWERS else Outcome.FAILED
+        return Outcome.REFUSED if row.value in REFUSAL_CODES else Outcome.FAILED
     return Outcome.DONE if row.type is Type.OK else Outcome.UNKNOWN
 
 
-def is_answer(row: Row) -> bool:
+def is_served(row: Row) -> bool:
     """Whether the node served the request: it was done, or refused because of the task's state."""
     return outcome(row) in (Outcome.DONE, Outcome.REFUSED)
 
@@ -88,14 +90,14 @@ def marks(points: Iterable[Point], *, line_min: float) -> Html:
         if end - x >= line_min:
             lines.setdefault(outcome(row), set()).add((*place, float(round(end))))
     parts = [
-        tag("path", d="".join(f"M{x:g} {y:g}H{end:g}" for x, y, end in sorted(drawn)),
+        tag("path", d="".join(f"M{x:g} {y:g}H{end:g}" for x, y, end in sorted(segments)),
             class_=f"wait {how}")
-        for how, drawn in sorted(lines.items())
+        for how, segments in sorted(lines.items())
     ]  # fmt: skip
     parts += [
-        tag("path", d="".join(_drawn(x, y, how, kind_) for x, y in sorted(drawn)),
+        tag("path", d="".join(_mark_path(x, y, how, kind_) for x, y in sorted(centres)),
             class_=f"mark {how}")
-        for (how, kind_), drawn in sorted(shapes.items())
+        for (how, kind_), centres in sorted(shapes.items())
     ]  # fmt: skip
     return join(*parts)
 
@@ -127,16 +129,16 @@ def legend(entries: Sequence[Sample], scale: chart.Scale, top: float) -> tuple[H
         if x > chart.LEFT and x + width > scale.width - chart.RIGHT:
             x, y = chart.LEFT, y + _LEGEND_ROW
         text = tag("text", entry.text, x=20, y=4)
-        parts.append(tag("g", entry.drawn, text, transform=f"translate({x + 3:g} {y:g})"))
+        parts.append(tag("g", entry.symbol, text, transform=f"translate({x + 3:g} {y:g})"))
         x += width
     return tag("g", *parts, class_="legend"), y + _LEGEND_ROW
 
 
 def _mark(kind_: str, how: Outcome) -> Html:
-    return tag("path", d=_drawn(3, 0, how, kind_), class_=f"mark {how}")
+    return tag("path", d=_mark_path(3, 0, how, kind_), class_=f"mark {how}")
 
 
-def _drawn(x: float, y: float, how: Outcome, kind_: str) -> str:
+def _mark_path(x: float, y: float, how: Outcome, kind_: str) -> str:
     place = f"M{x:g} {y:g}"
     struck_out = f"{place}m-3.6 3.6l7.2-7.2" if how is Outcome.FAILED else ""
     return place + _SHAPES[kind_] + struck_out

@@ -11,12 +11,14 @@ from html import escape
 
 # Characters that HTML or UTF-8 does not allow. They are replaced, because a lone surrogate, for
 # example, would make writing the file fail.
-_UNFIT = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\ud800-\udfff\ufdd0-\ufdef\ufffe\uffff]")
+_INVALID = re.compile(
+    r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\ud800-\udfff\ufdd0-\ufdef\ufffe\uffff]"
+)
 # Unicode bidirectional controls. They are replaced, because they could also reverse the text of the
 # elements that follow.
-_TURNING = re.compile(r"[\u202a-\u202e\u2066-\u2069\u200e\u200f\u061c]")
+_BIDI_CONTROLS = re.compile(r"[\u202a-\u202e\u2066-\u2069\u200e\u200f\u061c]")
 _REPLACEMENT = "\N{REPLACEMENT CHARACTER}"
-_EMPTY = frozenset({"meta", "br", "path", "line", "rect"})
+_VOID_ELEMENTS = frozenset({"meta", "br", "path", "line", "rect"})
 
 
 class Html(str):
@@ -29,8 +31,8 @@ def text(value: object) -> Html:
     """Escape *value* for use in an element or in a quoted attribute."""
     if isinstance(value, Html):
         return value
-    fit = _TURNING.sub(_REPLACEMENT, _UNFIT.sub(_REPLACEMENT, str(value)))
-    return Html(escape(fit, quote=True))
+    valid = _BIDI_CONTROLS.sub(_REPLACEMENT, _INVALID.sub(_REPLACEMENT, str(value)))
+    return Html(escape(valid, quote=True))
 
 
 def join(*parts: object) -> Html:
@@ -44,14 +46,14 @@ def tag(name: str, /, *children: object, **attributes: object) -> Html:
     In attribute names, a trailing underscore is removed and other underscores become hyphens. An
     attribute set to True is written without a value, and one set to None is omitted.
     """
-    told = "".join(
-        f" {_named(key)}" if value is True else f' {_named(key)}="{text(value)}"'
+    attrs = "".join(
+        f" {_attribute_name(key)}" if value is True else f' {_attribute_name(key)}="{text(value)}"'
         for key, value in attributes.items()
         if value is not None
     )
-    if name in _EMPTY:
-        return Html(f"<{name}{told}>") if name in ("meta", "br") else Html(f"<{name}{told}/>")
-    return Html(f"<{name}{told}>{join(*children)}</{name}>")
+    if name in _VOID_ELEMENTS:
+        return Html(f"<{name}{attrs}>") if name in ("meta", "br") else Html(f"<{name}{attrs}/>")
+    return Html(f"<{name}{attrs}>{join(*children)}</{name}>")
 
 
 def table(
@@ -86,5 +88,5 @@ def table(
     return tag("div", inner, class_="scroll", role="region", aria_label=caption, tabindex="0")
 
 
-def _named(key: str) -> str:
+def _attribute_name(key: str) -> str:
     return key.rstrip("_").replace("_", "-")

@@ -81,14 +81,16 @@ def _findings(record: Record) -> Html:
     return tag(
         "div",
         tag("p", sections.verdict_badge(record.status), " ", tag("strong", first), class_="lead"),
-        tag("ul", *(tag("li", each) for each in more)) if more else None,
+        tag("ul", *(tag("li", finding) for finding in more)) if more else None,
         class_=f"findings {record.status.word}",
     )
 
 
 def _explanation(record: Record) -> Html:
     """Why the run ended as it did, and the command for the next run."""
-    onward = None
-    if record.onward_command:
-        onward = join(tag("p", f"{record.onward}:"), tag("pre", tag("code", record.onward_command)))
-    return sections.section("explanation", "Why", tag("p", record.why), onward)
+    suggestion = None
+    if record.next_command:
+        suggestion = join(
+            tag("p", f"{record.next_run}:"), tag("pre", tag("code", record.next_command))
+        )
+    return sections.section("explanation", "Why", tag("p", record.why), suggestion)

@@ -10,9 +10,9 @@ from quorate.chaos.checkers.verdicts import Status, Verdict
 from quorate.chaos.lab.cluster import Expectation, OutputLine
 from quorate.chaos.lab.runner import DOCKER, LOCAL, ClusterSite, Outcome
 from quorate.chaos.lab.setting import USUAL, Setting
-from quorate.chaos.report.findings import about_tasks, about_the_rest
+from quorate.chaos.report.findings import other_findings, task_findings
 from quorate.chaos.report.summary import summary
-from quorate.chaos.soak.runner import PROMISES, Soaked
+from quorate.chaos.soak.runner import PROMISES, SoakResult
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -21,15 +21,15 @@ class Record:
 
     name: str
     question: str
-    asked: str = ""  # What the user was asked to predict.
+    prediction_prompt: str = ""  # What the user was asked to predict.
     prediction: str = ""  # The user's answer, or an empty string.
     ran_on: str = ""  # How many nodes and workers, and where they ran.
     command: str = ""  # The command that repeats the run.
     status: Status
     why: str
     reason: str = ""  # A short form of `why`, shown beside the verdict.
-    onward: str = ""  # A suggestion for the next run.
-    onward_command: str = ""
+    next_run: str = ""  # A suggestion for the next run.
+    next_command: str = ""
     promises: Sequence[str] = ()  # Names of the checkers whose verdicts decide `status`.
     verdicts: Mapping[str, Verdict] = field(default_factory=dict)
     expectations: Sequence[Expectation] = ()
@@ -41,9 +41,9 @@ class Record:
     @property
     def findings(self) -> list[str]:
         """The run's summary, followed by the problems that it omits, most important first."""
-        first, *more = about_tasks(self.promises, self.verdicts) or [""]
-        told = summary(self.evidence, finding=first, reason=self.reason)
-        return [told, *more, *about_the_rest(self.promises, self.verdicts, self.expectations)]
+        first, *more = task_findings(self.promises, self.verdicts) or [""]
+        headline = summary(self.evidence, finding=first, reason=self.reason)
+        return [headline, *more, *other_findings(self.promises, self.verdicts, self.expectations)]
 
 
 _RUN = "quorate chaos run"
@@ -55,19 +55,19 @@ def of_experiment(outcome: Outcome, *, is_broken: bool, prediction: str = "") ->
     options = "" if outcome.place.target == LOCAL else f" --target {outcome.place.target}"
     if outcome.setting.pace != USUAL.pace:
         options += " --teaching-pace"
-    whole, broken = f"{_RUN} {sheet.name}{options}", f"{_RUN} {sheet.name}{options} --break"
+    normal, broken = f"{_RUN} {sheet.name}{options}", f"{_RUN} {sheet.name}{options} --break"
     return Record(
         name=f"{sheet.name}, broken on purpose" if is_broken else sheet.name,
         question=sheet.question,
-        asked=sheet.prediction,
+        prediction_prompt=sheet.prediction,
         prediction=prediction,
         ran_on=_ran_on(outcome.setting, outcome.place),
-        command=broken if is_broken else whole,
+        command=broken if is_broken else normal,
         status=outcome.status,
         why=_why(outcome, is_broken=is_broken),
         reason=_reason(outcome, is_broken=is_broken),
-        onward="Run it without --break" if is_broken else "Run it with --break",
-        onward_command=whole if is_broken else broken,
+        next_run="Run it without --break" if is_broken else "Run it with --break",
+        next_command=normal if is_broken else broken,
         promises=sheet.promises,
         verdicts=outcome.verdicts,
         expectations=outcome.expectations,
@@ -78,31 +78,31 @@ def of_experiment(outcome: Outcome, *, is_broken: bool, prediction: str = "") ->
     )
 
 
-def of_soak(soaked: Soaked) -> Record:
+def of_soak(result: SoakResult) -> Record:
     """Build the record of a soak test."""
-    faults = len(soaked.evidence.faults)
-    command = f"quorate chaos soak --minutes {soaked.seconds / 60:g} --seed {soaked.seed}"
-    if soaked.place.target != LOCAL:
-        command += f" --target {soaked.place.target}"
+    faults = len(result.evidence.faults)
+    command = f"quorate chaos soak --minutes {result.seconds / 60:g} --seed {result.seed}"
+    if result.place.target != LOCAL:
+        command += f" --target {result.place.target}"
     why = {
         Status.HELD: f"Every checked promise held, although {faults} faults were injected.",
         Status.BROKEN: "A promise does not hold; see above.",
         Status.INCONCLUSIVE: "This run does not show whether all promises hold.",
-    }[soaked.status]
+    }[result.status]
     return Record(
-        name=f"soak, seed {soaked.seed}",
-        question=f"Do all promises hold during {soaked.seconds / 60:g} minutes of random faults?",
-        ran_on=_ran_on(soaked.setting, soaked.place),
+        name=f"soak, seed {result.seed}",
+        question=f"Do all promises hold during {result.seconds / 60:g} minutes of random faults?",
+        ran_on=_ran_on(result.setting, result.place),
         command=command,
-        status=soaked.status,
+        status=result.status,
         why=why,
         promises=PROMISES,
-        verdicts=soaked.verdicts,
-        expectations=soaked.expectations,
-        story=soaked.story,
-        evidence=soaked.evidence,
-        logs=soaked.logs,
-        began=soaked.began,
+        verdicts=result.verdicts,
+        expectations=result.expectations,
+        story=result.story,
+        evidence=result.evidence,
+        logs=result.logs,
+        began=result.began,
     )
 
 
@@ -129,11 +129,13 @@ def _reason(outcome: Outcome, *, is_broken: bool) -> str:
 
 def _ran_on(setting: Setting, place: ClusterSite) -> str:
     where = "in Docker containers" if place.target == DOCKER else "as processes on one host"
-    told = f"{_counted(setting.nodes, 'node')} and {_counted(setting.workers, 'worker')}, {where}"
+    text = (
+        f"{_pluralize(setting.nodes, 'node')} and {_pluralize(setting.workers, 'worker')}, {where}"
+    )
     if setting.pace != USUAL.pace:
-        told += f", elections {setting.pace:g} times slower"
-    return f"{told}, with the bug {setting.bug} planted" if setting.bug else told
+        text += f", elections {setting.pace:g} times slower"
+    return f"{text}, with the bug {setting.bug} planted" if setting.bug else text
 
 
-def _counted(count: int, what: str) -> str:
+def _pluralize(count: int, what: str) -> str:
     return f"{count} {what}" if count == 1 else f"{count} {what}s"

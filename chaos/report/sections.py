@@ -9,12 +9,12 @@ from quorate.chaos.checkers.verdicts import Status, Verdict
 from quorate.chaos.lab.cluster import OutputLine
 from quorate.chaos.lab.history import Row
 from quorate.chaos.report import log_lines
-from quorate.chaos.report.availability import WORDS, by_outcome, strip
-from quorate.chaos.report.latency import latency, quantiles, seconds_told
-from quorate.chaos.report.marks import is_answer
+from quorate.chaos.report.availability import OUTCOME_LABELS, availability_chart, count_outcomes
+from quorate.chaos.report.latency import format_seconds, latency, quantiles
+from quorate.chaos.report.marks import is_served
 from quorate.chaos.report.markup import Html, join, table, tag
 from quorate.chaos.report.record import Record
-from quorate.chaos.report.wording import bites_told, moment, witness_told
+from quorate.chaos.report.wording import format_effects, format_witness, moment
 
 STORY_LINES_MAX = 300  # If a run printed more lines than this, the report collapses the list.
 FAULTS_WITH_LINES_MAX = 8
@@ -35,25 +35,25 @@ def verdict_badge(status: Status) -> Html:
 
 def prediction(record: Record) -> Html | None:
     """What the user was asked to predict, and the answer."""
-    if not record.asked:
+    if not record.prediction_prompt:
         return None
-    if told := record.prediction.strip():
-        said = tag("blockquote", told)
+    if text := record.prediction.strip():
+        quote = tag("blockquote", text)
     else:
-        said = tag("p", "No prediction was given before this run.", class_="quiet")
-    return section("prediction", "Your prediction", tag("p", record.asked), said)
+        quote = tag("p", "No prediction was given before this run.", class_="quiet")
+    return section("prediction", "Your prediction", tag("p", record.prediction_prompt), quote)
 
 
 def timeline(record: Record) -> Html:
     """The events that were printed during the run. A collapsed list adds the detail lines."""
-    lines = [told for told in record.story if not told.is_detail]
+    lines = [line for line in record.story if not line.is_detail]
     # Thousands of lines would hide the rest of the report.
     story = _story(lines) if len(lines) <= STORY_LINES_MAX else None
-    whole = None
+    details = None
     if story is None or len(lines) < len(record.story):
         title = f"Show all {len(record.story):,} lines, including which nodes can reach each other"
-        whole = tag("details", tag("summary", title), _story(record.story))
-    return section("timeline", "Events", story, whole)
+        details = tag("details", tag("summary", title), _story(record.story))
+    return section("timeline", "Events", story, details)
 
 
 def _story(lines: Sequence[OutputLine]) -> Html:
@@ -74,7 +74,7 @@ def availability(record: Record) -> Html:
             fault.target,
             moment(fault.injected),
             moment(fault.healed),
-            bites_told(fault.bites),
+            format_effects(fault.bites),
         )
         for number, fault in enumerate(record.evidence.faults, start=1)
     ]
@@ -84,23 +84,25 @@ def availability(record: Record) -> Html:
     else:
         faults = tag("p", "No faults were injected.")
     counts = [
-        (node, *(f"{count:,}" for count in by_outcome(record.evidence.rows, node)))
+        (node, *(f"{count:,}" for count in count_outcomes(record.evidence.rows, node)))
         for node in record.evidence.nodes
     ]
-    writes = table("Writes by node", ("node", *WORDS.values()), counts)
-    return section("availability", "What happened", strip(record.evidence), faults, writes)
+    writes = table("Writes by node", ("node", *OUTCOME_LABELS.values()), counts)
+    return section(
+        "availability", "What happened", availability_chart(record.evidence), faults, writes
+    )
 
 
 def latencies(record: Record) -> Html:
     """The latency chart, and a table by operation."""
-    by_f: dict[str, list[Row]] = {}
+    by_operation: dict[str, list[Row]] = {}
     for row in record.evidence.rows:
-        by_f.setdefault(row.f, []).append(row)
+        by_operation.setdefault(row.f, []).append(row)
     rows: list[tuple[object, ...]] = []
-    for f, asked in sorted(by_f.items()):
-        told = quantiles([row for row in asked if is_answer(row)])
-        figures = ["none"] * 3 if told is None else [seconds_told(each) for each in told]
-        rows.append((f, f"{len(asked):,}", *figures))
+    for f, requests in sorted(by_operation.items()):
+        seconds = quantiles([row for row in requests if is_served(row)])
+        figures = ["none"] * 3 if seconds is None else [format_seconds(value) for value in seconds]
+        rows.append((f, f"{len(requests):,}", *figures))
     columns = ("operation", "requests", "median", "99th percentile", "maximum")
     summary = table("Latency of answered requests by operation", columns, rows)
     return section("latency", "Latency", latency(record.evidence), summary)
@@ -122,13 +124,13 @@ def expectations(record: Record) -> Html:
 
 def promises(record: Record) -> Html:
     """Each promise with its meaning, the number of checked items, and the verdict."""
-    judged = [each for each in CHECKERS if each.name in record.promises]
+    checked = [checker for checker in CHECKERS if checker.name in record.promises]
     rows = [
-        (checker.name, checker.promise, *_judged(record.verdicts[checker.name]))
-        for checker in judged
+        (checker.name, checker.promise, *_verdict_cells(record.verdicts[checker.name]))
+        for checker in checked
     ]
     columns = ("promise", "what must hold", "checked", "verdict", "reason")
-    others = [each.name for each in CHECKERS if each not in judged]
+    others = [checker.name for checker in CHECKERS if checker not in checked]
     left_out = None
     if others:
         left_out = tag(
@@ -145,9 +147,9 @@ def witnesses(record: Record) -> Html | None:
         verdict = record.verdicts[name]
         if verdict.status is Status.HELD:
             continue
-        shown = [tag("li", tag("code", witness_told(each))) for each in verdict.witness]
+        items = [tag("li", tag("code", format_witness(witness))) for witness in verdict.witness]
         title = tag("h3", name, " ", verdict_badge(verdict.status))
-        parts.append(join(title, tag("p", verdict.why), tag("ol", *shown) if shown else None))
+        parts.append(join(title, tag("p", verdict.why), tag("ol", *items) if items else None))
     return section("witness", "Evidence", *parts) if parts else None
 
 
@@ -155,10 +157,12 @@ def lines(record: Record) -> Html | None:
     """The log lines around each fault."""
     if not record.logs:
         return None
-    read = log_lines.read(record.logs, record.began)
+    all_lines = log_lines.read(record.logs, record.began)
     faults = record.evidence.faults
     parts = [
-        _lines_around(f"{number}: {fault.name} on {fault.target}", log_lines.around(read, fault))
+        _lines_around(
+            f"{number}: {fault.name} on {fault.target}", log_lines.around(all_lines, fault)
+        )
         for number, fault in enumerate(faults[:FAULTS_WITH_LINES_MAX], start=1)
     ]
     if len(faults) > len(parts):
@@ -167,10 +171,10 @@ def lines(record: Record) -> Html | None:
     return section("logs", "Logs", *parts) if parts else None
 
 
-def _lines_around(title: str, found: tuple[Sequence[log_lines.Line], int]) -> Html:
-    shown, left_out = found
+def _lines_around(title: str, excerpt: tuple[Sequence[log_lines.Line], int]) -> Html:
+    visible, left_out = excerpt
     rows: list[tuple[object, ...]] = [
-        (moment(line.at), line.process, tag("code", _with_level(line))) for line in shown
+        (moment(line.at), line.process, tag("code", _with_level(line))) for line in visible
     ]
     more = tag("p", f"{left_out} more lines.", class_="quiet") if left_out else None
     if rows:
@@ -187,5 +191,5 @@ def _with_level(line: log_lines.Line) -> Html:
     return join(line.level, " ", line.text) if line.level else join(line.text)
 
 
-def _judged(verdict: Verdict) -> tuple[object, ...]:
+def _verdict_cells(verdict: Verdict) -> tuple[object, ...]:
     return f"{verdict.checked:,}", verdict_badge(verdict.status), verdict.why

@@ -12,7 +12,7 @@ from quorate.chaos.lab.history import Row
 from quorate.cluster.state_machine.events import Event
 
 _VALUE_CHARACTERS_MAX = 200
-_TO_BE_READ = ("task_id", "status", "worker_id", "lease_token", "attempt", "error")
+_EVENT_FIELDS = ("task_id", "status", "worker_id", "lease_token", "attempt", "error")
 
 
 def moment(at: float) -> str:
@@ -20,56 +20,58 @@ def moment(at: float) -> str:
     return f"{at:+.2f} s"
 
 
-def witness_told(witness: Any) -> str:
+def format_witness(witness: Any) -> str:
     """Format one item of a counterexample."""
     match witness:
         case Row():
-            return _row(witness)
+            return _format_row(witness)
         case Event():
-            members = {name: getattr(witness, name) for name in _TO_BE_READ}
+            fields = {name: getattr(witness, name) for name in _EVENT_FIELDS}
             if witness.kind == "step":
-                members["name"] = members.pop("error")
-            told = ", ".join(f"{name} {value}" for name, value in members.items() if value)
-            return f"entry {witness.index}, term {witness.term}: {witness.kind}, {told}"
+                fields["name"] = fields.pop("error")
+            details = ", ".join(f"{name} {value}" for name, value in fields.items() if value)
+            return f"entry {witness.index}, term {witness.term}: {witness.kind}, {details}"
         case Observation():
             return (
                 f"{moment(witness.at)} {witness.node} reports: {witness.role}, term {witness.term},"
                 f" applied index {witness.applied_index}, state {witness.state_hash[:16]}…"
             )
         case Fault():
-            return fault_told(witness)
+            return format_fault(witness)
         case Entry():
             size = "no command" if witness.command is None else f"{len(witness.command)} bytes"
             return f"entry {witness.index}, term {witness.term}: {size}"
         case _:
-            return _short(witness)
+            return _shorten(witness)
 
 
-def fault_told(fault: Fault) -> str:
+def format_fault(fault: Fault) -> str:
     """A fault with its target, times and measured effects."""
     return (
         f"{fault.name} on {fault.target}, {moment(fault.injected)} to {moment(fault.healed)}"
-        f" ({bites_told(fault.bites)})"
+        f" ({format_effects(fault.bites)})"
     )
 
 
-def bites_told(bites: Mapping[str, int]) -> str:
+def format_effects(effects: Mapping[str, int]) -> str:
     """The measured effects of a fault as text."""
-    return ", ".join(f"{what}: {count:,}" for what, count in bites.items()) or "nothing was counted"
+    return (
+        ", ".join(f"{what}: {count:,}" for what, count in effects.items()) or "nothing was counted"
+    )
 
 
-def _row(row: Row) -> str:
-    answered = moment(row.returned) if math.isfinite(row.returned) else "no response"
-    asked = {name: value for name, value in row.args.items() if name != "node"}
+def _format_row(row: Row) -> str:
+    returned = moment(row.returned) if math.isfinite(row.returned) else "no response"
+    args = {name: value for name, value in row.args.items() if name != "node"}
     node = row.node or row.args.get("node", "")
     index = f", index {row.index}" if row.index else ""
     return (
-        f"{moment(row.invoked)} {row.process} to {node}: {row.f} {_short(asked)};"
-        f" {answered}: {row.type} {_short(row.value)}{index}"
+        f"{moment(row.invoked)} {row.process} to {node}: {row.f} {_shorten(args)};"
+        f" {returned}: {row.type} {_shorten(row.value)}{index}"
     )
 
 
-def _short(value: Any) -> str:
-    told = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False, default=str)
-    cut = len(told) > _VALUE_CHARACTERS_MAX
-    return told[:_VALUE_CHARACTERS_MAX] + "…" if cut else told
+def _shorten(value: Any) -> str:
+    text = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False, default=str)
+    is_too_long = len(text) > _VALUE_CHARACTERS_MAX
+    return text[:_VALUE_CHARACTERS_MAX] + "…" if is_too_long else text

@@ -20,10 +20,10 @@ from quorate.protocol.wire.ids import new_id
 # Only the workers in `workers.py` serve this queue, and all their requests are recorded.
 RECORDED_QUEUE = "recorded"
 # A client reads, resubmits, cancels and retries only this many of its latest tasks.
-REMEMBERED = 30
+RECENT_TASKS_MAX = 30
 KEYED_SHARE = 0.2  # The share of submissions that have an idempotency key.
-_LEVELS = (1, 4, 4, 4, 7, 9)
-_WHAT = {"submit": 45, "again": 5, "task": 30, "stale": 5, "cancel": 8, "retry": 7}
+_PRIORITIES = (1, 4, 4, 4, 7, 9)
+_ACTION_WEIGHTS = {"submit": 45, "again": 5, "task": 30, "stale": 5, "cancel": 8, "retry": 7}
 
 
 async def place_orders(lab: Lab, pause_seconds: float) -> None:
@@ -53,34 +53,34 @@ class Client:
         self._process = Process(f"client{number}")
         self._pause_seconds = pause_seconds
         self._random = random.Random(f"{lab.seed} {number}")
-        self._mine: deque[dict[str, Any]] = deque(maxlen=REMEMBERED)
+        self._recent: deque[dict[str, Any]] = deque(maxlen=RECENT_TASKS_MAX)
 
     async def run(self) -> None:
         """Send requests one after another until cancelled."""
         while True:
-            await self._ask(self._random.choice(self._lab.target.nodes))
+            await self._send_request(self._random.choice(self._lab.target.nodes))
             await asyncio.sleep(self._random.uniform(0, 2) * self._pause_seconds)
 
-    async def _ask(self, node: str) -> None:
+    async def _send_request(self, node: str) -> None:
         rng, client = self._random, self._lab.client
-        [what] = rng.choices([*_WHAT], [*_WHAT.values()])
-        if what == "submit" or not self._mine:
+        [action] = rng.choices([*_ACTION_WEIGHTS], [*_ACTION_WEIGHTS.values()])
+        if action == "submit" or not self._recent:
             task = self._new_task()
             row = await client.ask(self._process, "submit", task, node=node)
             if row.type is not Type.FAIL and task["type"] != "sleep":
-                self._mine.append(task)
+                self._recent.append(task)
             return
-        task = rng.choice(self._mine)
-        if what == "again":
+        task = rng.choice(self._recent)
+        if action == "again":
             # A submission with an idempotency key is repeated under a new id, so that only the key
             # identifies the task.
             again = task | {"id": new_id()} if "idempotency_key" in task else task
             await client.ask(self._process, "submit", again, node=node)
-        elif what == "stale":
-            asked = {"id": task["id"], "stale": True}
-            await client.ask(self._process, "task", asked, node=node)
+        elif action == "stale":
+            args = {"id": task["id"], "stale": True}
+            await client.ask(self._process, "task", args, node=node)
         else:
-            await client.ask(self._process, what, {"id": task["id"]}, node=node)
+            await client.ask(self._process, action, {"id": task["id"]}, node=node)
 
     def _new_task(self) -> dict[str, Any]:
         rng = self._random
@@ -90,7 +90,7 @@ class Client:
             "type": type_,
             "data": {"echo": "said", "sleep": round(rng.uniform(0, 0.3), 2)}.get(type_),
             "queue": "default",
-            "priority": rng.choice(_LEVELS),
+            "priority": rng.choice(_PRIORITIES),
             "max_attempts": 2,
         }
         if type_ == "noop" and rng.random() < 0.7:

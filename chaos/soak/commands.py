@@ -17,8 +17,8 @@ from quorate.chaos.lab.healing import run_to_the_end
 from quorate.chaos.lab.runner import ClusterSite
 from quorate.chaos.report import Record
 from quorate.chaos.report.record import of_soak
-from quorate.chaos.soak.artifacts import keep
-from quorate.chaos.soak.runner import Soaked, soak
+from quorate.chaos.soak.artifacts import save_artifacts
+from quorate.chaos.soak.runner import SoakResult, soak
 from quorate.chaos.soak.schedule import draw
 from quorate.cluster.errors import QuorateError
 from quorate.node.commands.options import FILE, Number
@@ -56,9 +56,9 @@ def soak_command(
     seed = secrets.randbelow(SEEDS) if seed is None else seed
     file = commands.writable_path(report, default=f"quorate-chaos-soak-{seed}.html")
 
-    def narrate(told: OutputLine) -> None:
-        if not (as_json or told.is_detail):
-            echo_text(f"{told.at:+8.2f} s  {told.text}")
+    def narrate(line: OutputLine) -> None:
+        if not (as_json or line.is_detail):
+            echo_text(f"{line.at:+8.2f} s  {line.text}")
 
     if not as_json:
         for planned in draw(seed, minutes * 60):
@@ -66,45 +66,45 @@ def soak_command(
     conclude = partial(_conclude, file=file, as_json=as_json)
     try:
         place = ClusterSite.of(target, http_port)
-        soaked = run_to_the_end(
+        result = run_to_the_end(
             soak(narrate, seconds=minutes * 60, seed=seed, place=place, on_cancel=conclude)
         )
     except (QuorateError, TimeoutError) as error:
         return print_start_error(error)
-    conclude(soaked)
-    return int(soaked.status)
+    conclude(result)
+    return int(result.status)
 
 
-def _conclude(soaked: Soaked, *, file: Path, as_json: bool) -> None:
-    record = of_soak(soaked)
+def _conclude(result: SoakResult, *, file: Path, as_json: bool) -> None:
+    record = of_soak(result)
     commands.write_report(record, file)
-    left = {"report": str(file)}
-    if soaked.status is not Status.HELD:
-        folder = file.with_name(f"quorate-chaos-soak-{soaked.seed}")
-        keep(soaked, folder)
-        left["kept"] = str(folder)
+    paths = {"report": str(file)}
+    if result.status is not Status.HELD:
+        folder = file.with_name(f"quorate-chaos-soak-{result.seed}")
+        save_artifacts(result, folder)
+        paths["kept"] = str(folder)
     if as_json:
-        echo(json.dumps(soaked.summary() | {"findings": record.findings} | left))
+        echo(json.dumps(result.summary() | {"findings": record.findings} | paths))
     else:
-        _tell(soaked, record, left)
+        _print_result(result, record, paths)
 
 
-def _tell(soaked: Soaked, record: Record, left: dict[str, str]) -> None:
-    summary = soaked.summary()
+def _print_result(result: SoakResult, record: Record, paths: dict[str, str]) -> None:
+    summary = result.summary()
     echo_text(f"\n{commands.headline(record)}\n")
     for name, counts in (summary["operations"] | summary["faults"]).items():
         if name != "total":
-            told = ", ".join(f"{what}: {count}" for what, count in counts.items())
-            echo_text(f"  {name:20} {told}")
-    for kind, why in soaked.left_out.items():
+            text = ", ".join(f"{what}: {count}" for what, count in counts.items())
+            echo_text(f"  {name:20} {text}")
+    for kind, why in result.left_out.items():
         echo_text(f"  {kind:20} left out at least once: {why}")
     echo("")
-    for name, each in summary["verdicts"].items():
-        echo_text(f"  {each['status']:12}  {name:20} {each['checked']:9}  {each['why']}")
-        for witness in soaked.verdicts[name].witness:
+    for name, verdict in summary["verdicts"].items():
+        echo_text(f"  {verdict['status']:12}  {name:20} {verdict['checked']:9}  {verdict['why']}")
+        for witness in result.verdicts[name].witness:
             echo_text(f"                {witness}")
     # Repeat the headline below the table, because users see the end of the output first.
-    echo_text(f"\n{commands.headline(record)}\n\nseed {soaked.seed}")
-    if "kept" in left:
-        echo_text(f"\nHistory, events, node states, faults and logs: {left['kept']}")
-    echo_text(f"\nReport: {left['report']}")
+    echo_text(f"\n{commands.headline(record)}\n\nseed {result.seed}")
+    if "kept" in paths:
+        echo_text(f"\nHistory, events, node states, faults and logs: {paths['kept']}")
+    echo_text(f"\nReport: {paths['report']}")

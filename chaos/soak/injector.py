@@ -10,9 +10,9 @@ from contextlib import AsyncExitStack, contextmanager
 from quorate.chaos.lab.faults import NotInjected
 from quorate.chaos.lab.lab import Lab
 from quorate.chaos.lab.observer import leader_of
-from quorate.chaos.soak.schedule import SCOPES, Planned, Role, Scope
+from quorate.chaos.soak.schedule import SCOPES, PlannedFault, Role, Scope
 from quorate.chaos.targets.target import (
-    BeyondKernel,
+    KernelUnsupported,
     NetworkLink,
     Unsupported,
     alone,
@@ -34,14 +34,14 @@ class Injector:
 
     def __init__(self, lab: Lab) -> None:
         self._lab = lab
-        self._harmed: set[str] = set()
+        self._reserved: set[str] = set()
         self.done: Counter[str] = Counter()
         # Kinds of faults that could not be injected, each with the reason.
         self.left_out: dict[str, str] = {}
         # Kinds of faults that failed because of the host's setup, not for lack of a kernel feature.
         self.withheld: set[str] = set()
 
-    async def run(self, schedule: Sequence[Planned], *, began: float) -> None:
+    async def run(self, schedule: Sequence[PlannedFault], *, began: float) -> None:
         """Inject all faults; return when the last one is healed.
 
         If a fault takes longer than planned, the faults that must not overlap with it start later.
@@ -51,88 +51,88 @@ class Injector:
             for planned in schedule:
                 await asyncio.sleep(began + planned.at - self._lab.now())
                 scope = SCOPES[planned.kind]
-                in_the_way = {scope, Scope.ALL} if scope is not Scope.ALL else {*Scope}
-                if before := [running[each] for each in in_the_way if each in running]:
-                    await asyncio.wait(before)
+                conflicting = {scope, Scope.ALL} if scope is not Scope.ALL else {*Scope}
+                if blockers := [running[other] for other in conflicting if other in running]:
+                    await asyncio.wait(blockers)
                 running[scope] = group.create_task(self._inject(planned))
 
-    async def _inject(self, planned: Planned) -> None:
+    async def _inject(self, planned: PlannedFault) -> None:
         try:
-            with self._subjects(planned) as subjects:
-                if not subjects:
+            with self._reserve_victims(planned) as victims:
+                if not victims:
                     self.left_out[planned.kind] = "there was no healthy process for this fault"
                     return
-                await self._do(planned, subjects)
+                await self._run_fault(planned, victims)
         except (Unsupported, NotInjected) as error:
             self.left_out[planned.kind] = str(error)
-            if isinstance(error, Unsupported) and not isinstance(error, BeyondKernel):
+            if isinstance(error, Unsupported) and not isinstance(error, KernelUnsupported):
                 self.withheld.add(planned.kind)
         else:
             self.done[planned.kind] += 1
 
     @contextmanager
-    def _subjects(self, planned: Planned) -> Iterator[list[str]]:
+    def _reserve_victims(self, planned: PlannedFault) -> Iterator[list[str]]:
         """Yield the fault's target processes, and keep other faults off them in this context."""
         chosen = self._choose(planned)
         # A fault that targets all processes need not reserve them, because no other fault runs at
         # the same time. The exception is the fault `ring of majorities`, but it affects only links.
-        harmed = set() if planned.role is Role.EVERYONE else set(chosen)
-        self._harmed |= harmed
+        reserved = set() if planned.role is Role.EVERYONE else set(chosen)
+        self._reserved |= reserved
         try:
             yield chosen
         finally:
-            self._harmed -= harmed
+            self._reserved -= reserved
 
-    def _choose(self, planned: Planned) -> list[str]:
+    def _choose(self, planned: PlannedFault) -> list[str]:
         nodes, workers = self._lab.target.nodes, self._lab.target.workers
         views = self._lab.observer.newest
         leader = leader_of(views)
         if planned.role is Role.EVERYONE:
             return [*nodes] if planned.kind == "ring of majorities" else [*nodes, *workers]
         if planned.role is Role.MAJORITY:
-            first = _nth(nodes, planned.pick)
+            first = _pick(nodes, planned.pick)
             ordered = [first, *(node for node in nodes if node != first)]
             return ordered[: len(nodes) // 2 + 1]
         if planned.role is Role.WORKER:
-            well = [name for name in workers if name not in self._harmed]
-            return [_nth(well, planned.pick)] if well else []
+            healthy = [name for name in workers if name not in self._reserved]
+            return [_pick(healthy, planned.pick)] if healthy else []
         # Skip nodes that are still starting. They may have no traffic yet, so a fault might have no
         # effect on them.
-        well = [name for name in nodes if name not in self._harmed and views[name] is not None]
-        others = [name for name in well if name != leader]
-        if planned.role is Role.LEADER and leader in well:
+        healthy = [name for name in nodes if name not in self._reserved and views[name] is not None]
+        others = [name for name in healthy if name != leader]
+        if planned.role is Role.LEADER and leader in healthy:
             first = leader
-        elif others or well:
-            first = _nth(others or well, planned.pick)
+        elif others or healthy:
+            first = _pick(others or healthy, planned.pick)
         else:
             return []
         if planned.kind != "pair cut":
             return [first]
-        seconds = [name for name in well if name != first]
-        return [first, _nth(seconds, planned.pick)] if seconds else []
+        partners = [name for name in healthy if name != first]
+        return [first, _pick(partners, planned.pick)] if partners else []
 
-    async def _do(self, planned: Planned, subjects: Sequence[str]) -> None:
+    async def _run_fault(self, planned: PlannedFault, victims: Sequence[str]) -> None:
         """Inject the fault, wait, and heal it."""
-        lab, subject = self._lab, subjects[0]
+        lab, victim = self._lab, victims[0]
         match planned.kind.split()[-1]:
             case "restarted":
-                await lab.restart(subject, called=planned.kind)
+                await lab.restart(victim, called=planned.kind)
             case "killed" if planned.role is Role.EVERYONE:
                 async with lab.all_killed():
                     await asyncio.sleep(planned.seconds)
             case "killed" | "frozen" as what:
-                harm = lab.killed if what == "killed" else lab.frozen
+                fault = lab.killed if what == "killed" else lab.frozen
                 async with AsyncExitStack() as stack:
-                    for name in subjects:
-                        await stack.enter_async_context(harm(name, called=planned.kind))
+                    for name in victims:
+                        await stack.enter_async_context(fault(name, called=planned.kind))
                     await asyncio.sleep(planned.seconds)
             case "unplugged":
-                async with lab.unplugged(subject):
+                async with lab.unplugged(victim):
                     await asyncio.sleep(planned.seconds)
             case _:
-                whom = "everyone" if planned.role is Role.EVERYONE else " and ".join(subjects)
-                links = self._links(planned, subjects)
-                async with lab.impaired(planned.kind, whom, self._impair(planned.kind, links)):
+                target = "everyone" if planned.role is Role.EVERYONE else " and ".join(victims)
+                links = self._links(planned, victims)
+                async with lab.impaired(planned.kind, target, self._impair(planned.kind, links)):
                     await self._wait(planned, links)
 
     async def _impair(self, kind: str, links: Sequence[NetworkLink]) -> None:
@@ -149,7 +149,7 @@ class Injector:
             case _:
                 await target.cut(links)
 
-    async def _wait(self, planned: Planned, links: Sequence[NetworkLink]) -> None:
+    async def _wait(self, planned: PlannedFault, links: Sequence[NetworkLink]) -> None:
         """Wait for the fault's duration. If the fault is `flapping`, keep healing and cutting."""
         if planned.kind != "flapping":
             await asyncio.sleep(planned.seconds)
@@ -161,8 +161,8 @@ class Injector:
             await self._lab.target.cut(links)
         await asyncio.sleep(FLAP_SECONDS)
 
-    def _links(self, planned: Planned, subjects: Sequence[str]) -> tuple[NetworkLink, ...]:
-        nodes, node = self._lab.target.nodes, subjects[0]
+    def _links(self, planned: PlannedFault, victims: Sequence[str]) -> tuple[NetworkLink, ...]:
+        nodes, node = self._lab.target.nodes, victims[0]
         if planned.kind == "ring of majorities":
             return ring_of_majorities(nodes)
         if planned.kind == "deaf":
@@ -170,9 +170,9 @@ class Injector:
         if planned.kind == "mute":
             return tuple((target, source) for source, target in deaf(node, nodes))
         if planned.kind == "pair cut":
-            return apart([node], [subjects[1]])
+            return apart([node], [victims[1]])
         return alone(node, nodes)
 
 
-def _nth(names: Sequence[str], share: float) -> str:
+def _pick(names: Sequence[str], share: float) -> str:
     return names[min(int(share * len(names)), len(names) - 1)]

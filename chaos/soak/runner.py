@@ -38,9 +38,9 @@ from quorate.chaos.lab.runner import (
 )
 from quorate.chaos.lab.saga_tasks import DELIVERY
 from quorate.chaos.soak.clients import Client, place_orders
-from quorate.chaos.soak.effective_faults import toothless, without_toothless
+from quorate.chaos.soak.effective_faults import ineffective_faults, without_ineffective
 from quorate.chaos.soak.injector import Injector
-from quorate.chaos.soak.schedule import Planned, draw
+from quorate.chaos.soak.schedule import PlannedFault, draw
 from quorate.chaos.soak.workers import RecordedWorker
 from quorate.client.client import Client as Reader
 from quorate.cluster.errors import QuorateError
@@ -51,23 +51,23 @@ REQUESTS_PER_SECOND = 120.0  # The maximum rate of all clients together.
 # Maximum number of requests in a run, to limit the history's size. A long run lowers its request
 # rate to stay within this number.
 REQUESTS_MAX = 300_000
-WELL_SECONDS = 120.0  # Time limit for all processes to restart, even on a busy host.
+RESTART_SECONDS = 120.0  # Time limit for all processes to restart, even on a busy host.
 DRAIN_SECONDS = 120.0
-LOOK_SECONDS = 0.5
+POLL_SECONDS = 0.5
 TRACEBACK = "Traceback (most recent call last)"
 FINISHED = "the soak runs to its end"
 SETTING = Setting(workers=3, has_sagas=True)
 
 
 @dataclass(frozen=True, kw_only=True)
-class Soaked:
+class SoakResult:
     """The result of a soak test, with everything that the run recorded."""
 
     seed: int
     seconds: float
     place: ClusterSite
     setting: Setting
-    schedule: Sequence[Planned]
+    schedule: Sequence[PlannedFault]
     left_out: Mapping[str, str]  # Kinds of faults that could not be injected, and why.
     verdicts: Mapping[str, Verdict]
     expectations: Sequence[Expectation]
@@ -80,8 +80,8 @@ class Soaked:
     def status(self) -> Status:
         """The worst verdict, but `inconclusive` instead of `held` if an expectation is unmet."""
         status = worst(self.verdicts[name] for name in PROMISES)
-        is_whole = all(expectation.is_met for expectation in self.expectations)
-        return Status.INCONCLUSIVE if status is Status.HELD and not is_whole else status
+        are_all_met = all(expectation.is_met for expectation in self.expectations)
+        return Status.INCONCLUSIVE if status is Status.HELD and not are_all_met else status
 
     def summary(self) -> dict[str, Any]:
         """Counts and verdicts as JSON."""
@@ -97,26 +97,32 @@ class Soaked:
             "seed": self.seed,
             "seconds": self.seconds,
             "verdict": self.status.word,
-            "operations": {"total": len(self.evidence.rows)} | _plain(operations),
+            "operations": {"total": len(self.evidence.rows)} | _as_dicts(operations),
             "events": len(self.evidence.events),
             "tasks": dict(Counter(map(str, (self.evidence.final or {}).values()))),
-            "faults": {"total": len(self.evidence.faults)} | _plain(faults),
-            "toothless": dict(Counter(fault.name for fault in toothless(self.evidence))),
+            "faults": {"total": len(self.evidence.faults)} | _as_dicts(faults),
+            "toothless": dict(Counter(fault.name for fault in ineffective_faults(self.evidence))),
             "scheduled": dict(Counter(planned.kind for planned in self.schedule)),
             "left_out": dict(self.left_out),
             "verdicts": {
-                name: {"status": each.status.word, "checked": each.checked, "why": each.why}
-                for name, each in self.verdicts.items()
+                name: {
+                    "status": verdict.status.word,
+                    "checked": verdict.checked,
+                    "why": verdict.why,
+                }
+                for name, verdict in self.verdicts.items()
                 if name in PROMISES
             },
-            "unmet": [each._asdict() for each in self.expectations if not each.is_met],
+            "unmet": [
+                expectation._asdict() for expectation in self.expectations if not expectation.is_met
+            ],
         }
 
 
 class SoakLab(Lab):
     """A `Lab` that lists all tasks to get their statuses: there are too many to fetch each one."""
 
-    start_seconds: ClassVar[float] = WELL_SECONDS
+    start_seconds: ClassVar[float] = RESTART_SECONDS
 
     async def _drain(self) -> None:
         """Wait up to `DRAIN_SECONDS` for all tasks to end, then record their statuses."""
@@ -125,19 +131,19 @@ class SoakLab(Lab):
             while True:
                 if not await _are_any_waiting(reader) or self.now() > until:
                     break
-                await asyncio.sleep(LOOK_SECONDS)
-        await self.take_stock()
+                await asyncio.sleep(POLL_SECONDS)
+        await self.read_statuses()
 
-    async def take_stock(self) -> None:
+    async def read_statuses(self) -> None:
         """Record the current status of every task.
 
         Raises:
             QuorateError: no node answers.
         """
         rows = self.recorder.history()
-        asked = {row.task_id for row in rows if row.f == "submit" and row.task_id is not None}
+        submitted = {row.task_id for row in rows if row.f == "submit" and row.task_id is not None}
         async with Reader(",".join(self.target.urls.values())) as reader:
-            told = {
+            statuses = {
                 task["id"]: task["status"]
                 async for task in reader.tasks()
                 if task["parent"] is None and task["type"] != DELIVERY
@@ -149,13 +155,13 @@ class SoakLab(Lab):
             ]
         # Include tasks whose submission failed, to check that they do not exist. Also include
         # listed tasks that no client submitted, unless the cluster creates such tasks itself.
-        self.final = {task_id: told.get(task_id) for task_id in asked | told.keys()}
-        left = Counter(
+        self.final = {task_id: statuses.get(task_id) for task_id in submitted | statuses.keys()}
+        unfinished = Counter(
             status for status in self.final.values() if status is not None and status not in FINAL
         )
         self.say(account(self.evidence()).describe())
-        if left:
-            self.say(f"unfinished tasks: {dict(left)}; workers: {workers}")
+        if unfinished:
+            self.say(f"unfinished tasks: {dict(unfinished)}; workers: {workers}")
 
 
 async def _are_any_waiting(reader: Reader) -> bool:
@@ -169,8 +175,8 @@ async def soak(
     seconds: float,
     seed: int,
     place: ClusterSite = DEFAULT_SITE,
-    on_cancel: Callable[[Soaked], None] = lambda _soaked: None,
-) -> Soaked:
+    on_cancel: Callable[[SoakResult], None] = lambda _result: None,
+) -> SoakResult:
     """Start a cluster, inject faults for *seconds*, and check the history.
 
     If the soak is cancelled after the cluster has started, *on_cancel* gets what it recorded.
@@ -184,20 +190,22 @@ async def soak(
         injector = Injector(lab)
         async with lab:
             began = time.time() - lab.now()
-            is_cancelled = await was_cancelled(lab, _steps(lab, injector, schedule, seconds))
+            is_cancelled = await was_cancelled(
+                lab, _run_and_record(lab, injector, schedule, seconds)
+            )
             logs = target.logs()
         lab.say("checking the history")
     _expect_faults(lab, injector)
     _expect_no_tracebacks(lab, logs)
     evidence = lab.evidence()
-    soaked = Soaked(
+    result = SoakResult(
         seed=seed,
         seconds=seconds,
         place=place,
         setting=SETTING,
         schedule=schedule,
         left_out=injector.left_out,
-        verdicts=(check_unfinished if is_cancelled else check)(without_toothless(evidence)),
+        verdicts=(check_unfinished if is_cancelled else check)(without_ineffective(evidence)),
         expectations=lab.expectations,
         story=lab.story,
         evidence=evidence,
@@ -205,25 +213,25 @@ async def soak(
         began=began,
     )
     if is_cancelled:
-        on_cancel(soaked)
+        on_cancel(result)
         raise asyncio.CancelledError
-    return soaked
+    return result
 
 
-async def _steps(
-    lab: SoakLab, injector: Injector, schedule: Sequence[Planned], seconds: float
+async def _run_and_record(
+    lab: SoakLab, injector: Injector, schedule: Sequence[PlannedFault], seconds: float
 ) -> None:
     try:
         await _run(lab, injector, schedule, seconds)
     except* Exception as group:  # noqa: BLE001 - still check what was recorded so far.
-        _note(lab, group)
+        _record_errors(lab, group)
     if lab.final is None:
         with contextlib.suppress(TimeoutError, QuorateError):
-            await lab.take_stock()
+            await lab.read_statuses()
 
 
 async def _run(
-    lab: SoakLab, injector: Injector, schedule: Sequence[Planned], seconds: float
+    lab: SoakLab, injector: Injector, schedule: Sequence[PlannedFault], seconds: float
 ) -> None:
     lab.say(f"{len(schedule)} faults in {seconds:g} s, drawn from seed {lab.seed}")
     pause = CLIENTS / min(REQUESTS_PER_SECOND, REQUESTS_MAX / seconds)
@@ -231,16 +239,16 @@ async def _run(
     clients = [Client(lab, n, pause_seconds=pause) for n in range(CLIENTS)]
     async with _running(worker.run() for worker in workers):
         try:
-            async with _running([place_orders(lab, pause), *(each.run() for each in clients)]):
+            async with _running([place_orders(lab, pause), *(client.run() for client in clients)]):
                 began = lab.now()
                 await injector.run(schedule, began=began)
                 await asyncio.sleep(max(0.0, began + seconds - lab.now()))
         except* Exception as group:  # noqa: BLE001 - still check the acknowledged tasks.
-            _note(lab, group)
+            _record_errors(lab, group)
         await lab.settle()
 
 
-def _note(lab: Lab, group: BaseExceptionGroup[BaseException]) -> None:
+def _record_errors(lab: Lab, group: BaseExceptionGroup[BaseException]) -> None:
     """Record that the soak did not run to its end, and why."""
     for error in _leaves(group):
         why = str(error) if isinstance(error, TimeoutError | QuorateError) else ""
@@ -249,20 +257,20 @@ def _note(lab: Lab, group: BaseExceptionGroup[BaseException]) -> None:
 
 def _expect_faults(lab: Lab, injector: Injector) -> None:
     """Record whether faults were injected, including every kind that this host can support."""
-    told = "; ".join(f"{kind}: {why}" for kind, why in sorted(injector.left_out.items()))
+    reasons = "; ".join(f"{kind}: {why}" for kind, why in sorted(injector.left_out.items()))
     withheld = injector.withheld - injector.done.keys()
     lab.expect(
         "every planned kind of fault is injected, unless this host cannot support it",
-        f"{injector.done.total()} injected; left out at least once: {told or 'none'}",
+        f"{injector.done.total()} injected; left out at least once: {reasons or 'none'}",
         is_met=bool(injector.done) and not withheld,
     )
 
 
 def _expect_no_tracebacks(lab: Lab, logs: Mapping[str, str]) -> None:
     """Record whether the nodes' logs are free of tracebacks, which indicate unhandled errors."""
-    found = {node: logs.get(node, "").count(TRACEBACK) for node in lab.target.nodes}
-    told = ", ".join(f"{node}: {count}" for node, count in found.items() if count)
-    lab.expect("no node logs a traceback", told or "none", is_met=not told)
+    counts = {node: logs.get(node, "").count(TRACEBACK) for node in lab.target.nodes}
+    text = ", ".join(f"{node}: {count}" for node, count in counts.items() if count)
+    lab.expect("no node logs a traceback", text or "none", is_met=not text)
 
 
 def _leaves(group: BaseExceptionGroup[BaseException]) -> Iterator[BaseException]:
@@ -286,5 +294,5 @@ async def _running(parts: Iterable[Coroutine[Any, Any, None]]) -> AsyncIterator[
                 task.cancel()
 
 
-def _plain(counted: Mapping[str, Mapping[str, int]]) -> dict[str, dict[str, int]]:
+def _as_dicts(counted: Mapping[str, Mapping[str, int]]) -> dict[str, dict[str, int]]:
     return {name: dict(counts) for name, counts in sorted(counted.items())}

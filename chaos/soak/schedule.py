@@ -42,25 +42,25 @@ class FaultKind(NamedTuple):
     seconds_max: float
 
 
-_ONE = (Role.LEADER, Role.FOLLOWER)
+_ANY_NODE = (Role.LEADER, Role.FOLLOWER)
 
 # The durations are chosen so that a network cut drops at least one ping, and a frozen worker
 # sometimes loses its lease.
 KINDS = (
-    FaultKind("node killed", Scope.NODES, _ONE, 0.5, 6.0),
-    FaultKind("node frozen", Scope.NODES, _ONE, 0.5, 6.0),
-    FaultKind("node restarted", Scope.NODES, _ONE, 0.0, 0.0),
-    FaultKind("cut off", Scope.LINKS, _ONE, 1.5, 8.0),
-    FaultKind("deaf", Scope.LINKS, _ONE, 1.5, 8.0),
-    FaultKind("mute", Scope.LINKS, _ONE, 1.5, 8.0),
-    FaultKind("pair cut", Scope.LINKS, _ONE, 1.5, 8.0),
+    FaultKind("node killed", Scope.NODES, _ANY_NODE, 0.5, 6.0),
+    FaultKind("node frozen", Scope.NODES, _ANY_NODE, 0.5, 6.0),
+    FaultKind("node restarted", Scope.NODES, _ANY_NODE, 0.0, 0.0),
+    FaultKind("cut off", Scope.LINKS, _ANY_NODE, 1.5, 8.0),
+    FaultKind("deaf", Scope.LINKS, _ANY_NODE, 1.5, 8.0),
+    FaultKind("mute", Scope.LINKS, _ANY_NODE, 1.5, 8.0),
+    FaultKind("pair cut", Scope.LINKS, _ANY_NODE, 1.5, 8.0),
     FaultKind("ring of majorities", Scope.LINKS, (Role.EVERYONE,), 1.5, 8.0),
-    FaultKind("links reset", Scope.LINKS, _ONE, 1.5, 6.0),
-    FaultKind("links slow", Scope.LINKS, _ONE, 2.0, 8.0),
-    FaultKind("links throttled", Scope.LINKS, _ONE, 2.0, 8.0),
-    FaultKind("links lossy", Scope.LINKS, _ONE, 3.0, 10.0),
-    FaultKind("unplugged", Scope.LINKS, _ONE, 1.5, 8.0),
-    FaultKind("flapping", Scope.LINKS, _ONE, 4.0, 10.0),
+    FaultKind("links reset", Scope.LINKS, _ANY_NODE, 1.5, 6.0),
+    FaultKind("links slow", Scope.LINKS, _ANY_NODE, 2.0, 8.0),
+    FaultKind("links throttled", Scope.LINKS, _ANY_NODE, 2.0, 8.0),
+    FaultKind("links lossy", Scope.LINKS, _ANY_NODE, 3.0, 10.0),
+    FaultKind("unplugged", Scope.LINKS, _ANY_NODE, 1.5, 8.0),
+    FaultKind("flapping", Scope.LINKS, _ANY_NODE, 4.0, 10.0),
     FaultKind("worker killed", Scope.WORKERS, (Role.WORKER,), 0.5, 6.0),
     FaultKind("worker frozen", Scope.WORKERS, (Role.WORKER,), 1.0, 8.0),
     FaultKind("worker restarted", Scope.WORKERS, (Role.WORKER,), 0.0, 0.0),
@@ -77,7 +77,7 @@ OVERLAP_SECONDS_MAX = 2.0
 CALM_SECONDS = (1.0, 6.0)  # Pause between episodes, in which the cluster recovers at least in part.
 
 
-class Planned(NamedTuple):
+class PlannedFault(NamedTuple):
     """One fault of the schedule. Times are seconds since the traffic began."""
 
     at: float
@@ -90,7 +90,7 @@ class Planned(NamedTuple):
         return f"{self.at:+8.2f} s  {self.kind} ({self.role}) for {self.seconds:.2f} s"
 
 
-def draw(seed: int, seconds: float, kinds: Sequence[FaultKind] = KINDS) -> list[Planned]:
+def draw(seed: int, seconds: float, kinds: Sequence[FaultKind] = KINDS) -> list[PlannedFault]:
     """Choose the faults for a soak that lasts *seconds*, and return them ordered by start time.
 
     All faults end before the soak does.
@@ -101,7 +101,7 @@ def draw(seed: int, seconds: float, kinds: Sequence[FaultKind] = KINDS) -> list[
         for scope in Scope
         if any(kind.scope is scope for kind in kinds)
     }
-    planned: list[Planned] = []
+    planned: list[PlannedFault] = []
     now = rng.uniform(*CALM_SECONDS)
     while True:
         episode = _episode(rng, scopes, now)
@@ -114,15 +114,15 @@ def draw(seed: int, seconds: float, kinds: Sequence[FaultKind] = KINDS) -> list[
 
 def _episode(
     rng: random.Random, scopes: dict[Scope, Iterator[FaultKind]], begin: float
-) -> list[Planned]:
+) -> list[PlannedFault]:
     """Choose the faults of one episode.
 
     An episode has either overlapping faults of different scopes, or one fault with `Scope.ALL`.
     """
-    few = [scope for scope in scopes if scope is not Scope.ALL]
-    if Scope.ALL in scopes and (not few or rng.random() < ALL_SHARE):
+    partial_scopes = [scope for scope in scopes if scope is not Scope.ALL]
+    if Scope.ALL in scopes and (not partial_scopes or rng.random() < ALL_SHARE):
         return [_fault(rng, next(scopes[Scope.ALL]), begin)]
-    chosen = rng.sample(few, rng.randint(1, len(few)))
+    chosen = rng.sample(partial_scopes, rng.randint(1, len(partial_scopes)))
     starts = [begin, *(begin + rng.uniform(0, OVERLAP_SECONDS_MAX) for _ in chosen[1:])]
     faults = [
         _fault(rng, next(scopes[scope]), at) for scope, at in zip(chosen, starts, strict=True)
@@ -130,10 +130,10 @@ def _episode(
     return sorted(faults)
 
 
-def _fault(rng: random.Random, kind: FaultKind, at: float) -> Planned:
+def _fault(rng: random.Random, kind: FaultKind, at: float) -> PlannedFault:
     seconds = rng.uniform(kind.seconds_min, kind.seconds_max)
     role = rng.choice(kind.roles)
-    return Planned(round(at, 2), round(seconds, 2), kind.name, role, round(rng.random(), 3))
+    return PlannedFault(round(at, 2), round(seconds, 2), kind.name, role, round(rng.random(), 3))
 
 
 def _shuffled(rng: random.Random, kinds: list[FaultKind]) -> Iterator[FaultKind]:

@@ -23,7 +23,7 @@ PAUSE_SECONDS = 0.2  # Pause after a refused or unanswered request.
 REPEAT_SECONDS = 20.0
 # For this share of the tasks, the worker lets the lease expire and then reports a result anyway.
 ZOMBIE_SHARE = 0.01
-_ENDS = {"complete": 80, "fail": 12, "release": 8}
+_OUTCOME_WEIGHTS = {"complete": 80, "fail": 12, "release": 8}
 
 
 class RecordedWorker:
@@ -48,10 +48,12 @@ class RecordedWorker:
         while True:
             row = await self._ask("register", {"queues": [RECORDED_QUEUE]})
             if row.type is not Type.OK:
-                await self._move()
+                await self._switch_node()
                 continue
             session = row.value["worker_id"]
-            beating = asyncio.create_task(self._beat(session, row.value["heartbeat_seconds"]))
+            beating = asyncio.create_task(
+                self._send_heartbeats(session, row.value["heartbeat_seconds"])
+            )
             try:
                 await self._serve(session)
             finally:
@@ -63,12 +65,12 @@ class RecordedWorker:
         """Lease and run tasks until the session ends."""
         while True:
             self._count += 1
-            wanted = {"max": LEASES, "wait": WAIT_SECONDS, "request_id": str(self._count)}
-            row = await self._ask("lease", {"worker": session} | wanted)
+            options = {"max": LEASES, "wait": WAIT_SECONDS, "request_id": str(self._count)}
+            row = await self._ask("lease", {"worker": session} | options)
             if row.type is not Type.OK:
                 if row.value in ("worker_unknown", "worker_lost"):
                     return
-                await self._move()
+                await self._switch_node()
                 continue
             leases = row.value["leases"]
             self._held |= {token: task_id for task_id, token in leases}
@@ -84,15 +86,15 @@ class RecordedWorker:
             await asyncio.sleep(self._lease_seconds * 1.5)
             self._is_silent = False
         await asyncio.sleep(rng.uniform(0, WORK_SECONDS_MAX))
-        [end] = rng.choices([*_ENDS], [*_ENDS.values()])
+        [outcome] = rng.choices([*_OUTCOME_WEIGHTS], [*_OUTCOME_WEIGHTS.values()])
         report: dict[str, Any] = {"id": task_id, "lease_token": token}
-        if end == "complete":
+        if outcome == "complete":
             report["result"] = f"under {token}"
-        elif end == "fail":
+        elif outcome == "fail":
             report |= {"error": "drawn to fail", "retry": rng.random() < 0.5}
         until = self._lab.now() + REPEAT_SECONDS
         while self._lab.now() < until:
-            row = await self._lab.client.ask(process, end, report, node=node)
+            row = await self._lab.client.ask(process, outcome, report, node=node)
             # Only these replies are final. After any other reply, a retry may still succeed.
             if row.type is Type.OK or row.value in ("lease_lost", "task_unknown"):
                 break
@@ -100,17 +102,17 @@ class RecordedWorker:
             await asyncio.sleep(PAUSE_SECONDS)
         self._held.pop(token, None)
 
-    async def _beat(self, session: str, seconds: float) -> None:
+    async def _send_heartbeats(self, session: str, seconds: float) -> None:
         while True:
             await asyncio.sleep(seconds)
             if not self._is_silent:
-                asked = {"worker": session, "lease_tokens": [*self._held]}
-                await self._lab.client.ask(self._heartbeats, "heartbeat", asked, node=self._node)
+                args = {"worker": session, "lease_tokens": [*self._held]}
+                await self._lab.client.ask(self._heartbeats, "heartbeat", args, node=self._node)
 
     async def _ask(self, f: str, args: dict[str, Any]) -> Row:
         return await self._lab.client.ask(self._process, f, args, node=self._node)
 
-    async def _move(self) -> None:
+    async def _switch_node(self) -> None:
         """Switch to another node, and record later requests under a new process name.
 
         The new node may return older state than the previous node did. The checkers treat that as a

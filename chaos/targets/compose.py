@@ -26,7 +26,7 @@ NODES_MAX = 5  # The number of nodes in docker-compose.yml.
 SPARE_NODES = ("node4", "node5")  # docker-compose.yml gives these nodes no ports or volumes.
 RAFT_PORT, HTTP_PORT = 7600, 5000  # The ports inside every container.
 UP_SECONDS = 300.0
-SAID_CHARACTERS_MAX = 2_000  # An error quotes the end of compose's output.
+OUTPUT_CHARACTERS_MAX = 2_000  # An error quotes the end of compose's output.
 # The nodes' fixed addresses start at this index in the subnet. The lower addresses are left for
 # Docker to assign.
 _FIRST_HOST = 9
@@ -78,12 +78,12 @@ class Compose:
     async def _run(self, *arguments: str) -> None:
         clone = find_clone()
         files = ("--file", str(clone / FILE), "--file", str(self._overrides))
-        named = ("--project-directory", str(clone), "--project-name", self._plan.project)
-        status, said = await _say(
-            [*self._command, *files, *named, *arguments], environment(self._plan)
+        project = ("--project-directory", str(clone), "--project-name", self._plan.project)
+        status, output = await _call_async(
+            [*self._command, *files, *project, *arguments], environment(self._plan)
         )
         if status:
-            raise Unsupported(f"compose {' '.join(arguments)} failed: {said}")
+            raise Unsupported(f"compose {' '.join(arguments)} failed: {output}")
 
 
 def build(clone: Path, *, tag: str, base_image: str) -> None:
@@ -96,9 +96,11 @@ def build(clone: Path, *, tag: str, base_image: str) -> None:
     settings = {"QUORATE_COMPILED": "0", "QUORATE_WHEEL": ""}
     settings |= {"QUORATE_IMAGE": tag, "BASE_IMAGE": base_image}
     options = ("--file", str(clone / FILE), "--project-name", "quorate-chaos")
-    done = _call([*find_command(), *options, "build", "node1"], _inherited() | settings)
-    if done.returncode:
-        raise Unsupported(f"the image cannot be built: {done.stdout[-SAID_CHARACTERS_MAX:]}")
+    process = _call(
+        [*find_command(), *options, "build", "node1"], _inherited_environment() | settings
+    )
+    if process.returncode:
+        raise Unsupported(f"the image cannot be built: {process.stdout[-OUTPUT_CHARACTERS_MAX:]}")
 
 
 def find_command() -> Sequence[str]:
@@ -167,10 +169,10 @@ def environment(plan: Plan) -> dict[str, str]:
         "QUORATE_ELECTION_SECONDS": f"{ELECTION_SECONDS * plan.setting.pace:g}",
         "QUORATE_SLOTS": str(plan.setting.slots),
     }
-    return _inherited() | ports | settings
+    return _inherited_environment() | ports | settings
 
 
-def _inherited() -> dict[str, str]:
+def _inherited_environment() -> dict[str, str]:
     """Return the caller's environment without its QUORATE_ and COMPOSE_ variables."""
     return {
         name: value
@@ -186,7 +188,7 @@ def _call(command: Sequence[str], variables: Mapping[str, str]) -> subprocess.Co
     )  # fmt: skip
 
 
-async def _say(command: Sequence[str], environment: Mapping[str, str]) -> tuple[int, str]:
+async def _call_async(command: Sequence[str], environment: Mapping[str, str]) -> tuple[int, str]:
     """Run a command; return its exit status and the end of its output."""
     process = await asyncio.create_subprocess_exec(
         *command,
@@ -197,7 +199,7 @@ async def _say(command: Sequence[str], environment: Mapping[str, str]) -> tuple[
     )
     try:
         async with asyncio.timeout(UP_SECONDS):
-            said, _none = await process.communicate()
+            output, _none = await process.communicate()
     except BaseException as error:
         if process.returncode is None:
             process.kill()
@@ -206,4 +208,4 @@ async def _say(command: Sequence[str], environment: Mapping[str, str]) -> tuple[
             what = " ".join(command)
             raise TimeoutError(f"timed out after {UP_SECONDS:g} s: {what}") from None
         raise
-    return process.returncode or 0, said.decode(errors="replace")[-SAID_CHARACTERS_MAX:]
+    return process.returncode or 0, output.decode(errors="replace")[-OUTPUT_CHARACTERS_MAX:]

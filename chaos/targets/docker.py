@@ -20,10 +20,10 @@ from quorate.chaos.lab.undo_journal import Journal, state_directory
 from quorate.chaos.targets import compose, leftovers
 from quorate.chaos.targets.addresses import free_address, free_subnet
 from quorate.chaos.targets.compose import Compose, Plan
-from quorate.chaos.targets.docker_network import NetworkLinks, ends
+from quorate.chaos.targets.docker_network import NetworkLinks, endpoints
 from quorate.chaos.targets.engine import Engine, State
 from quorate.chaos.targets.leftovers import KILLED, LINKS, PAUSED, UNPLUGGED, WORKER
-from quorate.chaos.targets.target import Impairing, Kind, NetworkLink, Unsupported
+from quorate.chaos.targets.target import Kind, LinkFaults, NetworkLink, Unsupported
 from quorate.client.client import Client
 from quorate.node.config import free_ports
 from quorate.node.local.cluster import wait_until
@@ -32,17 +32,17 @@ from quorate.node.local.ports import HOST
 READY_SECONDS = 180.0
 LOG_LINES_MAX = 20_000  # How many lines to read from the log of one container.
 GRACE_SECONDS = 30  # The same as `stop_grace_period` in docker-compose.yml.
-ANSWER_SECONDS = 2.0
+RESPONSE_SECONDS = 2.0
 
 
-class Cable(NamedTuple):
+class Attachment(NamedTuple):
     """A container's address and aliases on the Raft network, saved when it is disconnected."""
 
     address: str
     aliases: tuple[str, ...]
 
 
-class DockerTarget(Impairing):
+class DockerTarget(LinkFaults):
     """A cluster of up to five nodes and its workers, each in a container."""
 
     name = "docker"
@@ -65,7 +65,7 @@ class DockerTarget(Impairing):
         self._urls = dict.fromkeys((f"node{number}" for number in range(1, setting.nodes + 1)), "")
         self._containers: dict[str, str] = {}  # Container ids by node or worker.
         # The former address and aliases of each disconnected node.
-        self._cables: dict[str, Cable] = {}
+        self._attachments: dict[str, Attachment] = {}
         self._journal: Journal | None = None  # Created by `start`, just before the first container.
 
     @property
@@ -91,12 +91,12 @@ class DockerTarget(Impairing):
         for url in self._urls.values():
             try:
                 with urllib.request.urlopen(  # noqa: S310 - a URL of ours.
-                    f"{url}/workers?consistency=stale", timeout=ANSWER_SECONDS
-                ) as answer:
-                    listed = json.load(answer)["workers"]
+                    f"{url}/workers?consistency=stale", timeout=RESPONSE_SECONDS
+                ) as response:
+                    listed = json.load(response)["workers"]
             except OSError:
                 continue
-            return _session(listed, self._containers[worker])
+            return _find_session(listed, self._containers[worker])
         return None
 
     async def start(self) -> None:
@@ -141,16 +141,16 @@ class DockerTarget(Impairing):
             )
 
     async def revive(self, name: str) -> None:
-        await self._do(self._engine.start, name)
+        await self._call_engine(self._engine.start, name)
         self._forget(KILLED, name)
-        await self._links.come_back(name)
+        await self._links.reapply(name)
 
     async def restart(self, name: str) -> None:
         async with self._links.leaving(name):
             await asyncio.to_thread(
                 self._engine.restart, self._containers[name], timeout_seconds=GRACE_SECONDS
             )
-        await self._links.come_back(name)
+        await self._links.reapply(name)
 
     async def kill_all(self) -> None:
         async with self._links.leaving(*self._containers):
@@ -162,10 +162,10 @@ class DockerTarget(Impairing):
 
     async def freeze(self, name: str) -> None:
         self._note(PAUSED, name)
-        await self._do(self._engine.pause, name)
+        await self._call_engine(self._engine.pause, name)
 
     async def thaw(self, name: str) -> None:
-        await self._do(self._engine.unpause, name)
+        await self._call_engine(self._engine.unpause, name)
         self._forget(PAUSED, name)
 
     async def add_workers(self, count: int) -> list[str]:
@@ -185,16 +185,16 @@ class DockerTarget(Impairing):
         return set(self._containers) - before
 
     async def flip_bit(self, node: str, kind: Kind) -> str:
-        return await self._at_disk(node, "disk_corruption", "flip", "/data", kind)
+        return await self._run_on_disk(node, "disk_corruption", "flip", "/data", kind)
 
     async def put_disk_aside(self, node: str) -> None:
-        await self._at_disk(node, "disk_corruption", "aside", "/data")
+        await self._run_on_disk(node, "disk_corruption", "aside", "/data")
 
     async def swap_disks(self, node: str) -> None:
-        await self._at_disk(node, "disk_corruption", "swap", "/data")
+        await self._run_on_disk(node, "disk_corruption", "swap", "/data")
 
     async def restore(self, node: str, how: str) -> None:
-        await self._at_disk(node, "rescue", "/data", how, *self._setting.program_of(node))
+        await self._run_on_disk(node, "rescue", "/data", how, *self._setting.program_of(node))
 
     # Network links.
 
@@ -207,19 +207,19 @@ class DockerTarget(Impairing):
 
     async def disconnect(self, node: str) -> None:
         state = await asyncio.to_thread(self._state, node)
-        cable = Cable(state.addresses[self._network], tuple(state.aliases[self._network]))
-        self._note(UNPLUGGED, node, **cable._asdict())
-        self._cables[node] = cable
+        attachment = Attachment(state.addresses[self._network], tuple(state.aliases[self._network]))
+        self._note(UNPLUGGED, node, **attachment._asdict())
+        self._attachments[node] = attachment
         async with self._links.leaving(node):
-            await self._do(self._engine.unplug, node, self._network)
+            await self._call_engine(self._engine.unplug, node, self._network)
 
     async def reconnect(self, node: str, *, changed_address: bool = False) -> None:
         if not self.is_disconnected(node):
             return
-        cable = self._cables[node]
-        address = cable.address
+        attachment = self._attachments[node]
+        address = attachment.address
         if changed_address:
-            taken = {address, *(each.address for each in self._cables.values())}
+            taken = {address, *(other.address for other in self._attachments.values())}
             taken |= await asyncio.to_thread(self._engine.addresses, self._network)
             address = free_address(self._plan.raft_subnet, taken)
         await asyncio.to_thread(
@@ -227,11 +227,11 @@ class DockerTarget(Impairing):
             self._containers[node],
             self._network,
             address=address,
-            aliases=cable.aliases,
+            aliases=attachment.aliases,
         )
-        del self._cables[node]
+        del self._attachments[node]
         self._forget(UNPLUGGED, node)
-        await self._links.come_back(node)
+        await self._links.reapply(node)
 
     # Observable effects.
 
@@ -295,15 +295,15 @@ class DockerTarget(Impairing):
         try:
             await wait_until(condition, what=what, timeout_seconds=READY_SECONDS)
         except TimeoutError as error:
-            words = [f"{name}: {await self.last_words(name)}" for name in self._containers]
-            raise TimeoutError("\n".join([str(error), *words])) from None
+            logs = [f"{name}: {await self.last_words(name)}" for name in self._containers]
+            raise TimeoutError("\n".join([str(error), *logs])) from None
 
     def _state(self, name: str) -> State:
         return self._engine.state(self._containers[name])
 
     async def _set(self, links: Iterable[NetworkLink], **changes: object) -> None:
         changed = tuple(links)
-        for node in ends(changed):
+        for node in endpoints(changed):
             self._note(LINKS, node)
         await self._links.change(changed, **changes)
 
@@ -317,18 +317,18 @@ class DockerTarget(Impairing):
 
     async def _kill(self, name: str) -> None:
         self._note(KILLED, name)
-        await self._do(self._engine.kill, name)
+        await self._call_engine(self._engine.kill, name)
         self._forget(PAUSED, name)
 
-    async def _do(self, action: Callable[..., Any], name: str, *arguments: Any) -> None:
+    async def _call_engine(self, action: Callable[..., Any], name: str, *arguments: Any) -> None:
         await asyncio.to_thread(action, self._containers[name], *arguments)
 
-    async def _at_disk(self, node: str, module: str, *arguments: str) -> str:
+    async def _run_on_disk(self, node: str, module: str, *arguments: str) -> str:
         """Run a *module* of the lab in a container that shares the disk of a stopped node."""
         if not self.has_ended(node):
             raise Unsupported(f"{node} is running and uses its disk: kill it first")
         container = self._containers[node]
-        status, said = await asyncio.to_thread(
+        status, output = await asyncio.to_thread(
             self._engine.run_beside,
             self._plan.image,
             ["python", "-m", f"quorate.chaos.lab.{module}", *arguments],
@@ -337,14 +337,14 @@ class DockerTarget(Impairing):
             network_mode="none",
         )
         if status:
-            raise Unsupported(f"{node}: {said.strip()}")
-        return said.strip()
+            raise Unsupported(f"{node}: {output.strip()}")
+        return output.strip()
 
 
-def _session(listed: Iterable[Mapping[str, Any]], container: str) -> str | None:
+def _find_session(workers: Iterable[Mapping[str, Any]], container: str) -> str | None:
     """Return the id of the active worker that runs in *container*."""
-    for each in listed:
-        if each["status"] == "active" and each["name"].startswith(container[:12]):
-            session: str = each["id"]
+    for worker in workers:
+        if worker["status"] == "active" and worker["name"].startswith(container[:12]):
+            session: str = worker["id"]
             return session
     return None

@@ -17,7 +17,7 @@ from dataclasses import replace
 
 from quorate.chaos.targets.engine import Engine, State
 from quorate.chaos.targets.network_namespaces import Interfaces, interfaces_of
-from quorate.chaos.targets.target import WELL, Condition, NetworkLink
+from quorate.chaos.targets.target import HEALTHY, Condition, NetworkLink
 from quorate.cluster.errors import QuorateError
 
 
@@ -36,7 +36,7 @@ class NetworkLinks:
         # The number of packets stopped or queued since the last `mend`, by node.
         self._counted: dict[str, int] = {}
         self._queued: dict[str, int] = {}  # The last reading of each node's queue counters.
-        self._turn = asyncio.Lock()  # Held while links change or nodes stop.
+        self._lock = asyncio.Lock()  # Held while links change or nodes stop.
 
     async def change(self, links: Iterable[NetworkLink], **changes: object) -> None:
         """Change the condition of these links; fields that are not given stay as they are.
@@ -45,22 +45,22 @@ class NetworkLinks:
             QuorateError: the change is not possible; the links are as before.
         """
         changed = tuple(links)
-        async with self._turn:
+        async with self._lock:
             before = dict(self._conditions)
             for link in changed:
-                condition = before.get(link, WELL)
+                condition = before.get(link, HEALTHY)
                 self._conditions[link] = replace(condition, **changes)  # type: ignore[arg-type]
             try:
-                await self._impose(ends(changed))
+                await self._impose(endpoints(changed))
             except QuorateError:
                 self._conditions = before
-                await self._impose(ends(changed))
+                await self._impose(endpoints(changed))
                 raise
 
     async def mend(self) -> set[str]:
         """Repair all links and reset the counters; return the nodes whose links had faults."""
-        async with self._turn:
-            touched = ends(self._conditions)
+        async with self._lock:
+            touched = endpoints(self._conditions)
             self._conditions.clear()
             await self._impose(touched)
             self._counted.clear()
@@ -68,8 +68,8 @@ class NetworkLinks:
 
     async def held_back(self) -> int:
         """Return how many packets were stopped or queued since the last `mend`."""
-        async with self._turn:
-            await asyncio.gather(*map(self._count, ends(self._conditions)))
+        async with self._lock:
+            await asyncio.gather(*map(self._count, endpoints(self._conditions)))
             return sum(self._counted.values())
 
     @asynccontextmanager
@@ -78,30 +78,30 @@ class NetworkLinks:
 
         Changes to links are blocked until the context ends. *nodes* may include workers.
         """
-        async with self._turn:
+        async with self._lock:
             for node in nodes:
                 await self._count(node)
                 self._queued.pop(node, None)
             yield
 
-    async def come_back(self, node: str) -> None:
+    async def reapply(self, node: str) -> None:
         """Reapply the link faults of a restarted or reconnected node, whose address may be new."""
-        async with self._turn:
-            await self._impose(ends(link for link in self._conditions if node in link))
+        async with self._lock:
+            await self._impose(endpoints(link for link in self._conditions if node in link))
 
     async def _impose(self, nodes: Iterable[str]) -> None:
         """Set the firewall rules and packet queues of *nodes* to match the links' conditions."""
         addresses = await self._addresses()
-        # Skip disconnected nodes, which have no address. `come_back` sets a node's firewall rules
+        # Skip disconnected nodes, which have no address. `reapply` sets a node's firewall rules
         # when the node is reconnected.
-        there = [node for node in nodes if node in addresses]
-        done = await asyncio.gather(
-            *(self._impose_on(node, addresses) for node in there), return_exceptions=True
+        connected = [node for node in nodes if node in addresses]
+        outcomes = await asyncio.gather(
+            *(self._impose_on(node, addresses) for node in connected), return_exceptions=True
         )
-        for node, outcome in zip(there, done, strict=True):
-            # Ignore the error if the node has exited meanwhile. `come_back` will set its firewall
+        for node, outcome in zip(connected, outcomes, strict=True):
+            # Ignore the error if the node has exited meanwhile. `reapply` will set its firewall
             # rules when it restarts.
-            if outcome is not None and await self._is_there(node):
+            if outcome is not None and await self._is_running(node):
                 raise outcome
 
     async def _impose_on(self, node: str, addresses: Mapping[str, str]) -> None:
@@ -109,7 +109,7 @@ class NetworkLinks:
         for (source, target), condition in self._conditions.items():
             if target == node and source in addresses:
                 sources[addresses[source]] = condition
-                if not self._conditions.get((node, source), WELL).is_cut:
+                if not self._conditions.get((node, source), HEALTHY).is_cut:
                     one_way.append(addresses[source])
             if source == node and target in addresses and condition.is_queueing:
                 targets[addresses[target]] = condition
@@ -135,7 +135,7 @@ class NetworkLinks:
             if _is_up(state) and self._network in state.addresses
         }
 
-    async def _is_there(self, node: str) -> bool:
+    async def _is_running(self, node: str) -> bool:
         return _is_up(await asyncio.to_thread(self._engine.state, self._containers[node]))
 
     async def _count(self, node: str) -> None:
@@ -161,6 +161,6 @@ def _is_up(state: State) -> bool:
     return state.is_running and not state.is_restarting
 
 
-def ends(links: Iterable[NetworkLink]) -> set[str]:
+def endpoints(links: Iterable[NetworkLink]) -> set[str]:
     """Return the nodes at either end of the links."""
     return {node for link in links for node in link}

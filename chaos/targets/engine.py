@@ -23,12 +23,12 @@ PROJECT, SERVICE, NUMBER = (
     f"com.docker.compose.{name}" for name in ("project", "service", "container-number")
 )
 BASE_IMAGE, LOCAL_BASE_IMAGE = "python:3.15-slim", "quorate-base:local"
-ANSWER_SECONDS = 60
-PAUSES = 5  # How many times to try to pause a container.
+RESPONSE_SECONDS = 60
+PAUSE_ATTEMPTS = 5  # How many times to try to pause a container.
 # How many times to try to remove a project. Its containers, networks and volumes may briefly still
 # be in use.
-REMOVALS = 10
-INSTEAD = "--target local needs no Docker"
+REMOVAL_ATTEMPTS = 10
+LOCAL_HINT = "--target local needs no Docker"
 
 
 class State(NamedTuple):
@@ -69,12 +69,12 @@ class Engine:
             # The SDK does not close a socket that failed to connect.
             warnings.simplefilter("ignore", ResourceWarning)
             try:
-                client = docker.from_env(timeout=ANSWER_SECONDS)
+                client = docker.from_env(timeout=RESPONSE_SECONDS)
             except docker.errors.DockerException as error:
                 reason = _first_line(error)
             gc.collect()
         if client is None:
-            raise Unsupported(f"no Docker engine answers ({reason}): start one; {INSTEAD}")
+            raise Unsupported(f"no Docker engine answers ({reason}): start one; {LOCAL_HINT}")
         return cls(client)
 
     # Projects.
@@ -84,8 +84,8 @@ class Engine:
         labels = [f"{PROJECT}={project}", f"{SERVICE}={service}" if service else SERVICE]
         found = self._api.containers(all=True, filters={"label": labels})
         return {
-            (each["Labels"][SERVICE], int(each["Labels"].get(NUMBER, 1))): each["Id"]
-            for each in found
+            (container["Labels"][SERVICE], int(container["Labels"].get(NUMBER, 1))): container["Id"]
+            for container in found
         }
 
     def remove_project(self, project: str) -> list[str]:
@@ -98,7 +98,7 @@ class Engine:
             Refused: something could not be removed; the message names it.
         """
         removed: dict[str, None] = {}
-        for _ in range(REMOVALS):
+        for _ in range(REMOVAL_ATTEMPTS):
             left = self._remove_what_is_left(project)
             if not left:
                 return [*removed]
@@ -107,25 +107,27 @@ class Engine:
 
     def _remove_what_is_left(self, project: str) -> list[str]:
         """Try once to remove all objects of a project. Return the objects that were found."""
-        mine = {"label": f"{PROJECT}={project}"}
-        there = []
-        for container in self._client.containers.list(all=True, filters=mine, ignore_removed=True):
-            there.append(container.name)
-            self._unless_refused(container.remove, force=True, v=True)
-        for network in self._client.networks.list(filters=mine):
-            there.append(network.name)
-            self._unless_refused(network.remove)
-        for volume in self._client.volumes.list(filters=mine):
-            there.append(volume.name)
-            self._unless_refused(volume.remove, force=True)
-        return there
+        filters = {"label": f"{PROJECT}={project}"}
+        names = []
+        for container in self._client.containers.list(
+            all=True, filters=filters, ignore_removed=True
+        ):
+            names.append(container.name)
+            self._try_removal(container.remove, force=True, v=True)
+        for network in self._client.networks.list(filters=filters):
+            names.append(network.name)
+            self._try_removal(network.remove)
+        for volume in self._client.volumes.list(filters=filters):
+            names.append(volume.name)
+            self._try_removal(volume.remove, force=True)
+        return names
 
     # Containers.
 
     def state(self, container: str) -> State:
         """Return the current state of a container."""
-        told = self._api.inspect_container(container)
-        state, networks = told["State"], told["NetworkSettings"]["Networks"]
+        details = self._api.inspect_container(container)
+        state, networks = details["State"], details["NetworkSettings"]["Networks"]
         return State(
             is_running=state["Running"],
             is_restarting=state["Restarting"],
@@ -133,8 +135,8 @@ class Engine:
             health=state.get("Health", {}).get("Status", ""),
             pid=state["Pid"],
             started=state["StartedAt"],
-            addresses={name: each["IPAddress"] for name, each in networks.items()},
-            aliases={name: each["Aliases"] or () for name, each in networks.items()},
+            addresses={name: network["IPAddress"] for name, network in networks.items()},
+            aliases={name: network["Aliases"] or () for name, network in networks.items()},
         )
 
     def kill(self, container: str) -> None:
@@ -159,7 +161,7 @@ class Engine:
 
     def pause(self, container: str) -> None:
         """Freeze the container's processes. Retry, since freezing can fail during disk I/O."""
-        for tries_left in reversed(range(PAUSES)):
+        for tries_left in reversed(range(PAUSE_ATTEMPTS)):
             try:
                 self._api.pause(container)
             except Refused:
@@ -175,8 +177,8 @@ class Engine:
 
     def logs(self, container: str, *, tail: int = 20) -> str:
         """Return the last lines of the container's log."""
-        told: bytes = self._api.logs(container, tail=tail)
-        return told.decode(errors="replace")
+        output: bytes = self._api.logs(container, tail=tail)
+        return output.decode(errors="replace")
 
     # Networks.
 
@@ -190,8 +192,10 @@ class Engine:
 
     def addresses(self, network: str) -> set[str]:
         """Return the addresses in use on a network."""
-        told = self._api.inspect_network(network)
-        return {each["IPv4Address"].split("/")[0] for each in told["Containers"].values()}
+        details = self._api.inspect_network(network)
+        return {
+            container["IPv4Address"].split("/")[0] for container in details["Containers"].values()
+        }
 
     def unplug(self, container: str, network: str) -> None:
         """Disconnect the container. It loses its interface, address and name in the network."""
@@ -229,10 +233,10 @@ class Engine:
                 helper.start()
             except self._refusals as error:
                 raise Unsupported(f"{image} has no {program}: {_first_line(error)}") from None
-            status = helper.wait(timeout=ANSWER_SECONDS)["StatusCode"]
+            status = helper.wait(timeout=RESPONSE_SECONDS)["StatusCode"]
             return status, helper.logs().decode(errors="replace")
         finally:
-            self._unless_refused(helper.remove, force=True)
+            self._try_removal(helper.remove, force=True)
 
     # Images.
 
@@ -245,15 +249,15 @@ class Engine:
         Raises:
             Unsupported: the image cannot be built; the message says why.
         """
-        asked = os.environ.get("QUORATE_IMAGE")
-        if asked:
-            return asked
+        configured = os.environ.get("QUORATE_IMAGE")
+        if configured:
+            return configured
         # Use a separate tag, because the image of `docker compose up` may be compiled or in use.
         tag = f"quorate:chaos-{hashlib.sha256(str(sources).encode()).hexdigest()[:8]}"
         former = self._api.images(tag, quiet=True)
         compose.build(sources, tag=tag, base_image=self.base_image(sources))
         for image in {*former} & {*self._api.images(quiet=True, filters={"dangling": True})}:
-            self._unless_refused(self._client.images.remove, image)
+            self._try_removal(self._client.images.remove, image)
         return tag
 
     def base_image(self, sources: Path) -> str:
@@ -261,9 +265,9 @@ class Engine:
 
         If the default cannot be pulled, build an image with the host's Python.
         """
-        asked = os.environ.get("BASE_IMAGE")
-        if asked:
-            return asked
+        configured = os.environ.get("BASE_IMAGE")
+        if configured:
+            return configured
         docker = _docker()
         for name in (BASE_IMAGE, LOCAL_BASE_IMAGE):
             with contextlib.suppress(docker.errors.ImageNotFound):
@@ -272,13 +276,13 @@ class Engine:
         with contextlib.suppress(docker.errors.APIError):
             self._client.images.pull(BASE_IMAGE)
             return BASE_IMAGE
-        made = subprocess.run(  # noqa: S603 - a program of ours.
+        process = subprocess.run(  # noqa: S603 - a program of ours.
             [sources / "scripts" / "base-image", LOCAL_BASE_IMAGE],
             capture_output=True, text=True, check=False,
         )  # fmt: skip
-        if made.returncode:
+        if process.returncode:
             raise Unsupported(
-                f"{BASE_IMAGE} cannot be pulled, and scripts/base-image failed: {made.stderr}"
+                f"{BASE_IMAGE} cannot be pulled, and scripts/base-image failed: {process.stderr}"
             )
         return LOCAL_BASE_IMAGE
 
@@ -287,9 +291,9 @@ class Engine:
             return
         with contextlib.suppress(Refused):
             signal()
-        self._api.wait(container, timeout=ANSWER_SECONDS)
+        self._api.wait(container, timeout=RESPONSE_SECONDS)
 
-    def _unless_refused(self, removal: Any, *arguments: Any, **options: Any) -> None:
+    def _try_removal(self, removal: Any, *arguments: Any, **options: Any) -> None:
         """Try a removal and ignore a refusal: the object may be gone already, or still in use."""
         with contextlib.suppress(*self._refusals):
             removal(*arguments, **options)
@@ -305,13 +309,13 @@ class _Api:
     def __getattr__(self, name: str) -> Any:
         call = getattr(self._api, name)
 
-        def asked(*arguments: Any, **options: Any) -> Any:
+        def checked_call(*arguments: Any, **options: Any) -> Any:
             try:
                 return call(*arguments, **options)
             except self._refusals as error:
                 raise Refused(f"{name}: {_first_line(error)}") from error
 
-        return asked
+        return checked_call
 
 
 def _docker() -> Any:
@@ -319,7 +323,7 @@ def _docker() -> Any:
         import docker  # noqa: PLC0415 - optional; the local target does not need it.
     except ImportError:
         raise Unsupported(
-            f"the Docker SDK is not installed: {how_to_install('chaos')}; {INSTEAD}"
+            f"the Docker SDK is not installed: {how_to_install('chaos')}; {LOCAL_HINT}"
         ) from None
     return docker
 

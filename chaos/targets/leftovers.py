@@ -13,44 +13,44 @@ WORKER = "worker"  # The name of the workers' service in docker-compose.yml.
 PAUSED, KILLED, LINKS, UNPLUGGED = "paused", "killed", "slowed or cut off", "unplugged"
 
 
-def heal(left: JournalState, *, is_going: bool) -> list[str]:
-    """Undo the faults of a killed run. If *is_going* is set, remove its containers instead.
+def heal(state: JournalState, *, removes_containers: bool) -> list[str]:
+    """Undo the faults of a killed run. If *removes_containers* is set, remove its containers instead.
 
     Raises:
         Unsupported: no Docker engine answers.
     """
-    if is_going:
-        return remove(left)
+    if removes_containers:
+        return remove(state)
     engine = Engine.connect()
-    project: str = left.about["project"]
+    project: str = state.about["project"]
     names = {
         container: f"{service}{number}" if service == WORKER else service
         for (service, number), container in engine.containers(project).items()
     }
-    told = []
-    for fault, noted in left.faults.items():
+    lines = []
+    for fault, entry in state.faults.items():
         kind, _space, container = fault.rpartition(" ")
         if container in names:
-            _undo(engine, f"{project}_raft", kind, container, noted)
-            told.append(f"{names[container]} is no longer {kind}")
-        left.journal.forget(fault)
+            _undo(engine, f"{project}_raft", kind, container, entry)
+            lines.append(f"{names[container]} is no longer {kind}")
+        state.journal.forget(fault)
     if not names:
-        left.journal.end()
+        state.journal.end()
         return []
-    return [*told, f"{project} is still running: `quorate chaos heal --down` removes it"]
+    return [*lines, f"{project} is still running: `quorate chaos heal --down` removes it"]
 
 
-def remove(left: JournalState) -> list[str]:
+def remove(state: JournalState) -> list[str]:
     """Remove everything that a run left."""
-    project = left.about["project"]
+    project = state.about["project"]
     removed = Engine.connect().remove_project(project)
     (state_directory() / f"{project}.json").unlink(missing_ok=True)
-    left.journal.end()
+    state.journal.end()
     return [f"{name} was removed" for name in removed]
 
 
 def _undo(
-    engine: Engine, network: str, kind: str, container: str, noted: Mapping[str, Any]
+    engine: Engine, network: str, kind: str, container: str, entry: Mapping[str, Any]
 ) -> None:
     if kind == PAUSED:
         engine.unpause(container)
@@ -60,4 +60,4 @@ def _undo(
         if engine.state(container).is_running:
             interfaces_of(engine, container).mend()
     elif kind == UNPLUGGED and network not in engine.state(container).addresses:
-        engine.plug(container, network, address=noted["address"], aliases=tuple(noted["aliases"]))
+        engine.plug(container, network, address=entry["address"], aliases=tuple(entry["aliases"]))

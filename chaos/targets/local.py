@@ -19,7 +19,14 @@ from pathlib import Path
 from quorate.chaos.lab import disk_corruption, rescue, undo_journal
 from quorate.chaos.lab.tcp_proxy import BOTH, Direction, Fault, Relay
 from quorate.chaos.lab.undo_journal import Identity, Journal, JournalState
-from quorate.chaos.targets.target import WELL, Condition, Impairing, Kind, NetworkLink, Unsupported
+from quorate.chaos.targets.target import (
+    HEALTHY,
+    Condition,
+    Kind,
+    LinkFaults,
+    NetworkLink,
+    Unsupported,
+)
 from quorate.cluster.system.process_status import is_suspended
 from quorate.node.local.cluster import (
     STOP_TIMEOUT_SECONDS,
@@ -33,7 +40,7 @@ LOG_BYTES_MAX = 4 * 1024 * 1024  # How much to read from the log of one process.
 _PROCESS, _FROZEN = "process ", "frozen "
 
 
-class LocalTarget(Impairing):
+class LocalTarget(LinkFaults):
     """A cluster of child processes, which end with this process."""
 
     name = "local"
@@ -71,10 +78,10 @@ class LocalTarget(Impairing):
     async def start(self) -> None:
         data = str(self.cluster.settings.data)
         self._journal = Journal.begin(self.name, at_exit=heal, data=data)
-        for dialler, dialled in permutations(self.nodes, 2):
-            relay = await Relay.start(self.cluster.places[dialled].raft)
-            self._relays[dialler, dialled] = relay
-            self.cluster.detours[dialler, dialled] = relay.address
+        for source, target in permutations(self.nodes, 2):
+            relay = await Relay.start(self.cluster.places[target].raft)
+            self._relays[source, target] = relay
+            self.cluster.detours[source, target] = relay.address
         try:
             await self.cluster.start()
         finally:
@@ -98,11 +105,11 @@ class LocalTarget(Impairing):
 
     async def kill(self, name: str) -> None:
         await self.cluster.kill(name)
-        self._has_thawed(name)
+        self._forget_freeze(name)
 
     async def end(self, name: str) -> None:
         await self.cluster.children[name].stop(timeout_seconds=STOP_TIMEOUT_SECONDS)
-        self._has_thawed(name)
+        self._forget_freeze(name)
 
     async def revive(self, name: str) -> None:
         if not self.has_ended(name):
@@ -120,7 +127,7 @@ class LocalTarget(Impairing):
     async def kill_all(self) -> None:
         await self.cluster.kill_all()
         for name in self.cluster.children:
-            self._has_thawed(name)
+            self._forget_freeze(name)
 
     async def revive_all(self) -> None:
         for name in (*self.nodes, *self.workers):
@@ -133,7 +140,7 @@ class LocalTarget(Impairing):
 
     async def thaw(self, name: str) -> None:
         self.cluster.thaw(name)
-        self._has_thawed(name)
+        self._forget_freeze(name)
 
     async def add_workers(self, count: int) -> list[str]:
         first = len(self.workers) + 1
@@ -194,7 +201,7 @@ class LocalTarget(Impairing):
 
     async def _set(self, links: Iterable[NetworkLink], **changes: object) -> None:
         for link in links:
-            before = self._conditions.get(link, WELL)
+            before = self._conditions.get(link, HEALTHY)
             self._conditions[link] = replace(before, **changes)  # type: ignore[arg-type]
         self._impose()
 
@@ -204,19 +211,19 @@ class LocalTarget(Impairing):
         Each pair of nodes has two relays, because either node may open the connection. So each
         link's condition is applied to both relays, in the matching direction.
         """
-        for (dialler, dialled), relay in self._relays.items():
-            there = self._condition(dialler, dialled)
-            back = self._condition(dialled, dialler)
-            relay.impose(_as_fault(there), Direction.TO_TARGET)
-            relay.impose(_as_fault(back), Direction.FROM_TARGET)
-            relay.is_resetting = there.is_reset or back.is_reset
+        for (source, target), relay in self._relays.items():
+            forward = self._condition(source, target)
+            backward = self._condition(target, source)
+            relay.impose(_as_fault(forward), Direction.TO_TARGET)
+            relay.impose(_as_fault(backward), Direction.FROM_TARGET)
+            relay.is_resetting = forward.is_reset or backward.is_reset
             if relay.is_resetting:
                 relay.reset()
 
     def _condition(self, source: str, target: str) -> Condition:
         if self._disconnected & {source, target}:
             return Condition(is_cut=True)
-        return self._conditions.get((source, target), WELL)
+        return self._conditions.get((source, target), HEALTHY)
 
     def _disk_of(self, node: str) -> Path:
         if not self.has_ended(node):
@@ -234,33 +241,33 @@ class LocalTarget(Impairing):
         assert self._journal is not None, "a process or fault was recorded before `start`"
         self._journal.note(fault, **undo)
 
-    def _has_thawed(self, name: str) -> None:
+    def _forget_freeze(self, name: str) -> None:
         if name in self._frozen:
             self._frozen.discard(name)
             assert self._journal is not None, "a process can be frozen only after `start`"
             self._journal.forget(_FROZEN + name)
 
 
-def heal(left: JournalState) -> list[str]:
+def heal(state: JournalState) -> list[str]:
     """End the processes of a killed run, and remove its data directory if it is a temporary one.
 
     Returns:
         A line for each process and directory.
     """
-    told = []
-    for fault, noted in left.faults.items():
+    lines = []
+    for fault, entry in state.faults.items():
         if not fault.startswith(_PROCESS):
             continue
-        process = Identity(noted["pid"], noted["started"])
+        process = Identity(entry["pid"], entry["started"])
         if process.end(timeout_seconds=STOP_TIMEOUT_SECONDS):
-            told.append(f"{fault.removeprefix(_PROCESS)} was ended (process {process.pid})")
-    data = Path(left.about["data"])
+            lines.append(f"{fault.removeprefix(_PROCESS)} was ended (process {process.pid})")
+    data = Path(state.about["data"])
     is_temporary = data.parent == Path(tempfile.gettempdir()) and data.name.startswith(SCRATCH)
     if is_temporary and data.is_dir():
         shutil.rmtree(data)
-        told.append(f"{data} was removed")
-    left.journal.end()
-    return told
+        lines.append(f"{data} was removed")
+    state.journal.end()
+    return lines
 
 
 def _as_fault(condition: Condition) -> Fault:

@@ -15,20 +15,22 @@ from pathlib import Path
 
 from quorate.chaos.targets import packets
 from quorate.chaos.targets.engine import Engine
-from quorate.chaos.targets.target import BeyondKernel, Condition, Unsupported
+from quorate.chaos.targets.target import Condition, KernelUnsupported, Unsupported
 from quorate.cluster.errors import QuorateError
 
 IMAGE_VARIABLE = "QUORATE_CHAOS_NETWORK_IMAGE"
 TIMEOUT = "30"  # The time limit for a program, in seconds.
 _JUMP = f"INPUT --jump {packets.CHAIN}"
 # These commands run as one shell script, so that all links are cut at nearly the same time.
-_STOP = f"""iptables-restore --wait --noflush || exit
+_INSTALL_RULES = f"""iptables-restore --wait --noflush || exit
 iptables --wait --check {_JUMP} 2> /dev/null || iptables --wait --insert {_JUMP}"""
-_PASS = f"""iptables --wait --delete {_JUMP}
+_REMOVE_RULES = f"""iptables --wait --delete {_JUMP}
 iptables --wait --flush {packets.CHAIN}
 iptables --wait --delete-chain {packets.CHAIN}"""
 
-Run = Callable[[Sequence[str], str], str]  # Takes a command and its input, returns its output.
+RunCommand = Callable[
+    [Sequence[str], str], str
+]  # Takes a command and its input, returns its output.
 
 
 class Failed(QuorateError):
@@ -38,7 +40,7 @@ class Failed(QuorateError):
 class Interfaces:
     """The network interfaces of one container."""
 
-    def __init__(self, run: Run) -> None:
+    def __init__(self, run: RunCommand) -> None:
         self._run = run
 
     def stop(self, sources: Mapping[str, Condition], *, one_way: Collection[str] = ()) -> None:
@@ -47,7 +49,7 @@ class Interfaces:
         Packets from other addresses are accepted. So are TCP acknowledgements from the addresses in
         *one_way*; see `packets.rules`.
         """
-        self._run(["sh", "-c", _STOP], packets.rules(sources, one_way=one_way))
+        self._run(["sh", "-c", _INSTALL_RULES], packets.rules(sources, one_way=one_way))
 
     def queue(self, address: str, targets: Mapping[str, Condition]) -> None:
         """Delay or throttle packets to *targets*, on the interface whose own IP is *address*.
@@ -63,7 +65,7 @@ class Interfaces:
             self._run(["tc", "-batch", "-"], packets.queues(interface, targets))
         except Failed as error:
             self._run(["sh", "-c", f"{_unqueue(interface)}; true"], "")
-            raise _what_is_missing(str(error)) from None
+            raise _explain_tc_error(str(error)) from None
 
     def take_stopped(self) -> int:
         """Return how many packets were dropped or reset since the last call."""
@@ -76,15 +78,15 @@ class Interfaces:
     def queued(self, address: str) -> int:
         """Return how many packets passed the queues of the interface that has *address*."""
         try:
-            told = self._run(["tc", "-s", "class", "show", "dev", self._interface(address)], "")
+            output = self._run(["tc", "-s", "class", "show", "dev", self._interface(address)], "")
         except Failed:
             return 0
-        return packets.packets_queued(told)
+        return packets.packets_queued(output)
 
     def mend(self) -> None:
         """Remove all rules and queues. Does nothing if there are none."""
         unqueued = map(_unqueue, self._interfaces().values())
-        self._run(["sh", "-c", "\n".join([_PASS, *unqueued, "true"])], "")
+        self._run(["sh", "-c", "\n".join([_REMOVE_RULES, *unqueued, "true"])], "")
 
     def _interface(self, address: str) -> str:
         interface = self._interfaces().get(address)
@@ -110,7 +112,7 @@ def interfaces_of(engine: Engine, container: str, *, is_host: bool | None = None
     """
     pid = engine.state(container).pid
     if is_host or (is_host is None and _is_host_of(container, pid)):
-        return Interfaces(_from_the_host(pid))
+        return Interfaces(_host_runner(pid))
     image = os.environ.get(IMAGE_VARIABLE)
     if not image:
         raise Unsupported(
@@ -118,7 +120,7 @@ def interfaces_of(engine: Engine, container: str, *, is_host: bool | None = None
             f" with both installed, or set {IMAGE_VARIABLE} to an image that has them;"
             " `disconnect` and --target local need neither"
         )
-    return Interfaces(_from_a_container(engine, container, image))
+    return Interfaces(_container_runner(engine, container, image))
 
 
 def _unqueue(interface: str) -> str:
@@ -135,29 +137,29 @@ def _is_host_of(container: str, pid: int) -> bool:
         return False
 
 
-def _from_the_host(pid: int) -> Run:
-    def run(command: Sequence[str], told: str) -> str:
-        done = subprocess.run(  # noqa: S603 - commands of ours.
+def _host_runner(pid: int) -> RunCommand:
+    def run(command: Sequence[str], stdin: str) -> str:
+        process = subprocess.run(  # noqa: S603 - commands of ours.
             ["timeout", TIMEOUT, "nsenter", "--target", str(pid), "--net", *command],  # noqa: S607 - the path differs between hosts.
-            input=told, capture_output=True, text=True, check=False,
+            input=stdin, capture_output=True, text=True, check=False,
         )  # fmt: skip
-        if done.returncode:
-            raise Failed(done.stderr)
-        return done.stdout
+        if process.returncode:
+            raise Failed(process.stderr)
+        return process.stdout
 
     return run
 
 
-def _from_a_container(engine: Engine, container: str, image: str) -> Run:
-    def run(command: Sequence[str], told: str) -> str:
+def _container_runner(engine: Engine, container: str, image: str) -> RunCommand:
+    def run(command: Sequence[str], stdin: str) -> str:
         # Pass the input in an environment variable, because writing to the container's stdin would
         # need a second connection to the Docker engine.
         script = 'printf %s "$TOLD" | "$@"'
-        status, said = engine.run_beside(
+        status, output = engine.run_beside(
             image,
             ["sh", "-c", script, "sh", *command],
             container=container,
-            environment={"TOLD": told},
+            environment={"TOLD": stdin},
             network_mode=f"container:{container}",
             cap_add=["NET_ADMIN"],
             user="0",
@@ -165,15 +167,15 @@ def _from_a_container(engine: Engine, container: str, image: str) -> Run:
         if status == 127:  # The shell's status for an unknown command.
             raise Unsupported(f"the image {image} has no {command[0]}")
         if status:
-            raise Failed(said)
-        return said
+            raise Failed(output)
+        return output
 
     return run
 
 
-def _what_is_missing(error: str) -> Unsupported:
+def _explain_tc_error(error: str) -> Unsupported:
     if "netem" in error or "qdisc kind is unknown" in error:
-        return BeyondKernel(
+        return KernelUnsupported(
             "this kernel has no netem, which is needed to delay packets between containers: load"
             " sch_netem; `throttle`, `lose` and --target local do not need it"
         )

@@ -23,14 +23,14 @@ def rules(sources: Mapping[str, Condition], *, one_way: Collection[str] = ()) ->
     acknowledgements still arrive, so that this node can still send to these addresses.
     """
     lines = [
-        f"-A {CHAIN} -s {address}/32 {fate}"
+        f"-A {CHAIN} -s {address}/32 {action}"
         for address, condition in sources.items()
-        for fate in _fates(condition, is_one_way=address in one_way)
+        for action in _actions(condition, is_one_way=address in one_way)
     ]
     return "\n".join(["*filter", f":{CHAIN} - [0:0]", *lines, "COMMIT", ""])
 
 
-def _fates(condition: Condition, *, is_one_way: bool) -> Iterator[str]:
+def _actions(condition: Condition, *, is_one_way: bool) -> Iterator[str]:
     if condition.is_cut and is_one_way:
         yield "-p tcp --tcp-flags PSH PSH -j DROP"
         yield "-p tcp --syn -j DROP"

@@ -26,7 +26,7 @@ class Unsupported(ConfigurationError):
     """
 
 
-class BeyondKernel(Unsupported):
+class KernelUnsupported(Unsupported):
     """The host's kernel lacks a required feature. This is not a mistake in the user's setup."""
 
 
@@ -46,7 +46,7 @@ class Condition:
         return bool(self.delay_seconds) or self.bytes_per_second is not None
 
 
-WELL = Condition()
+HEALTHY = Condition()
 
 
 class Target(Protocol):
@@ -220,7 +220,7 @@ def ring_of_majorities(nodes: Iterable[str]) -> tuple[NetworkLink, ...]:
     )
 
 
-class Impairing(ABC):
+class LinkFaults(ABC):
     """A base class that implements the network faults of `Target` by calling `_set`."""
 
     async def cut(self, links: Iterable[NetworkLink]) -> None:

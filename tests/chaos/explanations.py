@@ -10,10 +10,10 @@ from collections.abc import Iterable
 
 from quorate.chaos.checkers.verdicts import Status
 from quorate.chaos.lab.runner import Outcome
-from quorate.chaos.soak.runner import Soaked
+from quorate.chaos.soak.runner import SoakResult
 
 
-def explain(run: Outcome | Soaked, promises: Iterable[str]) -> str:
+def explain(run: Outcome | SoakResult, promises: Iterable[str]) -> str:
     """The promises that did not hold, with their counterexamples; unmet expectations; the story."""
     lines = [f"the run's verdict is {run.status.word}"]
     for name in promises:

@@ -8,7 +8,7 @@ import pytest
 
 from quorate.chaos.checkers import Evidence
 from quorate.chaos.lab.faults import FaultInjector, NotInjected
-from quorate.chaos.soak.effective_faults import toothless
+from quorate.chaos.soak.effective_faults import ineffective_faults
 from quorate.chaos.targets.engine import Refused
 from quorate.chaos.targets.target import Unsupported
 
@@ -60,7 +60,7 @@ async def test_it_is_undone_also_where_no_sign_can_be_had_and_counts_for_nothing
             pass
 
     assert target.done == ["freeze node1", "thaw node1"]
-    assert toothless(Evidence(faults=lab.faults)) == lab.faults != []
+    assert ineffective_faults(Evidence(faults=lab.faults)) == lab.faults != []
 
 
 async def test_it_is_undone_where_what_was_done_meanwhile_failed() -> None:

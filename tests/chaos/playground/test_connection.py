@@ -6,7 +6,7 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from quorate.chaos.lab.undo_journal import STATE_VARIABLE
-from quorate.chaos.playground.connection import listening, only_lab, send
+from quorate.chaos.playground.connection import listening, send, single_lab_lock
 from quorate.chaos.playground.orders import Order
 
 
@@ -17,7 +17,7 @@ async def test_an_unexpected_error_reaches_the_user_and_the_log(monkeypatch, cap
 
     with TemporaryDirectory() as state:  # A socket's path must be short.
         monkeypatch.setenv(STATE_VARIABLE, state)
-        with only_lab():
+        with single_lab_lock():
             async with listening(fail):
                 answer = await asyncio.to_thread(send, Order("damage", ["node1"]))
 

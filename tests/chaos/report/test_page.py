@@ -157,7 +157,7 @@ def test_a_page_tells_the_whole_story() -> None:
     assert record.prediction in told
     assert "+5.02 s" in told
     assert "1.02 s" in told
-    assert record.onward_command in told
+    assert record.next_command in told
     assert "held back: 3,401" in told
     for name in record.promises:
         assert name in told

@@ -7,7 +7,7 @@ from quorate.chaos.checkers.evidence import Fault
 from quorate.chaos.checkers.serving import not_vacuous
 from quorate.chaos.checkers.verdicts import Status
 from quorate.chaos.lab.history import Row, Type
-from quorate.chaos.soak.effective_faults import toothless, without_toothless
+from quorate.chaos.soak.effective_faults import ineffective_faults, without_ineffective
 
 ROWS = [
     Row("client", "task", {"id": "a"}, "r", at, at + 0.1, Type.OK, {"status": None})
@@ -24,18 +24,18 @@ def evidence(*faults: Fault) -> Evidence:
 
 
 def test_a_fault_without_a_sign_or_without_traffic_is_toothless() -> None:
-    assert toothless(evidence(BITES, IDLE, UNASKED)) == [IDLE, UNASKED]
+    assert ineffective_faults(evidence(BITES, IDLE, UNASKED)) == [IDLE, UNASKED]
 
 
 def test_it_counts_for_nothing_where_others_of_its_sort_bit() -> None:
-    counted = without_toothless(evidence(BITES, IDLE, UNASKED))
+    counted = without_ineffective(evidence(BITES, IDLE, UNASKED))
 
     assert counted.faults == [BITES]
     assert not_vacuous(counted).status is Status.HELD
 
 
 def test_a_sort_that_never_bit_leaves_the_soak_inconclusive() -> None:
-    counted = without_toothless(evidence(BITES, OTHER))
+    counted = without_ineffective(evidence(BITES, OTHER))
 
     assert counted.faults == [BITES, OTHER]
     assert not_vacuous(counted).status is Status.INCONCLUSIVE

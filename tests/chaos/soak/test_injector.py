@@ -12,8 +12,8 @@ import pytest
 
 from quorate.chaos.checkers.evidence import Observation
 from quorate.chaos.soak.injector import Injector
-from quorate.chaos.soak.schedule import Planned, Role
-from quorate.chaos.targets.target import BeyondKernel, Unsupported
+from quorate.chaos.soak.schedule import PlannedFault, Role
+from quorate.chaos.targets.target import KernelUnsupported, Unsupported
 
 TIMEOUT_SECONDS = 10.0
 
@@ -73,12 +73,12 @@ class SlowLab:
         yield
 
 
-RESTART = Planned(0.0, 0.0, "worker restarted", Role.WORKER, 0.0)
-ALL_KILLED = Planned(0.0, 0.0, "all killed", Role.EVERYONE, 0.0)
-UNPLUGGED = Planned(0.0, 0.0, "unplugged", Role.LEADER, 0.0)
+RESTART = PlannedFault(0.0, 0.0, "worker restarted", Role.WORKER, 0.0)
+ALL_KILLED = PlannedFault(0.0, 0.0, "all killed", Role.EVERYONE, 0.0)
+UNPLUGGED = PlannedFault(0.0, 0.0, "unplugged", Role.LEADER, 0.0)
 
 
-async def run(lab: SlowLab, *schedule: Planned) -> Injector:
+async def run(lab: SlowLab, *schedule: PlannedFault) -> Injector:
     injector = Injector(lab)  # type: ignore[arg-type]  # The fake has all that `Injector` uses.
     async with asyncio.timeout(TIMEOUT_SECONDS):
         running = asyncio.create_task(injector.run(schedule, began=lab.now()))
@@ -116,7 +116,9 @@ async def test_faults_of_one_sort_wait_for_each_other() -> None:
     assert injector.done == {"worker restarted": 2}
 
 
-@pytest.mark.parametrize(("error", "is_withheld"), [(Unsupported, True), (BeyondKernel, False)])
+@pytest.mark.parametrize(
+    ("error", "is_withheld"), [(Unsupported, True), (KernelUnsupported, False)]
+)
 async def test_what_a_target_cannot_do_is_left_out_and_said(
     error: type[Unsupported], is_withheld: bool
 ) -> None:

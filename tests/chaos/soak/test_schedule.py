@@ -6,17 +6,17 @@ from itertools import combinations, pairwise
 
 import pytest
 
-from quorate.chaos.soak.schedule import KINDS, FaultKind, Planned, Role, Scope, draw
+from quorate.chaos.soak.schedule import KINDS, FaultKind, PlannedFault, Role, Scope, draw
 
 HOUR = 3600.0
 BY_NAME = {kind.name: kind for kind in KINDS}
 
 
-def scope(planned: Planned) -> Scope:
+def scope(planned: PlannedFault) -> Scope:
     return BY_NAME[planned.kind].scope
 
 
-def overlap(one: Planned, other: Planned) -> bool:
+def overlap(one: PlannedFault, other: PlannedFault) -> bool:
     return one.at < other.at + other.seconds and other.at < one.at + one.seconds
 
 
@@ -74,6 +74,6 @@ def test_only_the_kinds_that_are_asked_for_are_drawn() -> None:
 
 
 def test_a_fault_tells_itself_in_a_line() -> None:
-    planned = Planned(2.5, 1.25, "deaf", Role.LEADER, 0.5)
+    planned = PlannedFault(2.5, 1.25, "deaf", Role.LEADER, 0.5)
 
     assert str(planned) == "   +2.50 s  deaf (leader) for 1.25 s"

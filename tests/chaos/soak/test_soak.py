@@ -16,8 +16,8 @@ from quorate.chaos.lab.runner import ClusterSite
 from quorate.chaos.lab.setting import USUAL
 from quorate.chaos.report import page
 from quorate.chaos.report.record import of_soak
-from quorate.chaos.soak.artifacts import keep
-from quorate.chaos.soak.runner import PROMISES, Soaked, soak
+from quorate.chaos.soak.artifacts import save_artifacts
+from quorate.chaos.soak.runner import PROMISES, SoakResult, soak
 from quorate.chaos.soak.schedule import draw
 from tests.chaos.explanations import explain
 
@@ -41,13 +41,13 @@ async def test_a_short_soak_holds(free_port: int) -> None:
 
 def soaked(
     *, conservation: Status = Status.HELD, expectations: tuple[Expectation, ...] = ()
-) -> Soaked:
+) -> SoakResult:
     verdict = {
         Status.HELD: held(1),
         Status.BROKEN: broken(1, "gone", ROW),
         Status.INCONCLUSIVE: inconclusive(0, "unknown"),
     }[conservation]
-    return Soaked(
+    return SoakResult(
         seed=SEED,
         seconds=SECONDS,
         place=ClusterSite(),
@@ -101,7 +101,7 @@ def test_a_summary_counts_operations_and_bites() -> None:
 
 
 def test_what_is_kept_gives_back_the_history_and_the_logs(tmp_path: Path) -> None:
-    keep(soaked(conservation=Status.BROKEN), tmp_path / "kept")
+    save_artifacts(soaked(conservation=Status.BROKEN), tmp_path / "kept")
 
     with (tmp_path / "kept" / "history.jsonl").open(encoding="utf-8") as file:
         assert list(read_rows(file)) == [ROW]

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from docker.errors import APIError
 
-from quorate.chaos.targets.engine import PAUSES, Engine, Refused
+from quorate.chaos.targets.engine import PAUSE_ATTEMPTS, Engine, Refused
 
 
 class Sdk:
@@ -39,7 +39,7 @@ class Sdk:
 
 
 def test_a_pause_that_the_kernel_refuses_is_tried_again() -> None:
-    sdk = Sdk(refusals=PAUSES - 1)
+    sdk = Sdk(refusals=PAUSE_ATTEMPTS - 1)
 
     Engine(sdk).pause("node1")
 
@@ -48,7 +48,7 @@ def test_a_pause_that_the_kernel_refuses_is_tried_again() -> None:
 
 def test_one_that_is_refused_for_good_is_an_error_of_ours() -> None:
     with pytest.raises(Refused, match="unable to freeze"):
-        Engine(Sdk(refusals=PAUSES)).pause("node1")
+        Engine(Sdk(refusals=PAUSE_ATTEMPTS)).pause("node1")
 
 
 def test_what_is_in_use_still_is_removed_with_the_next_try() -> None:
