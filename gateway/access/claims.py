@@ -49,7 +49,7 @@ class TokenRefused(Problem):
             "forbidden" if name else "unauthorized",
             text,
             headers={"WWW-Authenticate": challenge},
-            members={} if claims is None else {"claims": serialize_claims(claims)},
+            extra_fields={} if claims is None else {"claims": serialize_claims(claims)},
         )
         self._reason, self._cause, self._claims, self._name = reason, cause, claims, name
 

@@ -96,18 +96,12 @@ def action_shape(
     The body must contain either filters or `all`. *only_with* and *rule* are those of `Shape`.
     """
     fields = (status_field(*statuses), *BODY_FIELDS, *extra_filters)
-    any_filter = {"anyOf": [{"required": [field.name]} for field in fields]}
-    any_but_queue = {
-        "anyOf": [{"required": [field.name]} for field in fields if field.name != "queue"]
-    }
+    filters = [{"required": [field.name]} for field in fields]
+    others = {"anyOf": [{"required": [field.name]} for field in fields if field.name != "queue"]}
     filters_or_all: Schema = {
         "oneOf": [
-            {**any_filter, "properties": {ALL.name: {"const": False}}},
-            {
-                "not": any_but_queue,
-                "required": [ALL.name],
-                "properties": {ALL.name: {"const": True}},
-            },
+            {"anyOf": filters, "properties": {ALL.name: {"const": False}}},
+            {"not": others, "required": [ALL.name], "properties": {ALL.name: {"const": True}}},
         ]
     }
     return Shape(

@@ -8,6 +8,7 @@ repeated request for it succeeds.
 from __future__ import annotations
 
 import re
+from functools import partial
 from typing import cast
 
 from quorate.cluster.replication.log_reader import EntryView
@@ -133,9 +134,7 @@ def _local_view(service: Service) -> types.Cluster:
         "leader": status.leader,
         "commit_index": status.commit_index,
         "applied_index": status.applied_index,
-        "members": [
-            _serialize_member(node, usage.disk_quotas.get(node.id)) for node in status.members
-        ],
+        "members": [_serialize_member(member, usage) for member in status.members],
         "joining": _serialize_joining(replica.joining()),
         "received_bytes": replica.received_bytes,
         "quorum": status.has_quorum,
@@ -202,7 +201,7 @@ def _serialize_joining(node: Joining | None) -> types.JoiningMember | None:
     return {"id": node.id, "copied_bytes": node.copied_bytes, "match_index": node.match_index}
 
 
-def _serialize_member(member: MemberStatus, disk_bytes_max: int | None) -> types.Member:
+def _serialize_member(member: MemberStatus, usage: Usage) -> types.Member:
     return {
         "id": member.id,
         "raft": member.raft,
@@ -216,7 +215,7 @@ def _serialize_member(member: MemberStatus, disk_bytes_max: int | None) -> types
         "waits_for": list(member.waits_for),
         "new_disk": member.has_new_disk,
         "other_cluster": member.other_cluster,
-        "disk_bytes_max": disk_bytes_max,
+        "disk_bytes_max": usage.disk_quotas.get(member.id),
     }
 
 
@@ -261,18 +260,13 @@ async def get_cluster_log(call: Call, query: FieldValues) -> Reply[types.LogPage
         limit=queries.limit_of(query),
         has_events=has_events,
     )
-    entries = await time_slices.convert_all(
-        lambda view: _serialize_entry(
-            view, replica.commit_seconds(view.index), has_events=has_events
-        ),
-        await run_on_thread(raw.views),
-    )
+    serialize = partial(_serialize_entry, call.service, has_events=has_events)
+    entries = await time_slices.convert_all(serialize, await run_on_thread(raw.views))
     return Reply({"entries": entries, "first": raw.first, "last": raw.last})
 
 
-def _serialize_entry(
-    view: EntryView, commit_seconds: float | None, *, has_events: bool
-) -> types.LogEntry:
+def _serialize_entry(service: Service, view: EntryView, *, has_events: bool) -> types.LogEntry:
+    commit_seconds = service.replica.commit_seconds(view.index)
     entry: types.LogEntry = {
         "index": view.index,
         "term": view.term,

@@ -68,9 +68,8 @@ NOT_REACHED = (
 )
 async def erase_tenant(call: Call, body: FieldValues) -> Reply[types.Started]:
     """End and delete all tasks of a tenant and all that is derived from them, also on the disks."""
-    return await start_operation(
-        call, EraseTenant(body.get(OPERATION_ID, "") or new_id(), body[TENANT])
-    )
+    operation_id = body.get(OPERATION_ID, "") or new_id()
+    return await start_operation(call, EraseTenant(operation_id, body[TENANT]))
 
 
 @resource.get("/{id}", roles=READ, scope=ALL_QUEUES, query=READING, problems=["operation_unknown"])

@@ -25,19 +25,13 @@ from quorate.gateway import time_slices
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.access.redaction import readable_queues
 from quorate.gateway.access.roles import MONITOR
+from quorate.gateway.resources import task_filters
 from quorate.gateway.resources.search_steps import end_of_search, next_step
 from quorate.gateway.resources.searches import FAILED_CHILDREN
-from quorate.gateway.resources.task_filters import (
-    WITHOUT_STATUS,
-    filter_of,
-    format_variant,
-    nest_parameters,
-)
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import OWN_QUEUES, Resource
-from quorate.gateway.schema import problems, queries
+from quorate.gateway.schema import queries
 from quorate.gateway.schema.outcomes import read_headers
-from quorate.gateway.schema.queries import QueryParser
 from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.service import Service
 from quorate.protocol import types
@@ -61,10 +55,9 @@ SORT = Field(
     "Which groups come first: the largest (`count`, the default), those with the newest variant"
     " (`first`), or those that occurred most recently (`last`).",
 )
-_QUERY = queries.query_shape(
-    *WITHOUT_STATUS, FAILED_CHILDREN, SORT, queries.LIMIT, *queries.FRESHNESS
+_LISTING = task_filters.filter_query(
+    *task_filters.WITHOUT_STATUS, FAILED_CHILDREN, SORT, queries.LIMIT, *queries.FRESHNESS
 )
-_LISTING = QueryParser(_QUERY, lambda query: problems.parse(_QUERY, nest_parameters(query)))
 
 
 class _Variant:
@@ -130,7 +123,8 @@ class _Sums:
         variants, readable = self._variants, self._readable
         self.total += sum([len(share.times) for share in shares])
         for share in shares:
-            name = format_variant(share.step if self._names_steps else None, share.cause.variant)
+            step = share.step if self._names_steps else None
+            name = task_filters.format_variant(step, share.cause.variant)
             key = Cause(share.cause.group, name), bool(readable) and matches(readable, share.queue)
             if (variant := variants.get(key)) is None:
                 if len(variants) >= CAUSES_MAX:
@@ -159,9 +153,8 @@ class _Period(NamedTuple):
         now_ms = wall_ms()
         first_ms = min([group.first_ms + calendar_offset_ms for group in groups], default=now_ms)
         minutes_min = (now_ms - first_ms) / 60_000 / (INTERVALS - 1)
-        step_ms = 60_000 * next(
-            (length for length in _STEP_MINUTES if length >= minutes_min), _STEP_MINUTES[-1]
-        )
+        long_enough = (minutes for minutes in _STEP_MINUTES if minutes >= minutes_min)
+        step_ms = 60_000 * next(long_enough, _STEP_MINUTES[-1])
         return cls((now_ms // step_ms + 1) * step_ms, step_ms, calendar_offset_ms)
 
     def histogram(self, times: list[int]) -> list[int]:
@@ -176,7 +169,9 @@ class _Period(NamedTuple):
 async def list_error_groups(call: Call, fields: FieldValues) -> Reply[types.ErrorGroups]:
     """Group failed tasks of all types by error, and each group by step, status code or name."""
     service, reading, caller = call.service, queries.reading_of(fields), current_caller()
-    query = ListCauses(filter_of(fields), of_children=fields.get(FAILED_CHILDREN, False))
+    query = ListCauses(
+        task_filters.filter_of(fields), of_children=fields.get(FAILED_CHILDREN, False)
+    )
     request = query, fields.get(SORT, "count"), queries.limit_of(fields)
     compute = partial(_group_errors, service, end_of_search(), *request)
     start = await service.read(GetEventSpan(), reading)

@@ -5,6 +5,8 @@ A change that has already been made succeeds, and keeps its first reason.
 
 from __future__ import annotations
 
+from functools import partial
+
 from prometheus_client.core import Metric
 
 from quorate.cluster.state_machine.commands import Command, Noted, Refused
@@ -30,6 +32,10 @@ from quorate.protocol.wire.retry_safety import RetrySafety
 
 resource = Resource("/maintenance", since=Feature("maintenance", MAINTENANCE_FROM))
 
+_post = partial(
+    resource.route, "POST", roles=ADMIN, scope=ALL_QUEUES, retry=RetrySafety.ALWAYS, is_audited=True
+)
+
 REASON = Field(
     "reason",
     field_types.or_null(field_types.text(characters_max=200)),
@@ -45,58 +51,25 @@ async def get_maintenance(call: Call, reading: Reading) -> Reply[types.Maintenan
     return Reply(_serialize_view(result.value), headers=read_headers(result, reading))
 
 
-@resource.route(
-    "POST",
-    "/begin",
-    roles=ADMIN,
-    scope=ALL_QUEUES,
-    retry=RetrySafety.ALWAYS,
-    is_audited=True,
-    body=fields_of(Shape("MaintenanceReason", REASON)),
-)
+@_post("/begin", body=fields_of(Shape("MaintenanceReason", REASON)))
 async def begin_maintenance(call: Call, body: FieldValues) -> Reply[types.Maintenance]:
     """Turn the maintenance mode on: hold timers, leases, upkeep and submissions."""
     return await _commit_change(call, BeginMaintenance(body.get(REASON, None)))
 
 
-@resource.route(
-    "POST",
-    "/end",
-    roles=ADMIN,
-    scope=ALL_QUEUES,
-    retry=RetrySafety.ALWAYS,
-    is_audited=True,
-    body=EMPTY_BODY,
-)
+@_post("/end", body=EMPTY_BODY)
 async def end_maintenance(call: Call) -> Reply[types.Maintenance]:
     """Turn the maintenance mode off. Refused types stay refused."""
     return await _commit_change(call, EndMaintenance())
 
 
-@resource.route(
-    "POST",
-    "/refuse",
-    roles=ADMIN,
-    scope=ALL_QUEUES,
-    retry=RetrySafety.ALWAYS,
-    is_audited=True,
-    body=fields_of(Shape("TypeRefusal", TYPE, REASON)),
-    problems=["types_full"],
-)
+@_post("/refuse", body=fields_of(Shape("TypeRefusal", TYPE, REASON)), problems=["types_full"])
 async def refuse_type(call: Call, body: FieldValues) -> Reply[types.Maintenance]:
     """Refuse new tasks of a type, with or without the maintenance mode."""
     return await _commit_change(call, RefuseType(body[TYPE], body.get(REASON, None)))
 
 
-@resource.route(
-    "POST",
-    "/accept",
-    roles=ADMIN,
-    scope=ALL_QUEUES,
-    retry=RetrySafety.ALWAYS,
-    is_audited=True,
-    body=fields_of(Shape("TypeAcceptance", TYPE)),
-)
+@_post("/accept", body=fields_of(Shape("TypeAcceptance", TYPE)))
 async def accept_type(call: Call, body: FieldValues) -> Reply[types.Maintenance]:
     """Accept new tasks of a refused type again."""
     return await _commit_change(call, AcceptType(body[TYPE]))
@@ -120,11 +93,10 @@ async def _commit_change(call: Call, command: Command[Noted | Refused]) -> Reply
 
 
 def _serialize_view(view: MaintenanceView) -> types.Maintenance:
+    refused_types = view.refused_types
     return {
         "mode": None if view.mode is None else _serialize_stop(view.mode),
-        "refused_types": [
-            {"type": type_, **_serialize_stop(stop)} for type_, stop in view.refused_types
-        ],
+        "refused_types": [{"type": name, **_serialize_stop(stop)} for name, stop in refused_types],
     }
 
 

@@ -34,15 +34,9 @@ from quorate.cluster.state_machine.records.streams import size_of
 from quorate.cluster.state_machine.rule_versions import OUTPUT_FROM
 from quorate.cluster.state_machine.searches.queries import GetTask, TaskView
 from quorate.gateway.access.roles import READ, SUBMIT, WORK
+from quorate.gateway.resources import polls
 from quorate.gateway.resources.attempts import LEASE_TOKEN
-from quorate.gateway.resources.polls import (
-    WAIT,
-    Poll,
-    cursor_field,
-    poll_of,
-    query_with,
-    read_change,
-)
+from quorate.gateway.resources.polls import WAIT, Poll, cursor_field
 from quorate.gateway.resources.tasks import TASK_ID
 from quorate.gateway.responses.tasks import serialize_task
 from quorate.gateway.routing.calls import Body, BodyParser, Call, HttpCall
@@ -217,12 +211,12 @@ CHANGE_CURSOR = cursor_field(
     "/{id}/watch",
     roles=READ + SUBMIT,
     scope=OWN_QUEUES,
-    query=query_with(CHANGE_CURSOR),
+    query=polls.query_with(CHANGE_CURSOR),
     problems=["task_unknown"],
 )
 async def watch_task(call: Call, task_id: str, poll: Poll) -> Reply[types.TaskChange]:
     """Get a task, or wait until its status, its progress or its steps change."""
-    result = await read_change(
+    result = await polls.read_change(
         call.service, task_id, GetTask(task_id), poll, lambda now: _version_of(now) != poll.cursor
     )
     headers = read_headers(result, poll.reading)
@@ -258,7 +252,7 @@ class _Reader(NamedTuple):
 
 
 _OUTPUT_QUERY = queries.query_of(
-    lambda fields: _Reader(poll_of(fields, OUTPUT_CURSOR), fields[REPLACE]),
+    lambda fields: _Reader(polls.poll_of(fields, OUTPUT_CURSOR), fields[REPLACE]),
     OUTPUT_CURSOR,
     WAIT,
     REPLACE,
@@ -331,7 +325,7 @@ async def _read_page(
     query = GetOutput(task_id, _cursor_of(poll.cursor), rewinds=reader.rewinds)
     service.measures.output_readers += 1
     try:
-        result = await read_change(service, task_id, query, poll, _has_changes)
+        result = await polls.read_change(service, task_id, query, poll, _has_changes)
     finally:
         service.measures.output_readers -= 1
     headers = read_headers(result, poll.reading)

@@ -39,10 +39,8 @@ async def check_rules(call: Call, owners: Owners) -> None:
 async def disown(call: Call, kind: Kind, name: str, body: FieldValues) -> Reply[types.Disowned]:
     """Remove the owners that *body* names from an item."""
     committed = await call.service.propose(Disown(kind, name, body[LEAVING]))
-    remaining, is_deleted = committed.reply
-    return Reply(
-        {"owners": list(remaining), "deleted": is_deleted}, headers=write_headers(committed)
-    )
+    owners, is_deleted = committed.reply
+    return Reply({"owners": list(owners), "deleted": is_deleted}, headers=write_headers(committed))
 
 
 def bytes_max(owners: Owners) -> int:

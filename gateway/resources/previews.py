@@ -113,8 +113,9 @@ async def preview(service: Service, query: CountReach, matching: int = 0) -> typ
     response: types.Matching = {"matching": tasks + deleted_children}
     others = figures["skipped"] + figures["of_hidden"] + figures["failed"] + figures["half_undone"]
     if figures["workflows"] or others or spared or not is_complete:
+        summary = _summary(tasks, figures, query.action)
         response["reach"] = {
-            "summary": _summary(tasks, figures, query.action, is_complete=is_complete),
+            "summary": summary if is_complete else f"{summary}; not all children were counted",
             "tasks": tasks,
             "workflows": figures["workflows"],
             "children": figures["children"],
@@ -125,10 +126,9 @@ async def preview(service: Service, query: CountReach, matching: int = 0) -> typ
             "complete": is_complete,
         }
     if spared:
-        response["reach"]["spared"] = list(spared)[:SPARED_MAX]
-        response["reach"]["summary"] += (
-            f"; {_format_spared(list(spared))}, unless you cancel by force"
-        )
+        names = list(spared)
+        response["reach"]["spared"] = names[:SPARED_MAX]
+        response["reach"]["summary"] += f"; {_format_spared(names)}, unless you cancel by force"
     return response
 
 
@@ -149,15 +149,12 @@ def _format_spared(names: list[str]) -> str:
     return f"the compensation {listed} goes on"
 
 
-def _summary(
-    tasks: int, figures: Counter[Figure], action: OperationKind, *, is_complete: bool
-) -> str:
+def _summary(tasks: int, figures: Counter[Figure], action: OperationKind) -> str:
     workflows, children = figures["workflows"], figures["children"]
     subject = format_count(tasks, "task", "tasks")
     if children:
-        of_children = (
-            f"{'its' if workflows == 1 else 'their'} {format_count(children, 'child', 'children')}"
-        )
+        their = "its" if workflows == 1 else "their"
+        of_children = f"{their} {format_count(children, 'child', 'children')}"
         others = format_count(tasks - workflows, "other task", "other tasks")
         subject = format_count(workflows, "workflow", "workflows")
         subject += f", {of_children} and {others}" if tasks > workflows else f" and {of_children}"
@@ -175,8 +172,8 @@ def _summary(
         (figures["of_hidden"], f"is the child of {other}", f"are children of {other}"),
         (figures["skipped"], "matching child is skipped", "matching children are skipped"),
     )
-    clauses = [subject, *[format_count(count, *words) for count, *words in parts if count]]
-    return "; ".join(clauses if is_complete else [*clauses, "not all children were counted"])
+    clauses = [format_count(count, *words) for count, *words in parts if count]
+    return "; ".join([subject, *clauses])
 
 
 def format_count(count: int, one: str, many: str) -> str:

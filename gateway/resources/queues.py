@@ -6,6 +6,7 @@ Queues need not be created: any valid name is a queue.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
 from typing import cast
 
 from prometheus_client.core import GaugeMetricFamily, Metric
@@ -66,6 +67,14 @@ from quorate.protocol.wire.ids import new_id
 from quorate.protocol.wire.retry_safety import RetrySafety
 
 resource = Resource("/queues", key=PATH_NAME)
+_post = partial(
+    resource.route,
+    "POST",
+    roles=OPERATE,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    is_audited=True,
+)
 
 MEASURED_MAX = 100  # At most this many queues have their own label; the others are combined.
 PAGING = queries.paging_by_name("q")
@@ -175,30 +184,13 @@ async def set_queue(call: Call, name: str, command: SetQueue) -> Reply[types.Que
     return Reply(queue, headers=write_headers(committed))
 
 
-@resource.route(
-    "POST",
-    "/{name}/pause",
-    roles=OPERATE,
-    scope=OWN_QUEUES,
-    retry=RetrySafety.ALWAYS,
-    is_audited=True,
-    body=EMPTY_BODY,
-    problems=["queues_full"],
-)
+@_post("/{name}/pause", body=EMPTY_BODY, problems=["queues_full"])
 async def pause_queue(call: Call, name: str) -> Reply[types.Success]:
     """Pause a queue: waiting tasks do not start, running ones continue."""
     return succeeded(await call.service.propose(PauseQueue(name)))
 
 
-@resource.route(
-    "POST",
-    "/{name}/resume",
-    roles=OPERATE,
-    scope=OWN_QUEUES,
-    retry=RetrySafety.ALWAYS,
-    is_audited=True,
-    body=EMPTY_BODY,
-)
+@_post("/{name}/resume", body=EMPTY_BODY)
 async def resume_queue(call: Call, name: str) -> Reply[types.Success]:
     """Resume a paused queue."""
     return succeeded(await call.service.propose(ResumeQueue(name)))
@@ -220,16 +212,7 @@ async def purge_queue(call: Call, name: str) -> Reply[types.Started]:
     return await start_operation(call, PurgeQueue(new_id(), name))
 
 
-@resource.route(
-    "POST",
-    "/{name}/disown",
-    roles=OPERATE,
-    scope=OWN_QUEUES,
-    retry=RetrySafety.ALWAYS,
-    is_audited=True,
-    body=owners.DISOWNING,
-    since=owners.FEATURE,
-)
+@_post("/{name}/disown", body=owners.DISOWNING, since=owners.FEATURE)
 async def disown_queue(call: Call, name: str, body: FieldValues) -> Reply[types.Disowned]:
     """Remove owners from a queue. If they were its last, the queue's settings are removed."""
     return await owners.disown(call, Kind.QUEUE, name, body)

@@ -17,7 +17,7 @@ from quorate.gateway.resources.bulk_actions import DRY_RUN, OPERATION_ID
 from quorate.gateway.resources.operations import OVER, start_operation
 from quorate.gateway.resources.tasks import FORCE, TASK_ID
 from quorate.gateway.responses.steps import check_step_name
-from quorate.gateway.routing.calls import BodyParser, Call
+from quorate.gateway.routing.calls import Body, BodyParser, Call
 from quorate.gateway.routing.resource import LOCATION, OWN_QUEUES, Feature, Resource, fields_of
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.problems import FieldError, Problem, invalid
@@ -128,7 +128,8 @@ async def _retry_of(call: Call, task_id: str, fields: FieldValues) -> Retry:
     return retry
 
 
-def _request_of(fields: FieldValues) -> tuple[ActOnTasks, bool]:
+def _request_of(body: Body) -> tuple[ActOnTasks, bool]:
+    fields = _BULK_RESUME.read(body.value)
     selection = bulk_actions.selection_of(fields)._replace(status=FAILED)
     choices = _choices_of(fields)
     command = ActOnTasks(
@@ -151,9 +152,7 @@ def _request_of(fields: FieldValues) -> tuple[ActOnTasks, bool]:
     scope=OWN_QUEUES,
     retry=RetrySafety.IF_NAMED,
     is_audited=True,
-    body=BodyParser(
-        _BULK_RESUME, lambda body: _request_of(_BULK_RESUME.read(body.value)), reads_empty=True
-    ),
+    body=BodyParser(_BULK_RESUME, _request_of, reads_empty=True),
     statuses=[202, 200],
     problems=["compensations_differ", "operation_conflict", "operations_full"],
     response_headers=LOCATION,
@@ -178,9 +177,8 @@ async def resume_tasks(call: Call, request: tuple[ActOnTasks, bool]) -> Reply[ty
     if command.from_step is not None:
         command = replace(command, group=_only_group(preview))
     excluded = tuple(survey.excluded.values())
-    command = replace(
-        command, total=preview["matching"], ended_by=survey.arrival, excluded=excluded
-    )
+    total = preview["matching"]
+    command = replace(command, total=total, ended_by=survey.arrival, excluded=excluded)
     return cast("Reply[types.ResumeStarted]", await start_operation(call, command))
 
 

@@ -101,14 +101,12 @@ async def retry(call: Call, task_id: str, body: FieldValues) -> Reply[types.Retr
     if body[ALONE]:
         await call.service.check_rules(CHILD_RETRIES_FROM, "a retry with alone")
     command = Retry(task_id, from_step=start, discards_signals=discards, anew=anew)
-    command = await check_retry(
-        call, replace(command, keeps_keys=keeps_keys, may_be_alone=body[ALONE])
-    )
-    return await commit_retry(call, command)
+    command = replace(command, keeps_keys=keeps_keys, may_be_alone=body[ALONE])
+    return await commit_retry(call, await check_retry(call, command))
 
 
 async def commit_retry(call: Call, command: Retry) -> Reply[types.RetriedTask]:
-    """Commit a retry that has passed `check_retry`. The reply names the keys or signals concerned."""
+    """Commit a retry after `check_retry`. The reply names the keys or signals that it affects."""
     task_id, start, discards = command.task_id, command.from_step, command.discards_signals
     if start is None:
         return await _plain_retry(call, command)

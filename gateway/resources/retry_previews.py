@@ -153,8 +153,9 @@ def describe_children(children: list[Child]) -> list[str]:
         parts.append(format_count(count, f"{word} child {one}", f"{word} children {many}"))
     resumed = [child for child in children if child.action == "resume" and not child.is_revived]
     if count := sum(child.has_compensated for child in resumed):
+        subject = format_count(count, "child has", "children have")
         parts.append(
-            f"{format_count(count, 'child has', 'children have')} compensated, and may stop the retry:"
+            f"{subject} compensated, and may stop the retry:"
             " if a child's work is still wanted, resume it from the first step that was undone"
         )
     if any((child.status, child.action) == ("completed", "stay") for child in children):
@@ -164,15 +165,13 @@ def describe_children(children: list[Child]) -> list[str]:
 
 def _summary(retry: Retry, preview: RetryPreview, children: list[Child]) -> str:
     parts = describe_children(children)
-    if count := len(preview.ancestors):
-        parts.append(
-            format_count(count, "failed ancestor goes on too", "failed ancestors go on too")
-        )
+    if n := len(preview.ancestors):
+        parts.append(format_count(n, "failed ancestor goes on too", "failed ancestors go on too"))
     if preview.undone is not None:
         or_cancel = ", or from 'cancel' if that is earlier" if preview.was_cancelled else ""
         parts.append(
-            f"it has compensated with {preview.undone!r}, and does not go back: to start over, resume"
-            f" from the first step that was undone{or_cancel}"
+            f"it has compensated with {preview.undone!r}, and does not go back: to start over,"
+            f" resume from the first step that was undone{or_cancel}"
         )
     if preview.kept_before_compensation is not None:
         kept, undoing = preview.kept_before_compensation
@@ -182,12 +181,8 @@ def _summary(retry: Retry, preview: RetryPreview, children: list[Child]) -> str:
         )
     if preview.alone is not None:
         parts.append("its parent does not learn the outcome")
-    if preview.discarded:
-        parts.append(
-            format_count(
-                preview.discarded, "completed step runs again", "completed steps run again"
-            )
-        )
+    if n := preview.discarded:
+        parts.append(format_count(n, "completed step runs again", "completed steps run again"))
     if preview.is_from_backup:
         parts.append(OF_BACKUP)
     elif any(child.is_withdrawn and child.action != "stay" for child in children):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial
 from itertools import islice
 from typing import NamedTuple, cast
 
@@ -69,6 +70,14 @@ from quorate.protocol.wire.retry_safety import RetrySafety
 SCHEDULES = Feature("schedules", SCHEDULES_FROM)
 
 resource = Resource("/schedules", key=PATH_NAME, since=SCHEDULES)
+_post = partial(
+    resource.route,
+    "POST",
+    roles=OPERATE,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    is_audited=True,
+)
 
 PAGING = queries.paging_by_name("s")
 
@@ -260,12 +269,9 @@ async def list_schedules(call: Call, page: PageRequest[str]) -> Reply[types.Sche
     if count < len(result.value.schedules):
         result = await call.service.read(ListSchedules(count, page.cursor), page.reading)
     schedules = await _serialize_all(result.value.schedules)
+    cursor = PAGING.format_cursor(result.value.next)
     return Reply(
-        {
-            "schedules": schedules,
-            "count": len(schedules),
-            "next": PAGING.format_cursor(result.value.next),
-        },
+        {"schedules": schedules, "count": len(schedules), "next": cursor},
         headers=read_headers(result, page.reading),
     )
 
@@ -320,10 +326,8 @@ async def put_schedule(call: Call, name: str, put: _Put) -> Reply[types.ChangedS
     change = _change(is_new=is_new, is_unchanged=committed.reply.is_duplicate)
     view = (await service.read_after(GetSchedule(name), committed.index)).value
     # The schedule was stored, even if another request has already deleted it.
-    response: types.ScheduleWithChange = {
-        **await _serialize(view or _empty_view(command)),
-        **change,
-    }
+    schedule = await _serialize(view or _empty_view(command))
+    response: types.ScheduleWithChange = {**schedule, **change}
     return Reply(response, 201 if is_new else 200, write_headers(committed))
 
 
@@ -341,31 +345,13 @@ async def delete_schedule(call: Call, name: str) -> Reply[types.Success]:
     return succeeded(await call.service.propose(DeleteSchedule(name)))
 
 
-@resource.route(
-    "POST",
-    "/{name}/pause",
-    roles=OPERATE,
-    scope=OWN_QUEUES,
-    retry=RetrySafety.ALWAYS,
-    is_audited=True,
-    body=fields_of(PAUSE),
-    problems=["schedule_unknown"],
-)
+@_post("/{name}/pause", body=fields_of(PAUSE), problems=["schedule_unknown"])
 async def pause_schedule(call: Call, name: str, body: FieldValues) -> Reply[types.Schedule]:
     """Pause a schedule: it submits no tasks."""
     return await _commit_change(call, PauseSchedule(name, body.get(NOTE, None)))
 
 
-@resource.route(
-    "POST",
-    "/{name}/resume",
-    roles=OPERATE,
-    scope=OWN_QUEUES,
-    retry=RetrySafety.ALWAYS,
-    is_audited=True,
-    body=EMPTY_BODY,
-    problems=["schedule_unknown"],
-)
+@_post("/{name}/resume", body=EMPTY_BODY, problems=["schedule_unknown"])
 async def resume_schedule(call: Call, name: str) -> Reply[types.Schedule]:
     """Resume a paused schedule."""
     return await _commit_change(call, ResumeSchedule(name))
@@ -397,17 +383,7 @@ async def run_schedule(call: Call, name: str, body: FieldValues) -> Reply[types.
     return await submitted_reply(call, committed.reply, committed.index, write_headers(committed))
 
 
-@resource.route(
-    "POST",
-    "/{name}/disown",
-    roles=OPERATE,
-    scope=OWN_QUEUES,
-    retry=RetrySafety.ALWAYS,
-    is_audited=True,
-    body=owners.DISOWNING,
-    since=owners.FEATURE,
-    problems=["schedule_unknown"],
-)
+@_post("/{name}/disown", body=owners.DISOWNING, since=owners.FEATURE, problems=["schedule_unknown"])
 async def disown_schedule(call: Call, name: str, body: FieldValues) -> Reply[types.Disowned]:
     """Remove owners from a schedule. If they were its last, the schedule is deleted."""
     return await owners.disown(call, Kind.SCHEDULE, name, body)
@@ -487,11 +463,10 @@ def _in_stored_encoding(command: PutSchedule, existing: ScheduleView) -> PutSche
 
 
 async def _serialize(view: ScheduleView) -> types.Schedule:
-    schedule = (
-        await run_on_thread(_schedule_fields, view)
-        if _is_unplanned(view)
-        else _schedule_fields(view)
-    )
+    if _is_unplanned(view):
+        schedule = await run_on_thread(_schedule_fields, view)
+    else:
+        schedule = _schedule_fields(view)
     if has_several_grants():
         schedule["queue"] = view.queue
     return schedule

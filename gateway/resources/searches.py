@@ -33,17 +33,12 @@ from quorate.gateway import time_slices
 from quorate.gateway.access.redaction import has_several_grants, readable_queues
 from quorate.gateway.access.roles import MONITOR
 from quorate.gateway.resources.search_steps import end_of_search, next_step
-from quorate.gateway.resources.task_filters import (
-    PARAMETERS,
-    WITHOUT_STATUS,
-    filter_of,
-    nest_parameters,
-)
+from quorate.gateway.resources.task_filters import STATUS, WITHOUT_STATUS, filter_of, filter_query
 from quorate.gateway.resources.tasks import FORCE
 from quorate.gateway.responses.tasks import serialize_task, tasks_fitting
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import OWN_QUEUES, Resource
-from quorate.gateway.schema import problems, queries
+from quorate.gateway.schema import queries
 from quorate.gateway.schema.outcomes import read_headers
 from quorate.gateway.schema.queries import STALE, QueryParser, Reading
 from quorate.gateway.schema.response_sizes import RESPONSE_BYTES_MAX
@@ -77,24 +72,19 @@ ORDER: Field[Order] = Field(
     "`newest` (the default) or `oldest`, by the time of submission. `last_failed` lists only dead"
     " letters, the latest failure first.",
 )
-_TASKS_QUERY = queries.query_shape(*PARAMETERS, CHILDREN, ORDER, *PAGING.fields)
-_FAILURES_QUERY = queries.query_shape(
-    *WITHOUT_STATUS, FAILED_CHILDREN, queries.LIMIT, *queries.FRESHNESS
-)
+_TASKS_QUERY = filter_query(STATUS, *WITHOUT_STATUS, CHILDREN, ORDER, *PAGING.fields)
+FAILURE_LISTING = filter_query(*WITHOUT_STATUS, FAILED_CHILDREN, queries.LIMIT, *queries.FRESHNESS)
 
 
 def _listing_of(query: Mapping[str, object]) -> tuple[ListTasks, Reading]:
-    fields = problems.parse(_TASKS_QUERY, nest_parameters(query))
+    fields = _TASKS_QUERY.parse(query)
     limit, cursor, reading = PAGING.request_of(fields)
     skips = fields.get(CHILDREN, None) is False
     order = fields.get(ORDER, ListTasks().order)
     return ListTasks(filter_of(fields), limit, cursor, skips_children=skips, order=order), reading
 
 
-LISTING = QueryParser(_TASKS_QUERY, _listing_of)
-FAILURE_LISTING = QueryParser(
-    _FAILURES_QUERY, lambda query: problems.parse(_FAILURES_QUERY, nest_parameters(query))
-)
+LISTING = QueryParser(_TASKS_QUERY.shape, _listing_of)
 
 
 @resource.get("", roles=MONITOR, scope=OWN_QUEUES, query=LISTING)
@@ -104,11 +94,8 @@ async def list_tasks(call: Call, listing: tuple[ListTasks, Reading]) -> Reply[ty
     result = await _search(call.service, query, reading)
     tasks = await time_slices.convert_all(serialize_task, result.value.tasks)
     cursor = result.value.next
-    response: types.TaskPage = {
-        "tasks": tasks,
-        "count": len(tasks),
-        "next": PAGING.format_cursor(cursor),
-    }
+    next_page = PAGING.format_cursor(cursor)
+    response: types.TaskPage = {"tasks": tasks, "count": len(tasks), "next": next_page}
     if cursor is not None and len(tasks) < query.limit and query.order == "newest":
         response["searched_percent"] = (await call.service.read(GetSearched(cursor), STALE)).value
     return Reply(response, headers=read_headers(result, reading))
@@ -174,9 +161,8 @@ async def read_page(
     # Wait until this node's state is fresh enough before taking the lock.
     readable = await service.read(GetEventSpan(), reading)
     async with service.large_pages:
-        return await _read_fitting(
-            service, query_for, limit, Reading(Consistency.STALE, readable.index)
-        )
+        since = Reading(Consistency.STALE, readable.index)
+        return await _read_fitting(service, query_for, limit, since)
 
 
 async def _read_fitting(
@@ -192,9 +178,7 @@ async def _search(service: Service, query: ListTasks, reading: Reading) -> Query
     """Search until the page is full, no tasks are left, or `PAGE_SECONDS` have passed."""
     loop = asyncio.get_running_loop()
     until = loop.time() + PAGE_SECONDS
-    result = await read_page(
-        service, lambda limit: replace(query, limit=limit), query.limit, reading
-    )
+    result = await read_page(service, lambda size: replace(query, limit=size), query.limit, reading)
     tasks, cursor = result.value
     while cursor is not None and len(tasks) < query.limit and loop.time() < until:
         more = replace(query, limit=query.limit - len(tasks), cursor=cursor)

@@ -78,9 +78,9 @@ async def save(service: Service, calls: Sequence[CallFrame], roles: Roles) -> li
             caller.check_roles(roles)
         if service.rules < STEPS_FROM or (caller is not None and caller.is_limited):
             return [None] * len(calls)
-        commands = {call.number: each for call in calls if (each := _command(call)) is not None}
+        commands = {call.number: valid for call in calls if (valid := _command(call)) is not None}
         if service.rules < NEWEST_VERSION and any(
-            service.rules < rules_for(each) for each in commands.values()
+            service.rules < rules_for(command) for command in commands.values()
         ):
             return [None] * len(calls)
         results = await service.propose_each(commands.values())

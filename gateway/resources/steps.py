@@ -30,13 +30,8 @@ from quorate.cluster.state_machine.workflows.queries import GetSteps
 from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.access.redaction import hides_content
 from quorate.gateway.access.roles import ADMIN, MONITOR, OPERATE, SUBMIT, WORK
-from quorate.gateway.resources import polls
-from quorate.gateway.resources.attempts import (
-    LEASE_PROBLEMS,
-    LEASE_TOKEN,
-    SIGNALS_READ,
-    settled_reply,
-)
+from quorate.gateway.resources import attempts, polls
+from quorate.gateway.resources.attempts import LEASE_PROBLEMS, LEASE_TOKEN, SIGNALS_READ
 from quorate.gateway.resources.new_steps import (
     ADDING,
     KNOWN_CURSOR,
@@ -168,9 +163,8 @@ def _read_awaited(value: object) -> str:
 
 
 def _check_until() -> Check[tuple[tuple[str, ...], ...]]:
-    names = field_types.list_of(
-        Check(_read_awaited, check_step_name.schema), items_max=UNTIL_NAMES_MAX
-    )
+    name = Check(_read_awaited, check_step_name.schema)
+    names = field_types.list_of(name, items_max=UNTIL_NAMES_MAX)
     lists = field_types.list_of(names, items_min=1, items_max=UNTIL_NAMES_MAX)
 
     def read(value: object) -> tuple[tuple[str, ...], ...]:
@@ -238,7 +232,7 @@ async def suspend(call: Call, task_id: str, body: FieldValues) -> Reply[types.Se
     if replay != FIRST_REPLAY or seen is not None:
         await call.service.check_rules(rules_for_replay(replay), _NEWER_FIELDS)
     command = Suspend(task_id, body[LEASE_TOKEN], body[UNTIL], cursor, replay=replay, seen=seen)
-    return settled_reply(await call.service.propose(command))
+    return attempts.settled_reply(await call.service.propose(command))
 
 
 @resource.route(
@@ -260,7 +254,7 @@ async def restart(
     progress = _with_progress(fields[CHECKPOINT], page, body_format)
     read = tuple(fields[SIGNALS_READ].items())
     command = Restart(task_id, fields[LEASE_TOKEN], progress, str(body_format), read)
-    return settled_reply(await call.service.propose(command))
+    return attempts.settled_reply(await call.service.propose(command))
 
 
 # Signals.
@@ -280,12 +274,10 @@ IN_MAINTENANCE = Field(
 )
 SIGNAL = Shape("Signal", DATA, SIGNAL_ID, IN_MAINTENANCE)
 
-_SignalFields = tuple[
-    bytes, str, str | None, bool
-]  # The data, its format, `id` and `in_maintenance`.
+_Signal = tuple[bytes, str, str | None, bool]  # The data, its format, `id` and `in_maintenance`.
 
 
-def _signal_of(body: Body) -> _SignalFields:
+def _signal_of(body: Body) -> _Signal:
     fields = problems.parse(SIGNAL, body.value)
     payload = bounded(encode(fields[DATA], body.format), DATA.name)
     return payload, str(body.format), fields.get(SIGNAL_ID, None), fields[IN_MAINTENANCE]
@@ -311,9 +303,7 @@ def _signal_of(body: Body) -> _SignalFields:
         "upgrade_pending",
     ],
 )
-async def signal(
-    call: Call, task_id: str, name: str, sent: _SignalFields
-) -> Reply[types.Signalled]:
+async def signal(call: Call, task_id: str, name: str, sent: _Signal) -> Reply[types.Signalled]:
     """Send a signal to an unfinished task."""
     payload, content_type, signal_id, in_maintenance = sent
     command = Signal(task_id, name, payload, content_type, signal_id, in_maintenance=in_maintenance)

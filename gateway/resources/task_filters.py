@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from typing import Any
 
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.records.error_groups import NO_VARIANT, cause_of
@@ -11,6 +12,8 @@ from quorate.cluster.state_machine.records.error_patterns import pattern_of
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.gateway.resources import workers
 from quorate.gateway.responses.steps import check_signal_name
+from quorate.gateway.schema import problems
+from quorate.gateway.schema.queries import QueryParser, query_shape
 from quorate.protocol.types.values import STATUS_ALIASES
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import Check
@@ -177,12 +180,18 @@ _RELATED = (
     SIGNAL,
     NEEDS_LIMIT,
 )
+# All filters except `status`: as the parameters of a query, and as the fields of a body.
 WITHOUT_STATUS = (*_RELATED, *_DATES, META_PARAMETERS, *_TEXTS, ARGUMENT_PARAMETERS)
-PARAMETERS = (STATUS, *WITHOUT_STATUS)  # The query parameters of a list of tasks.
-BODY_FIELDS = (*_RELATED, *_DATES, META, *_TEXTS, ARGUMENTS)  # For the body of an action.
+BODY_FIELDS = (*_RELATED, *_DATES, META, *_TEXTS, ARGUMENTS)
 
 
-def nest_parameters(query: Mapping[str, object]) -> dict[str, object]:
+def filter_query(*fields: Field[Any]) -> QueryParser[FieldValues]:
+    """Like `queries.fields_query`, for a query that may have `meta.NAME` and `arguments.NAME`."""
+    shape = query_shape(*fields)
+    return QueryParser(shape, lambda query: problems.parse(shape, _nest_parameters(query)))
+
+
+def _nest_parameters(query: Mapping[str, object]) -> dict[str, object]:
     """Return *query* with one object for its parameters `meta.NAME`, and one for the arguments."""
     others = {}
     objects: dict[str, dict[str, object]] = {}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import partial
 
 from quorate.cluster.constants import CLEAR_PLACES_MAX
 from quorate.cluster.state_machine.new_task import Batching, TypeOptions
@@ -37,6 +38,14 @@ from quorate.protocol.validation.task_options import OF_TYPE, OPTIONS_OF_TYPE, c
 from quorate.protocol.wire.retry_safety import RetrySafety
 
 resource = Resource("/types", since=Feature("options of task types", OPTIONS_KEPT_FROM))
+_post = partial(
+    resource.route,
+    "POST",
+    roles=OPERATE,
+    scope=ALL_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    is_audited=True,
+)
 
 _check_options = field_types.object_of(check_type, OPTIONS_OF_TYPE.nested(), entries_max=1_000)
 
@@ -78,15 +87,7 @@ CLEAR = Field(
 )
 
 
-@resource.route(
-    "POST",
-    "/options",
-    roles=OPERATE,
-    scope=ALL_QUEUES,
-    retry=RetrySafety.ALWAYS,
-    is_audited=True,
-    body=fields_of(Shape("OptionsOfTypes", OPTIONS, DRY_RUN)),
-)
+@_post("/options", body=fields_of(Shape("OptionsOfTypes", OPTIONS, DRY_RUN)))
 async def set_type_options(call: Call, body: FieldValues) -> Reply[types.TypeChanges]:
     """Replace the default options of task types. They apply when a submission omits an option."""
     service = call.service
@@ -127,13 +128,8 @@ def _serialize_batching(batch: Batching) -> object:
     return {"size": batch.size, "wait": number(batch.wait_ms), "per_tenant": batch.is_per_tenant}
 
 
-@resource.route(
-    "POST",
+@_post(
     "/applications",
-    roles=OPERATE,
-    scope=ALL_QUEUES,
-    retry=RetrySafety.ALWAYS,
-    is_audited=True,
     body=fields_of(Shape("DeclaredTypes", APPLICATION, TYPES, PRUNE, DRY_RUN)),
     problems=["cluster_full"],
     since=Feature("the applications of task types", DECLARED_TYPES_FROM),
@@ -164,13 +160,8 @@ async def list_encryption_rules(call: Call, reading: Reading) -> Reply[types.Enc
     return Reply({"rules": rules}, headers=read_headers(result, reading))
 
 
-@resource.route(
-    "POST",
+@_post(
     "/encryption",
-    roles=OPERATE,
-    scope=ALL_QUEUES,
-    retry=RetrySafety.ALWAYS,
-    is_audited=True,
     body=fields_of(Shape("NewEncryptionRule", TYPE, PARAMETER, CLEAR)),
     problems=["cluster_full"],
     since=Feature("types that require encryption", REQUIRED_ENCRYPTION_FROM),

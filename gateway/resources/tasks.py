@@ -30,8 +30,9 @@ from quorate.gateway.resources.previews import delete_tree, spared_by_cancel
 from quorate.gateway.responses.tasks import serialize_task
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import OWN_QUEUES, Resource, path_id
-from quorate.gateway.schema import metrics, positions, queries
+from quorate.gateway.schema import metrics, queries
 from quorate.gateway.schema.outcomes import or_404, read_headers, write_headers
+from quorate.gateway.schema.positions import format_position
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import READING, STALE, WAIT_SECONDS_MAX, Reading
 from quorate.gateway.schema.responses import Reply
@@ -118,9 +119,7 @@ async def get_task_path(call: Call, task_id: str) -> Reply[types.TaskPath]:
     timeline = (await call.service.read(GetTimeline(task_id), STALE)).value
     submission = or_404(timeline, "task", task_id, {}).entries[0]
     received_by = await _received_by(call.service, task_id, submission.index)
-    appended_by, seconds = await _leader_and_duration(
-        call.service, submission.index, submission.term
-    )
+    appended_by, seconds = await _commit_details(call.service, submission.index, submission.term)
     path: types.TaskPath = {
         "index": submission.index,
         "term": submission.term,
@@ -210,9 +209,7 @@ def _serialize_events(view: TaskTimeline, cluster_prefix: str) -> list[types.Tas
     """A task's events, as `/events` sends them."""
     return [
         {
-            "position": None
-            if position is None
-            else positions.format_position(position, cluster_prefix),
+            "position": None if position is None else format_position(position, cluster_prefix),
             "index": entry.index,
             "term": entry.term,
             "time": entry.time_ms,
@@ -244,7 +241,7 @@ async def _received_by(service: Service, task_id: str, index: int) -> str | None
     return None
 
 
-async def _leader_and_duration(
+async def _commit_details(
     service: Service, index: int, term: int
 ) -> tuple[str | None, float | None]:
     """The leader that appended the entry, and how long a majority took to store it."""

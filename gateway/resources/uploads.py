@@ -30,6 +30,7 @@ from quorate.gateway.server.service import Service
 from quorate.gateway.server.uploads import commit_chunk, owner
 from quorate.protocol import types
 from quorate.protocol.validation import field_types, tickets
+from quorate.protocol.validation.field_types import Check
 from quorate.protocol.validation.fields import Field, FieldValues, Shape
 from quorate.protocol.wire.retry_safety import RetrySafety
 
@@ -48,9 +49,7 @@ def _read_content(value: object) -> bytes:
 _check_number = field_types.integer(0, CHUNKS_MAX - 1)
 ID = Field("id", field_types.uuid, "The upload's id, which its sender chooses.", is_required=True)
 NUMBER = Field("number", _check_number, "The chunk's position, from 0.", is_required=True)
-CONTENT = Field(
-    "content", field_types.Check(_read_content, {}), "The next bytes.", is_required=True
-)
+CONTENT = Field("content", Check(_read_content, {}), "The next bytes.", is_required=True)
 RESULT_OF = Field("result_of", field_types.or_null(field_types.uuid), "The task, for a result.")
 OF = Field(
     "of", field_types.one_of({"data": False, "result": True}), "What to read.", is_required=True

@@ -364,12 +364,9 @@ async def list_workers(call: Call, page: PageRequest[int]) -> Reply[types.Worker
     """List workers. Lost workers stay listed for an hour."""
     result = await call.service.read(ListWorkers(page.limit, page.cursor), page.reading)
     workers = await time_slices.convert_all(_serialize_worker, result.value.workers)
+    cursor = PAGING.format_cursor(result.value.next)
     return Reply(
-        {
-            "workers": workers,
-            "count": len(workers),
-            "next": PAGING.format_cursor(result.value.next),
-        },
+        {"workers": workers, "count": len(workers), "next": cursor},
         headers=read_headers(result, page.reading),
     )
 
@@ -413,9 +410,8 @@ async def get_worker(call: Call, worker_id: str, reading: Reading) -> Reply[type
     """Get a worker."""
     result = await call.service.read(GetWorker(worker_id), reading)
     headers = read_headers(result, reading)
-    return Reply(
-        _serialize_worker(or_404(result.value, "worker", worker_id, headers)), headers=headers
-    )
+    view = or_404(result.value, "worker", worker_id, headers)
+    return Reply(_serialize_worker(view), headers=headers)
 
 
 @resource.get(

@@ -146,9 +146,8 @@ def _connect() -> dict[str, Any]:
     summary = f"Open a WebSocket (subprotocol {PROTOCOL}) for calls and pushed tasks."
     switched = {"101": {"description": "The connection is now a WebSocket."}}
     codes = (*_ALWAYS, "unauthorized", "forbidden_origin", "upgrade_required")
-    return _get_operation(PATH, summary, switched | _error_responses(codes)) | {
-        "security": _security(ALL)
-    }
+    operation = _get_operation(PATH, summary, switched | _error_responses(codes))
+    return operation | {"security": _security(ALL)}
 
 
 def _security(roles: Roles) -> list[dict[str, list[str]]]:
@@ -214,9 +213,7 @@ def _body(parser: BodyParser[Any]) -> Schema:
     return {
         "required": not parser.shape.allows_empty,
         "description": limit,
-        "content": {
-            media_type: {"schema": lines if media_type == LINES else schema} for media_type in media
-        },
+        "content": {type_: {"schema": lines if type_ == LINES else schema} for type_ in media},
     }
 
 

@@ -227,13 +227,11 @@ class Route:
             try:
                 return await function(call, *arguments)
             except Problem as problem:
-                real_id = resolve and await resolve(
-                    call.service, str(arguments[0]), problem, method
-                )
-                if not real_id:
+                actual = resolve and await resolve(call.service, str(arguments[0]), problem, method)
+                if not actual:
                     await self._check_unlisted(call, problem, arguments)
                     raise
-            return await function(call, real_id, *arguments[1:])
+            return await function(call, actual, *arguments[1:])
 
         wrapper = self._redacting if Role.MONITOR in self.roles else self.wrapper
         return handle if wrapper is None else wrapper(handle)

@@ -88,9 +88,7 @@ TEMPLATES_MAX = 1_024
 TEMPLATE_BYTES_MAX = 1_024  # A template is not cached if its packed fields exceed this size.
 
 # The checks of the options that each submission validates for itself.
-_UNSHARED_CHECKS = {
-    name: option.check.read for name, option in OPTIONS.items() if not option.is_shared
-}
+_UNSHARED_CHECKS = {name: opt.check.read for name, opt in OPTIONS.items() if not opt.is_shared}
 _UNSHARED_CHECKS[UPLOAD.name] = UPLOAD.check.read
 _FIELDS_MAX = len(SUBMISSION.fields)
 _LEFT_OUT = TaskSpec._fields.index("left_out")
@@ -124,12 +122,8 @@ class _Template:
             unshared = [option for option in unshared if option.name != "origin_tenant"]
         self.is_plain = not unshared  # Then `task` has no options to fill in.
         # The names of the unshared options that each record stores, with their indexes in it.
-        self.in_spec = [
-            (option.name, option.place) for option in unshared if option.record is TaskSpec
-        ]
-        self.in_extras = [
-            (option.name, option.place) for option in unshared if option.record is Extras
-        ]
+        self.in_spec = [(opt.name, opt.place) for opt in unshared if opt.record is TaskSpec]
+        self.in_extras = [(opt.name, opt.place) for opt in unshared if opt.record is Extras]
 
     def task(
         self,
@@ -258,8 +252,8 @@ def listed_tasks(
             tasks.append(new)
     count = sum([len(new.extras.depends_on) for new in tasks if new.extras is not None])
     if count > REQUEST_DEPENDENCIES_MAX:
-        said = f"has {count:,} ids in all tasks, the limit is {REQUEST_DEPENDENCIES_MAX:,}"
-        errors.append(FieldError("depends_on", said))
+        message = f"has {count:,} ids in all tasks, the limit is {REQUEST_DEPENDENCIES_MAX:,}"
+        errors.append(FieldError("depends_on", message))
     if errors:
         raise invalid(errors)
     return tuple(tasks)

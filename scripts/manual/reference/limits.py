@@ -55,7 +55,7 @@ LIMITS = {
         "a node's memory for bodies and messages": "gateway.server.bodies:HELD_BYTES_MAX",
         "`wait` in one request": "gateway.schema.queries:WAIT_SECONDS_MAX",
         "entries on a page of a list": "gateway.schema.queries:LIST_LIMIT_MAX",
-        "size of a page": "gateway.schema.response_sizes:ANSWER_BYTES_MAX",
+        "size of a page": "gateway.schema.response_sizes:RESPONSE_BYTES_MAX",
         "readers of `/events` on a node": "gateway.pages.events:READERS_MAX",
     },
     "WebSocket connections": {

@@ -92,7 +92,7 @@ async def test_a_poll_beats_the_offers_of_every_poll_before_it(
 async def test_what_one_answer_has_no_room_for_goes_back_at_once(
     replica: Replica, polls: Polls, worker_id: str, queue: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("quorate.gateway.delivery.long_poll.ANSWER_BYTES_MAX", 10_000)
+    monkeypatch.setattr("quorate.gateway.delivery.long_poll.RESPONSE_BYTES_MAX", 10_000)
     ids = [new_id() for _ in range(3)]
     for id_ in ids:
         task = NewTask.of(id_, "process", b"1" * 2_500, "application/json", queue=queue)

@@ -89,7 +89,7 @@ class DirectCluster:
     def add_steps(self, body):
         value = as_sent(body)
         task_id = value.pop("id")
-        adding = new_steps._adding_of(SimpleNamespace(value=value, written_in=PACKED, call=_CALL))
+        adding = new_steps._adding_of(SimpleNamespace(value=value, format=PACKED, call=_CALL))
         return self.apply(adding(task_id))
 
     def report(self, task_id, token, outcome):
