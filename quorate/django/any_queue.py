@@ -21,10 +21,10 @@ from quorate.worker.loading.handlers import Surroundings
 from quorate.worker.resources import Resource
 from quorate.worker.worker import Worker, WorkerSettings, stop_requested
 
-LOOK_SECONDS = 1.0
+POLL_SECONDS = 1.0
 QUEUES_MAX = 64  # A worker cannot register more. The queues that were found first are dropped.
 CLOSE_SECONDS = 5.0  # How long the second worker's tasks may run after the first worker has ended.
-_TASKS_SEEN = 20  # How many tasks of a queue are checked for a type of this project.
+_SAMPLED_TASKS = 20  # How many tasks of a queue are checked for a type of this project.
 
 log = logging.getLogger(__name__)
 
@@ -43,7 +43,7 @@ class FurtherQueues:
         self._settings = settings
         self._surroundings = surroundings
         self._served = set(settings.queues or ())
-        self._found: list[str] = []
+        self._discovered: list[str] = []
         self._running: dict[asyncio.Task[None], Worker] = {}  # Replaced workers finish their tasks.
 
     def __quorate_resource__(self) -> Resource[None]:
@@ -57,7 +57,7 @@ class FurtherQueues:
             watch.cancel()
             stop.cancel()
             if self._running:
-                self._retire()
+                self._drain_workers()
                 await asyncio.wait(self._running, timeout=CLOSE_SECONDS)
             for running in self._running:
                 running.cancel()
@@ -69,7 +69,7 @@ class FurtherQueues:
         for worker in self._running.values():
             worker.stop()
 
-    def _retire(self) -> None:
+    def _drain_workers(self) -> None:
         for worker in self._running.values():
             worker._runner.stop_by_itself()
 
@@ -84,7 +84,7 @@ class FurtherQueues:
                     return
                 except QuorateError as error:
                     log.debug("cannot list the queues: %s", error)
-                await asyncio.sleep(LOOK_SECONDS)
+                await asyncio.sleep(POLL_SECONDS)
 
     async def queues_now(self) -> list[str]:
         """All queues to serve, for a burst worker. It would not wait for a second worker."""
@@ -107,20 +107,24 @@ class FurtherQueues:
         names = []
         for queue in await client.queues():
             name = queue["name"]
-            if queue["depth"]["pending"] and name not in self._served and name not in self._found:
-                page = await client.tasks_page(queue=name, status="pending", limit=_TASKS_SEEN)
+            if (
+                queue["depth"]["pending"]
+                and name not in self._served
+                and name not in self._discovered
+            ):
+                page = await client.tasks_page(queue=name, status="pending", limit=_SAMPLED_TASKS)
                 if any(task["type"] in self._types for task in page["tasks"]):
                     names.append(name)
         return names
 
     def _serve(self, names: list[str], group: asyncio.TaskGroup) -> None:
         log.info("also serving the queues %s", ", ".join(names))
-        self._found = [*self._found, *names][-QUEUES_MAX:]
-        self._retire()
+        self._discovered = [*self._discovered, *names][-QUEUES_MAX:]
+        self._drain_workers()
         settings = replace(
             self._settings,
             name=f"{self._settings.name}-further",
-            queues=self._found,
+            queues=self._discovered,
             drain_seconds=SECONDS_MAX,
             restart_when_blocked=None,
         )

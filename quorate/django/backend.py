@@ -224,7 +224,7 @@ class QuorateBackend(BaseTaskBackend):
         for name in self.queues:
             mistakes += mistakes_in({"queue": name})
         place = f"TASKS[{self.alias!r}]"
-        return [checks.Error(f"{place}: {each}", id="quorate.E001") for each in sorted(mistakes)]
+        return [checks.Error(f"{place}: {text}", id="quorate.E001") for text in sorted(mistakes)]
 
     def _add(
         self, outbox: Outbox, task: Task[..., Any], submission: Submission[Any]
@@ -279,11 +279,11 @@ def _task_of(stored: Mapping[str, Any]) -> Task[..., Any]:
     """Import the Django task for *stored*, whose `type` field is the task's import path."""
     path = stored["type"]
     try:
-        found = import_string(path)
+        task = import_string(path)
     except ImportError:
-        found = None
-    if not isinstance(found, Task):
+        task = None
+    if not isinstance(task, Task):
         raise TaskResultDoesNotExist(
             f"task {stored['id']} has the type {path!r}, and this project has no such task"
         )
-    return found
+    return task

@@ -30,14 +30,14 @@ def on_commit(callback: Callable[[], object], database: str) -> None:
     if connection.commit_on_exit if connection.in_atomic_block else connection.get_autocommit():
         connection.on_commit(callback)
         return
-    if not isinstance(connection.commit, _Own):
-        connection.commit = _Own(_commit_and_call, connection, connection.commit)
+    if not isinstance(connection.commit, _Marked):
+        connection.commit = _Marked(_commit_and_call, connection, connection.commit)
     # Django keeps the callback, and so drops it when its savepoint or transaction is rolled back.
     with transaction.atomic(database, savepoint=False):
-        connection.on_commit(_Own(callback))
+        connection.on_commit(_Marked(callback))
 
 
-class _Own(partial[object]):
+class _Marked(partial[object]):
     """Marks a function that this file has given to a connection."""
 
 
@@ -45,7 +45,7 @@ def _commit_and_call(connection: Any, commit: Callable[[], None]) -> None:
     commit()
     entries = connection.run_on_commit
     # Each entry is a tuple that begins with the savepoint ids and the callback.
-    connection.run_on_commit = [each for each in entries if not isinstance(each[1], _Own)]
+    connection.run_on_commit = [entry for entry in entries if not isinstance(entry[1], _Marked)]
     for _savepoints, callback, *_ in entries:
-        if isinstance(callback, _Own):
+        if isinstance(callback, _Marked):
             callback()

@@ -44,7 +44,7 @@ def options(
         TypeError: an option is unknown.
         InvalidTask: a value is invalid.
     """
-    own: dict[str, Any] = {
+    definition: dict[str, Any] = {
         "process": process,
         "new_thread": new_thread,
         "match_steps": match_steps,
@@ -56,14 +56,16 @@ def options(
         "require_encryption": require_encryption,
     }
     if unknown := given.keys() - OPTIONS:
-        known = sorted({*OPTIONS, *own})
+        known = sorted({*OPTIONS, *definition})
         raise TypeError(
             f"{min(unknown)} is not an option; the options are: {', '.join(known)}"
             + suggestion([min(unknown)], known)
         )
 
     def decorate(task: T) -> T:
-        return cast("T", replace(_converted(task, "options"), **without_none({**own, **given})))
+        return cast(
+            "T", replace(_as_quorate_task(task, "options"), **without_none({**definition, **given}))
+        )
 
     return decorate
 
@@ -88,23 +90,23 @@ def schedule(
     add = schedules.schedule(cron, name=name, arguments={"args": [], "kwargs": kwargs}, **timing)
 
     def decorate(task: T) -> T:
-        converted = _converted(task, "schedule")
+        converted = _as_quorate_task(task, "schedule")
         check_arguments(task, (), kwargs)
-        handler: tasks.Handler[..., Any] = tasks.Handler(task.module_path, _like_a_run, {})
+        handler: tasks.Handler[..., Any] = tasks.Handler(task.module_path, _handler_stub, {})
         handler.schedules = converted.schedules
         return cast("T", replace(converted, schedules=add(handler).schedules))
 
     return decorate
 
 
-def _like_a_run(_context: object, args: Any, kwargs: Any) -> None:
+def _handler_stub(_context: object, args: Any, kwargs: Any) -> None:
     """A placeholder with the signature of a Django task's handler."""
 
 
-def _converted(task: object, decorator: str) -> QuorateTask:
+def _as_quorate_task(task: object, decorator: str) -> QuorateTask:
     """Return *task* as a `QuorateTask`. Another backend makes tasks of another class."""
     if not isinstance(task, Task):
         raise TypeError(f"{task!r} is not a Django task: write @{decorator} above @task")
     if isinstance(task, QuorateTask):
         return task
-    return QuorateTask(**{each.name: getattr(task, each.name) for each in fields(Task)})
+    return QuorateTask(**{field.name: getattr(task, field.name) for field in fields(Task)})

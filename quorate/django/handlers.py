@@ -19,7 +19,7 @@ from quorate.django.encryption import of_arguments, of_result
 from quorate.django.interface import Task
 from quorate.django.leftovers import watch_connections
 from quorate.django.results import as_call
-from quorate.django.runs import Run
+from quorate.django.runs import DjangoTaskRun
 from quorate.django.task import options_of
 from quorate.django.tenants import forget_tenant_of_process
 from quorate.django.threads import check_asgiref, moved_here
@@ -60,16 +60,16 @@ def project_tasks() -> list[Task[..., Any]]:
     autodiscover_modules("tasks")
     if getattr(settings, "ROOT_URLCONF", None):
         get_resolver().url_patterns  # noqa: B018 - Imports the views.
-    found: dict[str, Task[..., Any]] = {}
+    by_path: dict[str, Task[..., Any]] = {}
     for module in list(sys.modules.values()):
         for name, value in list(getattr(module, "__dict__", {}).items()):
             if not issubclass(type(value), Task):  # `isinstance` would evaluate lazy objects.
                 continue
             # Prefer the original task to the copies that `using` makes.
             is_original = value.module_path == f"{module.__name__}.{name}"
-            if is_original or value.module_path not in found:
-                found[value.module_path] = value
-    return list(found.values())
+            if is_original or value.module_path not in by_path:
+                by_path[value.module_path] = value
+    return list(by_path.values())
 
 
 def project_handlers(backend: QuorateBackend) -> list[Handler[..., Any]]:
@@ -91,10 +91,10 @@ def handler_of(task: Task[..., Any], backend: QuorateBackend) -> Handler[..., An
     watch_connections()
 
     def run(context: Context, args: Any = None, kwargs: Any = None) -> Any:
-        return Run(task, backend, context, args or [], kwargs or {}).call()
+        return DjangoTaskRun(task, backend, context, args or [], kwargs or {}).call()
 
     async def run_async(context: Context, args: Any = None, kwargs: Any = None) -> Any:
-        return await Run(task, backend, context, args or [], kwargs or {}).call_async()
+        return await DjangoTaskRun(task, backend, context, args or [], kwargs or {}).call_async()
 
     function = run_async if iscoroutinefunction(task.func) else run
     arguments, result = of_arguments(task).declared, of_result(task).declared
@@ -114,7 +114,7 @@ def handler_of(task: Task[..., Any], backend: QuorateBackend) -> Handler[..., An
         match_steps=getattr(task, "match_steps", None),
         former_names=getattr(task, "former_names", ()),
         renamed_steps=getattr(task, "renamed_steps", {}),
-        report_hints={kind: each.declared for kind, each in reports.annotations.items()},
+        report_hints={kind: report.declared for kind, report in reports.annotations.items()},
         require_encryption=getattr(task, "require_encryption", False),
     )
     handler.schedules = getattr(task, "schedules", ())

@@ -20,7 +20,7 @@ from django.db.backends.signals import connection_created
 from quorate.worker.runs.handler_threads import HandlerThread
 from quorate.worker.runs.thread_pools import after_each_job
 
-_of_thread = threading.local()  # Python frees its values when their thread ends.
+_thread_local = threading.local()  # Python frees its values when their thread ends.
 
 
 def watch_connections() -> None:
@@ -31,18 +31,20 @@ def watch_connections() -> None:
 
 def close_cursors(connection: Any) -> None:
     """Close the cursors of *connection*. Call this before another run can get its session."""
-    for each in connection.execute_wrappers:
-        while type(each) is _Cursors and each.in_use:
+    for wrapper in connection.execute_wrappers:
+        while type(wrapper) is _Cursors and wrapper.in_use:
             with suppress(KeyError, connection.Database.Error):  # It was collected, or is closed.
-                each.in_use.pop().close()
+                wrapper.in_use.pop().close()
 
 
 def close_broken() -> None:
     """Close this thread's broken connections, so that a step's next attempt can reconnect."""
-    for each in connections.all(initialized_only=True):
-        is_suspect = each.errors_occurred and each.connection and not each.in_atomic_block
-        if is_suspect and not each.is_usable():
-            each.close()
+    for database in connections.all(initialized_only=True):
+        is_suspect = (
+            database.errors_occurred and database.connection and not database.in_atomic_block
+        )
+        if is_suspect and not database.is_usable():
+            database.close()
 
 
 def _on_connected(connection: Any, **_others: object) -> None:
@@ -51,7 +53,7 @@ def _on_connected(connection: Any, **_others: object) -> None:
     thread = threading.current_thread()
     is_ours = isinstance(thread, HandlerThread) or thread is threading.main_thread()
     if not is_ours and connection.settings_dict["OPTIONS"].get("pool"):
-        vars(_of_thread).setdefault("closer", _Closer()).connections.add(connection)
+        vars(_thread_local).setdefault("closer", _Closer()).connections.add(connection)
 
 
 class _Cursors:
@@ -74,8 +76,11 @@ class _Closer:
         self.connections: set[Any] = set()
 
     def __del__(self) -> None:
-        for each in self.connections:
+        for database in self.connections:
             # Another thread may own it by now. A fork also frees the values of all other threads.
-            if each._thread_ident == threading.get_ident() and not each.allow_thread_sharing:
-                close_cursors(each)
-                each.close()
+            if (
+                database._thread_ident == threading.get_ident()
+                and not database.allow_thread_sharing
+            ):
+                close_cursors(database)
+                database.close()

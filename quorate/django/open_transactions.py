@@ -13,12 +13,14 @@ _OPEN, _FAILED = 2, 3  # PQTRANS_INTRANS and PQTRANS_INERROR of libpq.
 
 def warn_of_open_transactions(opened: Iterable[Any]) -> None:
     """Warn of uncommitted work. Call this when a task or step has returned, before closing."""
-    for each in opened:
-        is_lost = each.in_atomic_block or (is_in_transaction(each) and not _has_only_read(each))
+    for database in opened:
+        is_lost = database.in_atomic_block or (
+            is_in_transaction(database) and not _has_only_read(database)
+        )
         if is_lost and (context := Context.current()) and context._source is not None:
             text = (
                 "the task or a step has returned inside an open transaction of the database"
-                f" {each.alias!r}, which is rolled back: commit it before returning"
+                f" {database.alias!r}, which is rolled back: commit it before returning"
             )
             context.log.warning(text)
             context._source.warn(text)

@@ -89,7 +89,7 @@ class _ModelStore:
         return list(rows.values_list("id", flat=True)[:limit])
 
     def read(self, ids: Sequence[str]) -> list[Row]:
-        return [Row(*each) for each in self._rows().filter(id__in=ids).values_list(*Row._fields)]
+        return [Row(*row) for row in self._rows().filter(id__in=ids).values_list(*Row._fields)]
 
     def delete(self, ids: Sequence[str]) -> None:
         # `delete` would load the rows first, if the project listens to the deletion of any model.

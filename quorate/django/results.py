@@ -104,14 +104,14 @@ def in_outbox(task_id: str, submission: Submission[Any], refusal: str | None = N
 
 def from_lease(context: Context, data: Mapping[str, Any]) -> Stored:
     """Describe a running task from its lease alone, which says nothing about earlier attempts."""
-    known = context._first_attempt or {
+    times = context._first_attempt or {
         "run_at": None,
         "created_at": context._created_at or _time_of(context.task_id),
         "started_at": datetime.now(UTC).isoformat(),
     }
     return {
         **UNREAD,
-        **known,
+        **times,
         "id": context.task_id,
         "data": data,
         "queue": context.queue,
@@ -126,8 +126,13 @@ def as_submitted(task: Task[..., Any], stored: Stored, backend: str) -> Task[...
     priority = int(stored["meta"].get(PRIORITY_ENTRY, 0))
     queue = stored["queue"]
     run_after = as_date(stored["run_at"])
-    own = task.priority, task.queue_name, task.run_after, task.backend
-    if (priority, queue, run_after, backend) == own:  # A copy would check all its options again.
+    current = task.priority, task.queue_name, task.run_after, task.backend
+    if (
+        priority,
+        queue,
+        run_after,
+        backend,
+    ) == current:  # A copy would check all its options again.
         return task
     return task.using(priority=priority, queue_name=queue, run_after=run_after, backend=backend)
 
@@ -168,11 +173,11 @@ def change(result: TaskResult[Any], **values: Any) -> None:
         object.__setattr__(result, name, value)
 
 
-def as_date(written: str | None) -> datetime | None:
+def as_date(text: str | None) -> datetime | None:
     """Parse a timestamp from the cluster. Return a naive datetime if `USE_TZ` is off."""
-    if written is None:
+    if text is None:
         return None
-    moment = datetime.fromisoformat(written)
+    moment = datetime.fromisoformat(text)
     return moment if settings.USE_TZ else timezone.make_naive(moment)
 
 
@@ -191,13 +196,15 @@ def _errors(stored: Stored) -> list[TaskError]:
     """The exceptions of failed attempts, plus the final error if it was not an exception."""
     raised = stored["exceptions"]
     errors = [
-        TaskError(exception_class_path=_path(each), traceback=each["traceback"] or "")
-        for each in raised
+        TaskError(
+            exception_class_path=_exception_path(exception), traceback=exception["traceback"] or ""
+        )
+        for exception in raised
     ]
     status, reason = stored["status"], stored["error"] or ""
-    is_shown = bool(raised) and raised[-1]["lease_token"] == stored["lease_token"]
+    is_listed = bool(raised) and raised[-1]["lease_token"] == stored["lease_token"]
     has_failed = status in {"retrying", "failed"} and stored.get("waiting_for") != "snooze"
-    if status in ERRORS or (has_failed and not is_shown):
+    if status in ERRORS or (has_failed and not is_listed):
         path = ERRORS.get(status, OTHER_ERROR)
         errors.append(TaskError(exception_class_path=path, traceback=reason))
     return errors
@@ -209,7 +216,7 @@ def _time_of(task_id: str) -> str | None:
     return None if unix_ms is None else datetime.fromtimestamp(unix_ms / 1_000, UTC).isoformat()
 
 
-def _path(raised: Mapping[str, Any]) -> str:
+def _exception_path(raised: Mapping[str, Any]) -> str:
     """Return an exception's import path, restoring the `builtins.` prefix if it was omitted."""
     exception_type: str | None = raised["attributes"].get(STANDS_FOR, raised["type"])
     if exception_type is None:  # The worker reported no exception type.

@@ -74,22 +74,24 @@ class ConnectionSet:
         now = time.monotonic()
         if is_check_due := now >= taken._check_at:
             taken._check_at = now + CHECK_SECONDS
-        for each in taken._connections:
-            each._thread_ident = _thread.get_ident()
-            connections[each.alias] = each
-            each.health_check_enabled |= is_check_due
-            each.close_if_unusable_or_obsolete()
+        for connection in taken._connections:
+            connection._thread_ident = _thread.get_ident()
+            connections[connection.alias] = connection
+            connection.health_check_enabled |= is_check_due
+            connection.close_if_unusable_or_obsolete()
         return taken
 
     def pass_on(self) -> None:
         """Take this thread's connections away for a later run. The caller must close the rest."""
         self._connections = []
-        for each in connections.all(initialized_only=True):
+        for connection in connections.all(initialized_only=True):
             with suppress(Error):  # The task has done its work, and must not fail now.
-                if _make_reusable(each):
-                    del connections[each.alias]
-                    each._thread_ident = None  # Django then refuses it to code that has kept it.
-                    self._connections.append(each)
+                if _make_reusable(connection):
+                    del connections[connection.alias]
+                    connection._thread_ident = (
+                        None  # Django then refuses it to code that has kept it.
+                    )
+                    self._connections.append(connection)
         if self._connections:
             _idle.append(self)
 
@@ -128,17 +130,17 @@ def _forget_in_fork() -> None:
     """Let a fork connect anew. Its task may have a connection without having made any query."""
     _inherited.extend(_idle)
     _idle.clear()
-    for each in connections.all():
-        pools = getattr(each, "_connection_pools", {})
-        _inherited.extend((each.connection, pools.pop(each.alias, None)))
-        if not each.in_atomic_block:
-            each.connection = None
+    for connection in connections.all():
+        pools = getattr(connection, "_connection_pools", {})
+        _inherited.extend((connection.connection, pools.pop(connection.alias, None)))
+        if not connection.in_atomic_block:
+            connection.connection = None
 
 
 def _close_idle() -> None:
     """Close the idle connections, because some databases log a warning for each dropped one."""
     with suppress(IndexError, Error):
         while True:
-            for each in _idle.pop()._connections:
-                each.inc_thread_sharing()
-                each.close()
+            for connection in _idle.pop()._connections:
+                connection.inc_thread_sharing()
+                connection.close()

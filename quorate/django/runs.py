@@ -42,7 +42,7 @@ from quorate.worker.steps import adapters
 from quorate.worker.steps.errors import is_saved
 
 # The clients whose tokens may not read tasks. The role `work` does not include that.
-_without_reading: set[BlockingClient] = set()
+_forbidden_clients: set[BlockingClient] = set()
 
 
 class ResultNotJson(GiveUp):
@@ -54,7 +54,7 @@ class ResultNotJson(GiveUp):
         setattr(self, results.STANDS_FOR, _path_of(kind))
 
 
-class Run:
+class DjangoTaskRun:
     """One run of a Django task: calls its function, and sends Django's signals around the call."""
 
     def __init__(
@@ -120,11 +120,11 @@ class Run:
 
     def _read(self) -> TaskResult[Any]:
         backend, context = self._backend, self._context
-        if context._first_attempt is None and backend.client not in _without_reading:
+        if context._first_attempt is None and backend.client not in _forbidden_clients:
             try:
                 return backend.read(context.task_id, self._task)
             except Forbidden:
-                once.mark(_without_reading, backend.client)
+                once.mark(_forbidden_clients, backend.client)
         stored = results.from_lease(context, {"args": self._args, "kwargs": self._kwargs})
         task = results.as_submitted(self._task, stored, backend.alias)
         runs = results.only_run(stored) or results.runs_from((), stored)
@@ -157,19 +157,19 @@ class Run:
 
     def _fail(self, error: BaseException | None) -> None:
         reason = self._context.cancelled.reason
-        of_steps = adapters.failure(self._context)
+        step_failure = adapters.failure(self._context)
         if reason == "suspended":  # The attempt goes on in a later run.
             return
-        if reason == "failed" and of_steps is not None:
-            error, reason = of_steps, None  # The task itself never sees it.
+        if reason == "failed" and step_failure is not None:
+            error, reason = step_failure, None  # The task itself never sees it.
         elif adapters.has_shown_cancel(self._context):
             reason = reason or "cancelled"
         if isinstance(error, Retry) and not error.counts and reason is None:  # Not a failure.
             results.change(self._result, status=TaskResultStatus.READY)
             task_finished.send_robust(type(self._backend), task_result=self._result)
             return
-        is_own = reason is None or (reason == "cancelled" and isinstance(error, Exception))
-        if error is None or not is_own:
+        is_from_task = reason is None or (reason == "cancelled" and isinstance(error, Exception))
+        if error is None or not is_from_task:
             path, text = results.ERRORS.get(str(reason), results.OTHER_ERROR), str(reason)
         else:
             path = getattr(error, results.STANDS_FOR, _path_of(type(error)))

@@ -108,10 +108,10 @@ class QuorateTask(Task):  # type: ignore[type-arg]  # Django's own class has no 
 def options_of(task: Task[..., Any], defaults: Mapping[str, Any]) -> SubmitOptions:
     """Convert the options of *task* to Quorate options. *defaults* come from the backend."""
     # A task that was defined for another backend does not have these attributes.
-    own = {name: getattr(task, name, None) for name in OPTIONS}
+    task_options = {name: getattr(task, name, None) for name in OPTIONS}
     options = {
         **{name: value for name, value in defaults.items() if name in BACKEND_OPTIONS},
-        **{name: value for name, value in own.items() if value is not None},
+        **{name: value for name, value in task_options.items() if value is not None},
         "queue": task.queue_name,
         "priority": as_quorate_priority(task.priority),
     }
@@ -180,7 +180,7 @@ def submission_of(
         is_aware = timezone.is_aware(task.run_after)
         options["run_at"] = task.run_after if is_aware else timezone.make_aware(task.run_after)
     if (annotation := of_arguments(task)).is_encrypted:
-        data = {name: annotation.encrypted(each) for name, each in data.items()}
+        data = {name: annotation.encrypted(value) for name, value in data.items()}
         data[ARGUMENT] = ALL_ARGUMENTS
     submission = Submission(task.module_path, data, **options)
     submission._implicit = implicit

@@ -139,12 +139,12 @@ def _close_all(*, has_returned: bool = False) -> None:
     opened = connections.all(initialized_only=True)
     if opened and has_returned:
         warn_of_open_transactions(opened)
-    for each in opened:
-        close_cursors(each)
-        each.close()
-        forget_tenant_of_connection(each)
+    for database in opened:
+        close_cursors(database)
+        database.close()
+        forget_tenant_of_connection(database)
         # A task's process keeps what its apps have set up, unless Django would never reconnect.
-        if each.in_atomic_block or threading.current_thread() is not threading.main_thread():
-            del connections[each.alias]
-        if each.errors_occurred and each.vendor == "postgresql" and each.pool:
-            each.pool.check()  # After a restart of the database, the others are broken too.
+        if database.in_atomic_block or threading.current_thread() is not threading.main_thread():
+            del connections[database.alias]
+        if database.errors_occurred and database.vendor == "postgresql" and database.pool:
+            database.pool.check()  # After a restart of the database, the others are broken too.

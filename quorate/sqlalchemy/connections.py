@@ -51,7 +51,7 @@ class Connections:
 
     def run(self, work: Callable[[sa.Connection], T]) -> T:
         """Call *work* with a connection. If the application's loop stalls, it may run twice."""
-        connected = partial(self._connected, work)
+        connected = partial(self._run_connected, work)
         if self._loop_pool is not None:
             with contextlib.suppress(_LoopUnavailable):
                 return self._loop_pool.run(connected)
@@ -69,16 +69,16 @@ class Connections:
         with self._lock:
             return portal.run(greenlet_spawn(work)) if self._engine.dialect.is_async else work()
 
-    def _connected(self, work: Callable[[sa.Connection], T], pool: sa.Pool) -> T:
+    def _run_connected(self, work: Callable[[sa.Connection], T], pool: sa.Pool) -> T:
         dialect = self._engine.dialect
         try:
-            of_driver = pool.connect()
+            raw_connection = pool.connect()
         except dialect.loaded_dbapi.Error as error:
             raise DBAPIError.instance(
                 None, None, error, dialect.loaded_dbapi.Error, dialect=dialect
             ) from error
         # Bind it to the application's engine, so that it has the engine's options and listeners.
-        with sa.Connection(self._engine, of_driver) as connection:
+        with sa.Connection(self._engine, raw_connection) as connection:
             return work(connection)
 
     def _on_disposal(self, _engine: sa.Engine) -> None:
@@ -119,21 +119,21 @@ class _LoopPool:
             async with self._lock:
                 return await greenlet_spawn(work, self.pool)
 
-        self._wait_for_turn()
+        self._check_responsive()
         future = asyncio.run_coroutine_threadsafe(locked(), self.loop)
         while not future.done():
             if not concurrent.futures.wait([future], BLOCKED_SECONDS).done:
-                self._wait_for_turn()
+                self._check_responsive()
         if future.cancelled():
             raise _LoopUnavailable
         return future.result()
 
-    def _wait_for_turn(self) -> None:
+    def _check_responsive(self) -> None:
         if self.is_current or not self.loop.is_running():
             raise _LoopUnavailable
-        has_turned = threading.Event()
-        self.loop.call_soon_threadsafe(has_turned.set)
-        if not has_turned.wait(BLOCKED_SECONDS):
+        has_run = threading.Event()
+        self.loop.call_soon_threadsafe(has_run.set)
+        if not has_run.wait(BLOCKED_SECONDS):
             raise _LoopUnavailable
 
 

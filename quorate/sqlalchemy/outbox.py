@@ -161,8 +161,8 @@ class Outbox:
         """Return the rows that the cluster has refused, oldest first."""
         columns = self.table.c
         query = sa.select(columns.id, columns.submission, columns.refusal)
-        found = self._execute(query.where(self._are_refused(())).order_by(columns.id))
-        return [RefusedRow(*each) for each in found.rows]
+        result = self._execute(query.where(self._are_refused(())).order_by(columns.id))
+        return [RefusedRow(*row) for row in result.rows]
 
     def retry(self, *ids: str) -> int:
         """Submit these refused rows again, or all of them. Returns their number."""
@@ -176,7 +176,7 @@ class Outbox:
 
     def discard(self, first: str, /, *others: str) -> int:
         """Delete these rows, and return their number. A waiting row may have its task already."""
-        with self._briefly() as store:
+        with self._temporary_store() as store:
             return store.discard((first, *others))
 
     def __quorate_resource__(self) -> Resource[Self]:
@@ -233,7 +233,7 @@ class Outbox:
         return store
 
     @contextlib.contextmanager
-    def _briefly(self) -> Iterator[TableStore]:
+    def _temporary_store(self) -> Iterator[TableStore]:
         """The store, whose connection is closed afterwards."""
         store = self._store(self._engine)
         try:
@@ -242,7 +242,7 @@ class Outbox:
             store.release()
 
     def _execute(self, statement: sa.Executable) -> Executed:
-        with self._briefly() as store:
+        with self._temporary_store() as store:
             return store.execute(statement)
 
     def _are_refused(self, ids: tuple[str, ...]) -> sa.ColumnElement[bool]:

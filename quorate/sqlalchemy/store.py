@@ -54,10 +54,10 @@ class TableStore:
     def waiting(self, *, after: str, limit: int) -> list[str]:
         row_id = self._table.c.id
         query = sa.select(row_id).where(row_id > after, self._waits).order_by(row_id).limit(limit)
-        return [each.id for each in self.execute(query).rows]
+        return [row.id for row in self.execute(query).rows]
 
     def read(self, ids: Sequence[str]) -> list[Row]:
-        return [Row(*each) for each in self.execute(self._read, {"ids": ids}).rows]
+        return [Row(*row) for row in self.execute(self._read, {"ids": ids}).rows]
 
     def delete(self, ids: Sequence[str]) -> None:
         self.discard(ids)
@@ -85,8 +85,8 @@ class TableStore:
                 connection.execution_options(isolation_level=level)
             rows: list[Any] = []
             changed = 0
-            for each in values or ({},):
-                result = connection.execute(statement, each, execution_options=self._options)
+            for params in values or ({},):
+                result = connection.execute(statement, params, execution_options=self._options)
                 if result.returns_rows:
                     rows += result.all()
                 else:
@@ -98,7 +98,7 @@ class TableStore:
 
     def _write(self, statement: sa.Executable, ids: Sequence[str]) -> int:
         groups = groups_to_write(ids, is_mysql=self._is_mysql)
-        return self.execute(statement, *({"ids": each} for each in groups)).changed
+        return self.execute(statement, *({"ids": group} for group in groups)).changed
 
 
 class Executed(NamedTuple):

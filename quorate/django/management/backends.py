@@ -28,9 +28,9 @@ def backend_of(alias: str) -> QuorateBackend:
     except ImproperlyConfigured as error:
         raise CommandError(f"TASKS[{alias!r}]: {error}") from None
     if not isinstance(backend, QuorateBackend):
-        found = f"{type(backend).__module__}.{type(backend).__qualname__}"
+        class_path = f"{type(backend).__module__}.{type(backend).__qualname__}"
         raise CommandError(
-            f"TASKS[{alias!r}] is {found}, not quorate.django.QuorateBackend:"
+            f"TASKS[{alias!r}] is {class_path}, not quorate.django.QuorateBackend:"
             " choose another alias with --backend"
         )
     return backend

@@ -45,20 +45,20 @@ class Command(BaseCommand):
             help="Take over what OWNER owns, such as a module that you have renamed or removed.",
         )
 
-    def handle(self, *, backend: str, take_over: list[str], **given: Any) -> None:
+    def handle(self, *, backend: str, take_over: list[str], **arguments: Any) -> None:
         """Apply the declarations, and print the changes."""
-        chosen = backend_of(backend)
+        task_backend = backend_of(backend)
         options = ApplyOptions(
-            prune=given["prune"],
-            dry_run=given["dry_run"],
-            application=given["application"],
+            prune=arguments["prune"],
+            dry_run=arguments["dry_run"],
+            application=arguments["application"],
             taken_over=tuple(take_over),
         )
         modules = {name: list(vars(sys.modules[name]).values()) for name in project_modules()}
         for task in project_tasks():
-            modules[task.func.__module__].append(handler_of(task, chosen))
+            modules[task.func.__module__].append(handler_of(task, task_backend))
         try:
-            asyncio.run(_apply(chosen, modules, options))
+            asyncio.run(_apply(task_backend, modules, options))
         except QuorateError as error:
             raise CommandError(str(error)) from None
 

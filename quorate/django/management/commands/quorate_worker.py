@@ -53,30 +53,30 @@ class Command(BaseCommand):
         add_backend_option(parser)
         context = click.Context(worker)
         for option in OPTIONS:
-            written, text = option.get_help_record(context) or ("", "")
-            takes: dict[str, Any] = {"metavar": written.partition(" ")[2]}
+            usage, text = option.get_help_record(context) or ("", "")
+            with_value: dict[str, Any] = {"metavar": usage.partition(" ")[2]}
             parser.add_argument(
                 *option.opts,
                 dest=option.name,
                 help=QUEUES_HELP if option.name == "queues" else text.replace("%", "%%"),
-                **({"action": "store_true"} if option.is_flag else takes),
+                **({"action": "store_true"} if option.is_flag else with_value),
             )
 
-    def handle(self, *, backend: str, **given: Any) -> None:
+    def handle(self, *, backend: str, **values: Any) -> None:
 
-        chosen = backend_of(backend)
-        options = _read(given)
+        task_backend = backend_of(backend)
+        options = _parse_options(values)
         process = ProcessOptions(*map(options.pop, ProcessOptions._fields))
-        options["queues"] = options["queues"] or ",".join(sorted(chosen.queues)) or None
+        options["queues"] = options["queues"] or ",".join(sorted(task_backend.queues)) or None
         try:
             settings = settings_of(
-                process, url=chosen.urls, token=chosen.options.get("token"), **options
+                process, url=task_backend.urls, token=task_backend.options.get("token"), **options
             )
             if not logging.root.handlers:  # The project's `LOGGING` sets no root handler.
                 configure_logging(settings.name, level=process.log_level)
                 follow_log_level()
             status = start_processes(process, settings, project_modules)
-            end_process(_serve(chosen, settings) if status is None else status)
+            end_process(_serve(task_backend, settings) if status is None else status)
             if status:
                 raise SystemExit(status)
         except QuorateError as error:
@@ -90,25 +90,27 @@ def _serve(backend: QuorateBackend, settings: WorkerSettings) -> int:
         Home(task.func.__module__, None if task.queue_name == DEFAULT_QUEUE else task.queue_name)
         for task in project_tasks()
     ]
-    found = surroundings_in(project_modules(), queues=settings.queues, homes=homes)
+    surroundings = surroundings_in(project_modules(), queues=settings.queues, homes=homes)
     # Ours is the outermost, so that it also closes the connections of the project's middleware.
     reusing = [begin_reuse()] if backend.options.get("reuse_connections") else []
-    found = found._replace(middleware=[own_connections, *reusing, *found.middleware])
-    own: list[Any] = [] if backend.outbox is None else [backend.outbox]
+    surroundings = surroundings._replace(
+        middleware=[own_connections, *reusing, *surroundings.middleware]
+    )
+    resources: list[Any] = [] if backend.outbox is None else [backend.outbox]
     if settings.queues is None:  # Django then allows any queue.
         settings = replace(settings, queues=queues_of(by_type(handlers)))
-        further = FurtherQueues(handlers, settings, found)
+        further = FurtherQueues(handlers, settings, surroundings)
         if settings.burst:
             settings = replace(settings, queues=asyncio.run(further.queues_now()))
         else:
-            own.append(further)
-    found = found._replace(resources=[*found.resources, *own])
-    return serve(handlers, settings, found, "manage.py quorate_apply")
+            resources.append(further)
+    surroundings = surroundings._replace(resources=[*surroundings.resources, *resources])
+    return serve(handlers, settings, surroundings, "manage.py quorate_apply")
 
 
 def _warn_of_unserved(types: Collection[str], queues: Collection[str] | None) -> None:
     others = handlers_in(project_modules()).values()
-    expected = {each.name for each in others if queues is None or queue_of(each) in queues}
+    expected = {handler.name for handler in others if queues is None or queue_of(handler) in queues}
     if unserved := expected.difference(types):
         log.warning(
             "this worker does not serve %s: import `task` from django.tasks, not from quorate",
@@ -116,11 +118,11 @@ def _warn_of_unserved(types: Collection[str], queues: Collection[str] | None) ->
         )
 
 
-def _read(given: dict[str, Any]) -> dict[str, Any]:
+def _parse_options(values: dict[str, Any]) -> dict[str, Any]:
     """Parse and validate the options as `quorate worker` does, including environment variables."""
     arguments = []
     for option in OPTIONS:
-        value = given.get(str(option.name))
+        value = values.get(str(option.name))
         if option.is_flag and value:
             arguments.append(option.opts[0])
         elif not option.is_flag and value is not None:
