@@ -63,7 +63,7 @@ def _shorter(plan: Plan) -> Plan:
 def _earlier(plan: Plan) -> Plan:
     """Shorten the periods without faults."""
     faults: list[Fault] = []
-    gained, last = 0.0, 0.0
+    gained = last = 0.0
     for fault in plan.faults:
         gained += max(0.0, fault.at - last - 2.0)
         last = fault.at
@@ -93,8 +93,8 @@ SEEDS_A_PROCESS = 100
 class Terms(NamedTuple):
     """Settings that all runs of a campaign share.
 
-    If `nodes` or `profile` is None, each run chooses a random value from its seed. But a `bug`
-    that needs a certain profile brings it along.
+    If `nodes` or `profile` is None, each run chooses a random value from its seed. But if `bug`
+    needs a certain profile, that profile is the default.
     """
 
     nodes: int | None = None

@@ -103,8 +103,8 @@ def _rows(number: int, attempt: Attempt) -> Iterator[Row]:
 
     if isinstance(asked, Submit):
         for at, task in enumerate(asked.tasks):
-            told = value.tasks[at] if is_ok else None
-            reply = told and {"id": told.task_id, "duplicate": told.is_duplicate}
+            added = value.tasks[at] if is_ok else None
+            reply = added and {"id": added.task_id, "duplicate": added.is_duplicate}
             yield row("submit", _submitted(task, asked.visible), reply)
     elif type(asked) in _VERBS:
         args = {"id": asked.task_id}
@@ -122,7 +122,7 @@ def _rows(number: int, attempt: Attempt) -> Iterator[Row]:
 
 
 def _submitted(task: NewTask, visible: tuple[str, ...] | None) -> dict[str, Any]:
-    """The members of the HTTP request that would submit *task*, and the queues of its token."""
+    """The fields of the HTTP request that would submit *task*, and the queues of its token."""
     spec = task.spec
     args = {
         "id": task.id,
@@ -159,7 +159,7 @@ def _bulk_retries(attempts: Sequence[Attempt], events: Sequence[Event]) -> Itera
 
 
 def _revivals(changes: Sequence[Change]) -> Iterator[Row]:
-    """Likewise for each failed task that has gone on because a descendant was retried."""
+    """Yield a retry with an unknown outcome for each task that a descendant's retry reopened."""
     for change in changes:
         for task_id, old in change.before.items():
             if old.status.is_final and change.reopened(task_id):
@@ -174,21 +174,22 @@ def _is_bulk_retry(asked: object) -> bool:
 
 
 def _purged(attempts: Sequence[Attempt], events: Sequence[Event]) -> set[str | None]:
-    """The tasks that were removed after a request to delete them, or tasks of their queue."""
-    queues: set[str | None] = {
-        each.asked.queue for each in attempts if isinstance(each.asked, PurgeQueue)
-    }
-    queues |= {
-        each.asked.filter.queue
-        for each in attempts
-        if isinstance(each.asked, ActOnTasks) and each.asked.action is OperationKind.DELETE
-    }
-    # A customer's queue has the name of its erasure.
-    queues |= {each.asked.operation_id for each in attempts if isinstance(each.asked, EraseTenant)}
-    named = {each.asked.task_id for each in attempts if isinstance(each.asked, DeleteTask)}
-    removals = [event for event in events if event.kind == "removed"]
+    """The removed tasks that a client had asked to delete, by their id or by their queue."""
+    queues: set[str | None] = set()  # None stands for all queues.
+    task_ids: set[str] = set()
+    for request in (attempt.asked for attempt in attempts):
+        if isinstance(request, PurgeQueue):
+            queues.add(request.queue)
+        elif isinstance(request, ActOnTasks) and request.action is OperationKind.DELETE:
+            queues.add(request.filter.queue)
+        elif isinstance(request, EraseTenant):
+            queues.add(request.operation_id)  # The tenant's queue has the name of its erasure.
+        elif isinstance(request, DeleteTask):
+            task_ids.add(request.task_id)
     return {
-        each.task_id for each in removals if queues & {None, each.queue} or each.task_id in named
+        event.task_id
+        for event in events
+        if event.kind == "removed" and (queues & {None, event.queue} or event.task_id in task_ids)
     }
 
 
@@ -239,8 +240,9 @@ def _workflows(
         if task.extras.parent is not None:
             parents[task.id] = task.extras.parent
         if task.spec.type == DELIVERY:
-            end = (json.loads if task.spec.content_type == JSON else msgpack.unpackb)(task.payload)
-            deliveries[task.id] = end["id"], end["status"]
+            decode = json.loads if task.spec.content_type == JSON else msgpack.unpackb
+            notice = decode(task.payload)
+            deliveries[task.id] = notice["id"], notice["status"]
         elif task.spec.notify is not None:
             notify[task.id] = task.spec.notify.on
     return Workflows(

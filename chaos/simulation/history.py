@@ -16,7 +16,7 @@ from quorate.chaos.checkers.evidence import FunctionCall, StepResult
 class Outcome(StrEnum):
     """What a client knows about the result of an attempt."""
 
-    OPEN = "open"  # No answer yet.
+    OPEN = "open"  # No reply yet.
     OK = "ok"
     FAIL = "fail"
     INFO = "info"

@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from math import ceil
 from typing import NamedTuple
 from xml.sax.saxutils import escape
 
@@ -159,7 +160,8 @@ def _rows(arrows: Iterable[Arrow], marks: Iterable[Mark]) -> list[Row]:
         key = (item.source, item.target, item.kind)
         row = joined.get(key)
         if row is not None and item.sent_at - row.last_at <= TOGETHER_SECONDS:
-            row.count, row.last_at = row.count + 1, item.sent_at
+            row.count += 1
+            row.last_at = item.sent_at
             continue
         joined[key] = Row(item, item.sent_at)
         rows.append(joined[key])
@@ -170,7 +172,8 @@ def _body(
     rows: Iterable[Row], columns: Mapping[str, float], states: dict[str, str], top: float
 ) -> tuple[list[str], list[str], float]:
     """Return the SVG for the nodes' vertical lines, the SVG for the rows, and the bottom edge."""
-    lines, drawn, y, last_time_label = [], [], top, ""
+    lines, drawn = [], []
+    y, last_time_label = top, ""
     since = dict.fromkeys(columns, top)
     for row in rows:
         y += EVENT_ROW if isinstance(row.first, Mark) else ROW
@@ -237,7 +240,7 @@ def _legend(arrows: Iterable[Arrow], width: float, title: str) -> tuple[list[str
     for number, (style, text) in enumerate(samples):
         x, y = 20 + step * (number % LEGEND_COLUMNS), 72 + LEGEND_ROW * (number // LEGEND_COLUMNS)
         parts.append(f'<path d="M{x:g} {y}h30" {style}/>' + _text(x + 38, y + 4, text, ""))
-    return parts, 72 + LEGEND_ROW * -(-len(samples) // LEGEND_COLUMNS)
+    return parts, 72 + LEGEND_ROW * ceil(len(samples) / LEGEND_COLUMNS)
 
 
 def _changes(mark: Mark, names: Iterable[str]) -> dict[str, str]:

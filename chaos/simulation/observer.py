@@ -23,13 +23,13 @@ class Observer:
         self.observations: list[Observation] = []
         self.logs: dict[str, dict[int, Entry]] = defaultdict(dict)  # The applied entries.
         self.faults: list[Fault] = []  # Restarts and pauses.
-        self.begun_anew: list[tuple[str, float]] = []  # See `Evidence`.
+        self.begun_anew: list[tuple[str, float]] = []  # Starts from a replaced disk.
         self._world = world
         self._ended: dict[str, float] = {}
         self._disks: dict[str, int] = {}  # How often each node's disk had been replaced.
 
     def look(self, node: SimulatedNode, applied_index: int, state_hash: bytes) -> None:
-        """Record what *node*, which is in this state, would answer to `GET /cluster` now."""
+        """Record what *node*, with this applied index and hash, would report in `GET /cluster`."""
         if node.replica is None:
             return
         engine = node.replica.engine

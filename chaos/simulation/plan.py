@@ -35,14 +35,14 @@ PROFILED_NODES_MIN = 3  # The fault sequences of profiles need this many nodes.
 ORDINARY = "ordinary"
 # No fault starts before this time, so that the cluster can elect its first leader.
 FIRST_FAULT_SECONDS = 1.0
-# Seeds from this one on draw from all profiles, and many of their ordinary plans have workflows.
+# Seeds from this one on draw from all profiles, and add the features below to ordinary plans.
 # Tests and exercises name lower seeds, so those keep their plans.
 ALL_FEATURES_FROM = 10_000
-WITH_WORKFLOWS = 0.4  # That share of the ordinary plans.
-WITH_BODIES = 0.3  # The share of their ordinary plans that have large bodies and small packs.
-WITH_STORE = 0.2  # The share of their ordinary plans that have users of the store.
-WITH_ARCHIVE = (0.2, 0.6)  # The shares with small blocks, without and with large bodies.
-FORMER_VERSIONS = (3, 4, 5, 6)  # The released rules from which their clusters are upgraded.
+WITH_WORKFLOWS = 0.4  # The share of ordinary plans that have workflows.
+WITH_BODIES = 0.3  # The share of ordinary plans that have large bodies and small packs.
+WITH_STORE = 0.2  # The share of ordinary plans that have users of the store.
+WITH_ARCHIVE = (0.2, 0.6)  # The shares with small archive blocks, without and with large bodies.
+FORMER_VERSIONS = (3, 4, 5, 6)  # The released versions from which a cluster may be upgraded.
 UPGRADE_SECONDS = (1.5, 4.0)  # The range of the times at which nodes are upgraded.
 
 
@@ -74,7 +74,7 @@ class Plan:
     bytes_per_second: float = BYTES_PER_SECOND  # The speed of a healthy link.
     # The nodes' disk quotas. Nodes begin with different ones, and each start takes the next.
     disk_quotas: tuple[int, ...] = ()
-    priorities: tuple[int, ...] = ()  # Those of the first nodes as leaders.
+    priorities: tuple[int, ...] = ()  # The leader priorities of the first nodes.
     limiters: int = 0  # Administrators of limits. With any, tasks have keys, tenants and limits.
     # The share of runs whose handlers choose a retry. If there are any, tasks have origins too.
     chosen_retries: float = 0.0
@@ -166,12 +166,9 @@ def draw(seed: int, *, nodes: int | None = None, profile: str | None = None) -> 
         newest_replay=NEWEST_REPLAY,
     )
     if seed >= ALL_FEATURES_FROM:
-        plan = replace(
-            plan, former_version=seeded_rng(seed, "former version").choice(FORMER_VERSIONS)
-        )
-        plan = replace(
-            plan, compare_seconds=seeded_rng(seed, "compare").choice((3.0, COMPARE_SECONDS))
-        )
+        former_version = seeded_rng(seed, "former version").choice(FORMER_VERSIONS)
+        compare_seconds = seeded_rng(seed, "compare").choice((3.0, COMPARE_SECONDS))
+        plan = replace(plan, former_version=former_version, compare_seconds=compare_seconds)
     # Choose the profile with a separate random generator, so that this choice does not change the
     # plans that have no profile.
     rng = seeded_rng(seed, "theme")
@@ -214,12 +211,12 @@ def _profiled(
     """Apply the settings and faults of *profile* to *plan*. *fixed* overrides those settings."""
     rng = seeded_rng(plan.seed, "faults")
     plan = _shaped(plan, {**profile.shape, **fixed}, rng)
-    return replace(
-        plan, faults=schedule(plan, profile.fault_generators, rng.uniform(*profile.pace), rng)
-    )
+    pace = rng.uniform(*profile.pace)
+    return replace(plan, faults=schedule(plan, profile.fault_generators, pace, rng))
 
 
 def _shaped(plan: Plan, shape: Mapping[str, tuple[Any, ...]], rng: Rng) -> Plan:
+    """Give each setting in *shape* one of its choices, at random."""
     return plan.changed(**{name: rng.choice(choices) for name, choices in shape.items()})
 
 

@@ -4,7 +4,7 @@ A run injects faults, heals them, and then checks that the cluster serves reques
 nodes reach the same state.
 
 Invariants are checked all the time; the first violation ends the run. A run without a violation is
-then given to the checkers of real runs, so that a false alarm of theirs shows with a seed.
+then given to the checkers of real runs, so that their false alarms can be reproduced from a seed.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ CHANGE_SECONDS = 30.0
 LIVENESS_SECONDS = 20.0
 LIVENESS_WRITES = 10
 CONVERGENCE_SECONDS = 10.0
-# The promises that these limits belong to.
+# The rules that a run violates if it exceeds these limits.
 RECOVERS = "the cluster accepts writes after all faults are healed"
 CONVERGES = "all nodes converge"
 # The time between two comparisons of the nodes. If it were a multiple of a schedule's period, each
@@ -191,7 +191,7 @@ class Simulation:
     def _ask_checkers(self) -> None:
         for name, verdict in check(self.evidence()).items():
             if name == "liveness" and (self.plan.disk_quotas or self.plan.knobs["maintainers"]):
-                continue  # It takes a refusal for an outage. `_heal` has checked that nodes answer.
+                continue  # It mistakes refusals for an outage. `_heal` has checked liveness.
             if verdict.status is Status.BROKEN:
                 self.judge.broken(f"the checker '{name}'", verdict.why)
 
@@ -260,7 +260,7 @@ class Simulation:
                 self.cluster.retire(node)
 
     def _finish_maintenance(self) -> None:
-        """Wait until operators have lifted what they have stopped, and erasures are over."""
+        """Wait until the clients have ended their maintenance and their erasures."""
         deadline = self.world.now + CHANGE_SECONDS
         while not (all(each.is_done for each in self.clients) or self.world.is_halted):
             if self.world.now >= deadline:
@@ -278,9 +278,9 @@ class Simulation:
         while self.world.now < deadline and not self.world.is_halted:
             self._run_until(self.world.now + COMPARISON_SECONDS)
             engines = [engine_of(node) for node in self.cluster.living]
-            for each in filter(None, engines):
-                each.want_entries()  # While schedules run, an unwatched follower always lags.
-            indexes = {None if each is None else each.applied_index for each in engines}
+            for engine in filter(None, engines):
+                engine.want_entries()  # While schedules run, an unwatched follower always lags.
+            indexes = set(self._applied_indexes().values())
             is_equal = indexes == {max(self.judge.ledger, default=0)}
             unsettled = self.judge.unsettled()
             if is_equal and unsettled is None:
@@ -291,12 +291,12 @@ class Simulation:
         if is_equal:
             self.judge.broken("started operations finish", f"{unsettled}")
         else:
-            states = {
-                node.name: None if each is None else each.applied_index
-                for node in self.cluster.living
-                for each in [engine_of(node)]
-            }
-            self.judge.broken(CONVERGES, f"applied {states}")
+            self.judge.broken(CONVERGES, f"applied {self._applied_indexes()}")
+
+    def _applied_indexes(self) -> dict[str, int | None]:
+        """The applied index of each member, or None if its replica is not running."""
+        engines = {node.name: engine_of(node) for node in self.cluster.living}
+        return {name: None if e is None else e.applied_index for name, e in engines.items()}
 
     def _settle_archive(self) -> None:
         """Wait until the leader has replaced the blocks that are outdated now."""
@@ -332,8 +332,6 @@ class Simulation:
             # A fault that restores a disk may stop its node some seconds after the healing.
             if backup.done() and backup.exception() and node.replica is not None:
                 self.judge.broken(BACKED_UP, f"{node.name} sent none: {backup.exception()!r}")
-
-    # Details.
 
     def _clients(self) -> Iterator[Client]:
         plan = self.plan
@@ -428,7 +426,7 @@ def simulate(plan: Plan, *, bug: str | None = None) -> Report:
 
 @contextmanager
 def _tuned(plan: Plan) -> Iterator[None]:
-    """Temporarily set the product's limits that are no settings, so that they fit *plan*."""
+    """Temporarily change the product's limits that are module constants, to fit *plan*."""
     limits = (
         (log_replication, "BATCH_ENTRIES", plan.batch_entries),
         (store, "UNWRITTEN_BYTES_MAX", store.UNWRITTEN_BYTES_MAX * plan.pack_bytes // PACK_BYTES),

@@ -46,7 +46,7 @@ class Recorder:
             self.arrows.append(Arrow(sent_at, now, source, target, kind_of(content)))
 
     def svg(self) -> str:
-        """The drawing."""
+        """Draw the recorded messages and events."""
         return draw(self.names, self.arrows, self.marks, since=self.since, until=self.until)
 
 
@@ -74,8 +74,7 @@ class Narrator:
         self._simulation = simulation
         self._tell = tell
         self._told_attempts = 0
-        judge = simulation.judge
-        judge.tell = self.say
+        simulation.judge.tell = self.say
         simulation.world.after(QUIET_SECONDS, self._summarize)
 
     def say(self, sentence: str) -> None:

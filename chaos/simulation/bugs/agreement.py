@@ -1,4 +1,4 @@
-"""Planted bugs in the comparison of the nodes' states, and in healing."""
+"""Planted bugs in the comparison of the nodes' states, and in the repair of a diverged node."""
 
 from __future__ import annotations
 

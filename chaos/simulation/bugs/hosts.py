@@ -150,7 +150,7 @@ def _handled_moments_missed(stack: ExitStack) -> None:
 def _past_dates_are_delays(stack: ExitStack) -> None:
     replace(stack, adding, "PAST_DATES_FROM", lambda version: version + 100)
 
-    # Only schedules give dates in the simulation, and theirs are shown as dates under any rules.
+    # In the simulation only schedules set `run_at`, and every version reports theirs as a date.
     def shown(state: Any, task: Any) -> Any:
         is_delay = calendar.was_early(task) and not task.is_dated
         return task.run_at_ms + state.calendar_offset_ms if is_delay else task.run_at_ms
@@ -220,13 +220,15 @@ def _older_copy_forgotten(stack: ExitStack) -> None:
     profile=_PROFILE,
 )
 def _reported_logs_ignored(stack: ExitStack) -> None:
-    def told(original: Any, self: DiskComparison, teller: str, end: Any, *rest: Any) -> None:
-        owed = self.memory.former_end
-        original(self, teller, end, *rest)
-        own = [each.held.position for each in rest[1] if each.incarnation == self.incarnation]
-        self.memory.set_former_end(min(self.memory.former_end, max([owed, *own])))
+    def process_report(
+        original: Any, self: DiskComparison, sender: str, end: Any, committed: Any, records: Any
+    ) -> None:
+        previous_end = self.memory.former_end
+        original(self, sender, end, committed, records)
+        ends = [item.held.position for item in records if item.incarnation == self.incarnation]
+        self.memory.set_former_end(min(self.memory.former_end, max([previous_end, *ends])))
 
-    wrap(stack, DiskComparison, "process_report", told)
+    wrap(stack, DiskComparison, "process_report", process_report)
 
 
 @planted(

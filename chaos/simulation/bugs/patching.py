@@ -54,12 +54,12 @@ def planted(
 def replace(stack: ExitStack, owner: Any, name: str, make: Callable[[Any], Any]) -> None:
     """Replace an attribute of *owner* with `make(original)`. The attribute may be inherited."""
     _check_interpreted()
-    homes = [home for home in getattr(owner, "__mro__", (owner,)) if name in vars(home)]
-    assert homes, f"{owner} has no {name} any more: update the bug that replaces it"
-    home = homes[0]
-    original = vars(home)[name]
-    stack.callback(setattr, home, name, original)
-    setattr(home, name, make(original))
+    definers = [base for base in getattr(owner, "__mro__", (owner,)) if name in vars(base)]
+    assert definers, f"{owner} has no {name} any more: update the bug that replaces it"
+    definer = definers[0]
+    original = vars(definer)[name]
+    stack.callback(setattr, definer, name, original)
+    setattr(definer, name, make(original))
 
 
 def wrap(stack: ExitStack, owner: Any, name: str, wrapper: Callable[..., Any]) -> None:

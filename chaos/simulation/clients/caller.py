@@ -91,7 +91,7 @@ class Caller(ABC):
         Raises:
             NotServed: no process listened on the node.
             Broken: the node died or closed the connection.
-            TimeoutError: no answer came within *patience_seconds*.
+            TimeoutError: no reply came within *patience_seconds*.
             QuorateError: the operation raised it.
         """
         answer: asyncio.Future[Any] = self.process.create_future()

@@ -44,10 +44,11 @@ if TYPE_CHECKING:
     from quorate.chaos.simulation.hosts.cluster import Cluster
 
 REPEATS_MAX = 6
+READ_KINDS = (RequestKind.READ, RequestKind.STALE)
 QUEUES = ("default", "mail")
 DEADLY = "deadly"  # The type of tasks that kill their workers.
-# The type of tasks that kill their workers: at once if they have company in their first seconds,
-# and otherwise after more than a minute.
+# The type of tasks that kill their workers after more than a minute, or at once if they share the
+# worker with another task in their first seconds.
 LONG_DEADLY = "long-deadly"
 TYPES = ("echo", "sum")
 TENANTS = (None, "acme", "umbrella")
@@ -55,7 +56,7 @@ LIMITS = ("api", "disk")
 DEMANDS = ((), (("api", 1),), (("api", 2),), (("api", 1), ("disk", 2)))  # Units of the limits.
 KEYED = 0.3  # The share of tasks with an idempotency key.
 REPEATED = 0.1  # The share of submissions that repeat an earlier one.
-REPEATS_FROM_MAX = 20
+REPEATS_FROM_MAX = 20  # A repeated submission is one of this many latest tasks.
 MARK = "<marked>"  # With large bodies, half of the tasks have this text in their data.
 RETENTIONS_MS = (Policy().retention_ms, 1, 500, 2_000)  # Only runs with large bodies use all.
 # A bit mask that marks every option as omitted from the submission.
@@ -80,7 +81,7 @@ class Client(Caller):
         self.history = history
         self.seen_index = 0
         self._tags = 0
-        self._sent_at = 0.0  # When its link has carried all earlier commands.
+        self._sent_at = 0.0  # When the client's link will have carried all earlier commands.
 
     def knows(self, version: int) -> bool:
         """Whether any running node's state machine has reached *version* or a later version."""
@@ -108,7 +109,7 @@ class Client(Caller):
         node = node or self.pick()
         attempt = self._begin(node, RequestKind.WRITE, command, tag)
         proposed = self.as_proposed(command)
-        lingers = isinstance(command, Complete | CompleteBatch)  # As if nothing waited for it.
+        lingers = isinstance(command, Complete | CompleteBatch)  # Such a proposal may be delayed.
 
         async def operation(replica: Replica) -> Any:
             return await replica.propose_nowait(proposed, may_linger=lingers)
@@ -150,9 +151,8 @@ class Client(Caller):
         async def operation(replica: Replica) -> Any:
             answer = await replica.read(query, consistency=consistency, min_index=min_index)
             blocks = replica.machine.state.of(Archive).blocks
-            attempt.may_skip_tasks = query.skips_lost_bodies and bool(
-                blocks and replica.reads.lost()
-            )
+            if query.skips_lost_bodies:
+                attempt.may_skip_tasks = bool(blocks and replica.reads.lost())
             return answer
 
         return await self._carry_out(attempt, node, operation)
@@ -226,9 +226,7 @@ class Submitter(Client):
             lambda tag: Submit(tuple(self._tagged(task, tag) for task in tasks))
         )
         if self.rng.random() < 0.1:
-            await self.read(
-                GetTask(tasks[0].id), kind=self.rng.choice((RequestKind.READ, RequestKind.STALE))
-            )
+            await self.read(GetTask(tasks[0].id), kind=self.rng.choice(READ_KINDS))
 
     def _tagged(self, task: NewTask, tag: str) -> NewTask:
         origin = tag if self.plan.chosen_retries and self.knows(4) else None
@@ -239,6 +237,7 @@ class Submitter(Client):
         self._tasks += 1
         rng = self.rng
         mark = MARK.encode() if self.plan.body_bytes and self._tasks % 2 else b""
+        uses_flow_control = self.plan.limiters and self.knows(FLOW_CONTROL_FROM)
         return NewTask.of(
             f"{self.name}-{self._tasks}",
             self._new_type(),
@@ -258,16 +257,13 @@ class Submitter(Client):
             ),
             idempotency=self._new_key() if rng.random() < KEYED else None,
             left_out=rng.choice((0, ALL_LEFT_OUT, ALL_LEFT_OUT - 1)) if self.knows(3) else 0,
-            **(
-                self._flow_control() if self.plan.limiters and self.knows(FLOW_CONTROL_FROM) else {}
-            ),
+            **(self._flow_control() if uses_flow_control else {}),
         )
 
     def _new_type(self) -> str:
-        rng = self.rng
-        if self.plan.deadly and rng.random() < self.plan.deadly:
+        if self.plan.deadly and self.rng.random() < self.plan.deadly:
             return DEADLY
-        return rng.choice(TYPES)
+        return self.rng.choice(TYPES)
 
     def _flow_control(self) -> dict[str, Any]:
         """Return random flow control options for a task. Often only one is chosen."""
@@ -307,16 +303,14 @@ class Reader(Client):
     async def run(self) -> None:
         while True:
             await self.rest(self.plan.pause_seconds)
-            await self.read(
-                GetCounts(), kind=self.rng.choice((RequestKind.READ, RequestKind.STALE))
-            )
+            await self.read(GetCounts(), kind=self.rng.choice(READ_KINDS))
 
 
 def tag_of(command: Command[Any]) -> str | None:
     """Return the string that identifies the client attempt that sent *command*, or None."""
     match command:
         case Submit((NewTask(spec=TaskSpec(is_large=True)), *_)) | Complete(uploaded_by=str()):
-            return None  # The fields that have the tag otherwise name an upload.
+            return None  # Here the fields that usually hold the tag identify an upload.
         case Submit((NewTask(extras=Extras(submitted_by=tag)), *_)):
             return tag
         case Register():

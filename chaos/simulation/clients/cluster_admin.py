@@ -69,7 +69,7 @@ class Operator(Caller):
         members = [node for node in self.nodes if node.name in self._cluster.members]
         return self.rng.choice(members or list(self.nodes))
 
-    # Jobs.
+    # The fault injector calls these methods.
 
     def add(self) -> None:
         """Set up a new host and add it as a member."""

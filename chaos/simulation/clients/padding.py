@@ -14,9 +14,13 @@ SEPARATOR = b"~"
 
 
 def padded(label: bytes, bytes_max: int) -> bytes:
-    """*label*, extended by text to at most *bytes_max*. Some sizes are at the limit for storing."""
-    kind, size = divmod(crc32(label), bytes_max + 1)
-    size = min(bytes_max, (INLINE_BYTES_MAX, INLINE_BYTES_MAX + 1, *[size] * 8)[kind % 10])
+    """Extend *label* with text, to a size of at most *bytes_max* that depends on its checksum.
+
+    One size in ten is the largest that is stored inline, and one in ten is a byte larger.
+    """
+    selector, size = divmod(crc32(label), bytes_max + 1)
+    sizes = (INLINE_BYTES_MAX, INLINE_BYTES_MAX + 1, *[size] * 8)
+    size = min(bytes_max, sizes[selector % len(sizes)])
     if size <= len(label):
         return label
     return (label + SEPARATOR + shake_128(label).hexdigest(size // 2).encode())[:size]

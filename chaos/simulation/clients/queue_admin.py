@@ -61,7 +61,7 @@ class Steward(Client):
         await self.propose(RetryDead(operation, queue))
 
     async def _retry_checked(self) -> None:
-        """Retry the dead letters of a while ago, as a node does after checking them for a token."""
+        """Count the dead letters, and later retry only those, as a node does for a scoped token."""
         reach = await self._answer(CountReach(OperationKind.RETRY))
         if reach is not None and self.knows(CHILD_RETRIES_FROM):
             await self.rest(self.plan.pause_seconds)
@@ -97,7 +97,7 @@ class Steward(Client):
             await self.propose(act(task_id))
 
     async def _answer(self, query: Query[Any]) -> Any:
-        """Send *query* to a random node; return its answer, or None if the request failed."""
+        """Send *query* to a random node; return its result, or None if the request failed."""
         asked = await self.read(query)
         return asked.value if asked.outcome is Outcome.OK else None
 

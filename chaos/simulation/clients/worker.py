@@ -41,8 +41,8 @@ AHEAD = 2
 # The probability that a worker simulates a deployment of new code before it asks for tasks.
 DEPLOYED = 0.1
 LONG_SECONDS = 70.0  # How long a long task runs: longer than a worker is reserved for one task.
-EARLY_SECONDS = 20.0  # For this long after its start, a long task crashes if it has company.
-FAILING = "fails_with"  # Data with this field has the error of each attempt.
+EARLY_SECONDS = 20.0  # For this long after its start, a long task crashes beside any other.
+FAILING = "fails_with"  # If a task's data has this field, each attempt fails with its value.
 OVERRUN_SECONDS = 6.0  # How long a handler runs that ignores its timeout.
 EXCEPTION_BYTES_MAX = 32 << 10  # As in the API.
 IN_PROCESSES = 0.15  # The share of sessions that claim to run their handlers in child processes.
@@ -57,7 +57,7 @@ class Worker(Client):
     replay = FIRST_REPLAY
     code = "v"  # The start of its `code_version`.
     _sessions = 0
-    # The runs that go on while the worker does other work, each with the time at which it ends.
+    # The runs that continue while the worker does other work, with the times at which they end.
     _going: dict[Lease, float]
 
     async def run(self) -> None:
@@ -85,8 +85,8 @@ class Worker(Client):
         epoch = 0
         self._going = {}
         while True:
-            if (abler := self._with_abilities(register)) != register:
-                register = abler  # The cluster has been upgraded.
+            if (upgraded := self._with_abilities(register)) != register:
+                register = upgraded  # The cluster has been upgraded.
                 await self._register(register, home)
             if self.rng.random() < DEPLOYED and self.knows(3):
                 await self._set_options()
@@ -108,10 +108,10 @@ class Worker(Client):
                 home = self.pick()  # The worker connects to another node.
 
     def _with_abilities(self, command: Register) -> Register:
-        """*command* with the abilities that the cluster can store by now."""
+        """Add those of the worker's abilities to *command* that the cluster's version supports."""
         if self.knows(STEPS_FROM):
             command = replace(command, runs_steps=self.runs_steps)
-        rules = next((each for each in (THIRD_REPLAY_FROM, REPLAY_FROM) if self.knows(each)), 1)
+        rules = next(filter(self.knows, (THIRD_REPLAY_FROM, REPLAY_FROM)), 1)
         return replace(command, replay=min(self.replay, newest_replay(rules)))
 
     async def _register(self, command: Register, home: SimulatedNode) -> bool:
@@ -119,7 +119,7 @@ class Worker(Client):
         return joined.outcome is Outcome.OK and not isinstance(joined.value, Refused)
 
     async def _pause(self) -> None:
-        """Rest between two rounds. During a long task, no rest is so long that its lease ends."""
+        """Sleep between two rounds: for a fixed time during a long task, to keep its lease."""
         if any(lease.type == LONG_DEADLY for lease in self._going):
             await asyncio.sleep(self.plan.pause_seconds)
         else:
@@ -147,7 +147,7 @@ class Worker(Client):
         return True
 
     def _is_crowded(self, leases: tuple[Lease, ...]) -> bool:
-        """Whether a long task has company in its first seconds."""
+        """Whether a long task shares the worker with another task in its first seconds."""
         ages = {run.token: self.world.now + LONG_SECONDS - end for run, end in self._going.items()}
         held = {lease.token: lease.type for lease in (*self._going, *leases)}
         return len(held) > 1 and any(
@@ -175,8 +175,9 @@ class Worker(Client):
 
     async def _leases(self, worker_id: str, offered: Attempt) -> tuple[Lease, ...]:
         granted = offered.value.leases if isinstance(offered.value, Offered) else ()
-        if whole := tuple(each for each in granted if isinstance(each, Lease)):  # Before version 4.
-            return whole
+        leases = tuple(grant for grant in granted if isinstance(grant, Lease))
+        if leases:  # Before version 4, the reply contains the complete leases.
+            return leases
         asked = await self.read(WorkerLeases(worker_id))
         return asked.value if asked.outcome is Outcome.OK else ()
 
@@ -191,11 +192,8 @@ class Worker(Client):
             return
         # Some runs take longer than their lease, so that their results arrive late.
         await self.rest(self.rng.choice((0.05, 0.05, 0.05, 0.05, 2.0)))
-        if (
-            self.plan.chosen_retries
-            and self.knows(4)
-            and self.rng.random() < self.plan.chosen_retries
-        ):
+        retry_share = self.plan.chosen_retries
+        if retry_share and self.knows(4) and self.rng.random() < retry_share:
             await self._choose_retry(lease)
             return
         chance = self.rng.random()
@@ -241,7 +239,5 @@ class Worker(Client):
 
 
 def _is_over(attempt: Attempt) -> bool:
-    return isinstance(attempt.value, Refused) and attempt.value.refusal in (
-        Refusal.WORKER_LOST,
-        Refusal.WORKER_UNKNOWN,
-    )
+    reply, reasons = attempt.value, (Refusal.WORKER_LOST, Refusal.WORKER_UNKNOWN)
+    return isinstance(reply, Refused) and reply.refusal in reasons

@@ -1,4 +1,4 @@
-"""A bug strikes one node, which must leave the service and be healed by the others."""
+"""A fault that corrupts the state of one node, which must stop serving and get a correct state."""
 
 from __future__ import annotations
 

@@ -25,7 +25,7 @@ _CALL = re.compile(r'\breach\("([^"]+)"\)')
 
 
 def points() -> tuple[str, ...]:
-    """The crash points that any run can reach. One more changes the plans of all seeds."""
+    """The crash points that any run can reach. Adding a point changes the plans of all seeds."""
     return tuple(name for name in _all_points() if not name.startswith(_BODIES))
 
 

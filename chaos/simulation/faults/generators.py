@@ -17,6 +17,7 @@ FaultGenerator = Callable[[float, list[str], Rng], Iterator[Fault]]
 
 
 def target_of(names: list[str], rng: Rng) -> str:
+    """A random target for a fault: the current leader, or any node."""
     return LEADER if rng.random() < 0.4 else rng.choice(names)
 
 
@@ -222,10 +223,8 @@ def crash(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
 
 def crash_while_forming(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """Like `crash`, but also crash nodes at the start of the run, while the cluster forms."""
-    for fault in crash(0.0, names, rng):
-        yield fault
-    for fault in crash(at, names, rng):
-        yield fault
+    yield from crash(0.0, names, rng)
+    yield from crash(at, names, rng)
 
 
 def add(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:  # noqa: ARG001 - a generator

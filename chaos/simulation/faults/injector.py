@@ -1,4 +1,7 @@
-"""Injects faults into a simulated cluster: one function for each kind of fault."""
+"""Injects faults into a simulated cluster: one function for each kind of fault.
+
+A function's name is the `Fault.kind` that plans store. `wording.py` describes what each kind does.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ from quorate.chaos.simulation.faults.fault import Argument
 from quorate.chaos.simulation.faults.late_damage import damage_then_replace, damage_then_restart
 from quorate.chaos.simulation.faults.upkeep import fail_upkeep
 from quorate.chaos.simulation.faults.wording import ENDINGS, moment_of
-from quorate.chaos.simulation.hosts.network import Link
+from quorate.chaos.simulation.hosts.network import Link, both_ways
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 
 if TYPE_CHECKING:
@@ -88,14 +91,13 @@ def pause(cluster: Cluster, name: Argument, seconds: Argument) -> None:
 
 def isolate(cluster: Cluster, name: Argument) -> None:
     node = cluster.named(str(name))
-    others = cluster.others(node)
-    cluster.cut("isolate", [*product([node.name], others), *product(others, [node.name])])
+    cluster.cut("isolate", both_ways([node.name], cluster.others(node)))
 
 
 def part(cluster: Cluster, *names: Argument) -> None:
     here = [str(name) for name in names]
     there = [node.name for node in cluster.nodes if node.name not in here]
-    cluster.cut("part", [*product(here, there), *product(there, here)])
+    cluster.cut("part", both_ways(here, there))
 
 
 def cut(cluster: Cluster, source: Argument, target: Argument) -> None:
@@ -115,7 +117,7 @@ def deafen(cluster: Cluster, name: Argument) -> None:
 def bridge(cluster: Cluster, name: Argument) -> None:
     others = cluster.others(cluster.named(str(name)))
     here, there = others[::2], others[1::2]
-    cluster.cut("bridge", [*product(here, there), *product(there, here)])
+    cluster.cut("bridge", both_ways(here, there))
 
 
 def ring(cluster: Cluster) -> None:
@@ -139,8 +141,7 @@ def reset(cluster: Cluster, name: Argument, other: Argument) -> None:
 
 def refuse(cluster: Cluster, name: Argument) -> None:
     node = cluster.named(str(name))
-    others = cluster.others(node)
-    directions = [*product([node.name], others), *product(others, [node.name])]
+    directions = both_ways([node.name], cluster.others(node))
     cluster.network.refusals.update(directions)
     cluster.judge.calm.disturb_pairs(directions)
 
@@ -158,15 +159,13 @@ def slow_way(
 
 
 def throttle(cluster: Cluster, name: Argument, bytes_per_second: Argument) -> None:
-    cluster.change_links(
-        cluster.named(str(name)), Link(cluster.plan.latency, float(bytes_per_second))
-    )
+    link = Link(cluster.plan.latency, float(bytes_per_second))
+    cluster.change_links(cluster.named(str(name)), link)
 
 
 def cut_clients(cluster: Cluster, name: Argument) -> None:
     node = cluster.named(str(name))
-    directions = [*product([node.name], cluster.clients), *product(cluster.clients, [node.name])]
-    cluster.cut("cut_clients", directions)
+    cluster.cut("cut_clients", both_ways([node.name], cluster.clients))
 
 
 def heal(cluster: Cluster, kind: Argument | None = None) -> None:
@@ -228,7 +227,7 @@ def flip_bit(cluster: Cluster, name: Argument) -> None:
 
 
 def damage_packs(cluster: Cluster, name: Argument, how: Argument, share: Argument) -> None:
-    """Damage a share of a node's packs. That is no reason for the node to stop."""
+    """Damage a share of a node's packs (files with large values). The node must keep running."""
     count = cluster.named(str(name)).host.disk.damage_packs(str(how), float(share))
     cluster.judge.happened["packs damaged"] += count
 

@@ -31,7 +31,7 @@ def damage(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
 
 
 def damage_sender(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
-    """A leader with damaged packs must send a snapshot. The intact copy may be away meanwhile."""
+    """A leader with damaged packs must send a snapshot. The intact node may be isolated."""
     behind, intact = rng.sample(names[:-1], 2)
     yield Fault(at, "change_leader", (names[-1],))
     yield Fault(at + 0.2, "kill", (behind,))
@@ -44,13 +44,13 @@ def damage_sender(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
 
 
 def crash(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
-    """End a node while it writes, fetches or deletes bodies."""
+    """Crash a node while it writes, fetches or deletes bodies."""
     point, passes = rng.choice((*body_points(), *_SNAPSHOT_POINTS)), rng.choice((1, 1, 3))
     how = rng.choice(("kill", "cut_power"))
     yield Fault(at, "crash", (target_of(names, rng), point, passes, a_while(rng, 3.0), how))
 
 
 def fail_writes(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
-    """A disk has room for the log, but not for a pack."""
+    """A disk has space for the log, but not for a pack."""
     yield Fault(at, "refuse_packs", (target_of(names, rng),))
     yield Fault(at + a_while(rng), "mend_disks")

@@ -267,15 +267,16 @@ def mislead_all(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:  # no
 def put_back(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """One node is restored from an older copy, and starts together with a node that was down."""
     away, restored = rng.sample(names, 2)
-    how = away, restored, rng.uniform(2.5, 5.0), rng.uniform(0.1, 2.5)
+    age = rng.uniform(2.5, 5.0)
+    how = away, restored, age, rng.uniform(0.1, 2.5)
     kind = rng.choices(("others run", "only they know", "they are late"), weights=(1, 1, 2))[0]
     if kind == "others run":
         yield Fault(at, "put_back_copy", how)
     elif kind == "only they know":
-        # Nobody can detect the copy before they return, so they must be back within the timeout.
+        # Only the late nodes can detect the copy, so they must be back within the timeout.
         yield Fault(at, "put_back_copy_and_restart", (*how, rng.uniform(0.0, 4.0), 0.0))
     else:
-        stays = rng.choice((0.3, how[2] - 1.0, how[2] - 0.3))
+        stays = rng.choice((0.3, age - 1.0, age - 0.3))
         yield Fault(at, "put_back_copy_and_restart", (*how, rng.uniform(4.0, 11.0), stays))
 
 

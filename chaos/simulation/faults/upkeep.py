@@ -1,4 +1,4 @@
-"""A fault in the leader's own work: for a while, it raises instead of proposing its commands."""
+"""A fault in the leader's background work (upkeep): its archiving raises errors for a while."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ if TYPE_CHECKING:
 
 
 def fail_for_a_while(at: float, _names: list[str], rng: Rng) -> Iterator[Fault]:
-    """Generate the fault."""
+    """Generate a `fail_upkeep` fault for the current leader."""
     yield Fault(at, "fail_upkeep", (LEADER, rng.uniform(0.5, 2.5)))
 
 
 def fail_upkeep(cluster: Cluster, name: Argument, seconds: Argument) -> None:
-    """Inject the fault."""
+    """Make the archiving of the node *name* fail for *seconds*, if the node is running."""
     replica = cluster.named(str(name)).replica
     if replica is not None:
         replica.fail_upkeep(float(seconds))

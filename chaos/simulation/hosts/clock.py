@@ -4,10 +4,10 @@ All future events are in one heap, ordered by time. An event belongs to a proces
 `SimulatedLoop`) or to the simulation itself. Events of a dead process never run; events of
 a paused process run when it resumes. Times are seconds since the start.
 
-Simulation code takes random numbers only from generators that `seeded_rng` creates, and never reads the
-real clock. Each component, such as the network or a disk, has its own generator. So if a fault is
-removed to shrink a failing plan, the components that it did not affect get the same random numbers
-as before.
+Simulation code takes random numbers only from generators that `seeded_rng` creates, and never reads
+the real clock. Each component, such as the network or a disk, has its own generator. So if a fault
+is removed to shrink a failing plan, the components that it did not affect get the same random
+numbers as before.
 """
 
 from __future__ import annotations
@@ -86,11 +86,11 @@ class World:
     def __init__(self) -> None:
         self.now = 0.0
         self.slept_ms = 0  # Real time that passed while all hosts slept. `now` does not include it.
-        self.events = 0
+        self.events = 0  # How many events of processes have run.
         self.processes: list[SimulatedLoop] = []  # All processes, dead ones included.
         self.acting: SimulatedLoop | None = None  # The process whose code runs now, if any.
         self._heap: list[tuple[float, int, Event]] = []
-        self._count = 0
+        self._count = 0  # Numbers the events in the heap, to order those with the same time.
         self._is_halted = False
         self._hash = blake2b(digest_size=16)
 

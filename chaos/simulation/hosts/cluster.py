@@ -6,7 +6,7 @@ This module checks nothing: the checks are in the packages `invariants` and `wor
 from __future__ import annotations
 
 from collections.abc import Iterable
-from itertools import count, product
+from itertools import count
 
 from quorate.chaos.simulation.clients.cluster_admin import Operator
 from quorate.chaos.simulation.faults import injector
@@ -15,7 +15,7 @@ from quorate.chaos.simulation.faults.fault import LEADER, Fault
 from quorate.chaos.simulation.faults.wording import REPAIRS, in_words
 from quorate.chaos.simulation.hosts.clock import World, seeded_rng
 from quorate.chaos.simulation.hosts.disk import Disk
-from quorate.chaos.simulation.hosts.network import BYTES_PER_SECOND, Link, Network
+from quorate.chaos.simulation.hosts.network import BYTES_PER_SECOND, Link, Network, both_ways
 from quorate.chaos.simulation.hosts.node import RAFT_PORT, NodeHost, SimulatedNode
 from quorate.chaos.simulation.invariants.raft import Judge, engine_of
 from quorate.chaos.simulation.plan import Plan
@@ -221,8 +221,7 @@ class Cluster:
 
     def change_links(self, node: SimulatedNode, link: Link) -> None:
         """Set the network conditions between *node* and all other nodes, in both directions."""
-        others = self.others(node)
-        directions = [*product([node.name], others), *product(others, [node.name])]
+        directions = both_ways([node.name], self.others(node))
         self.network.unusual.update(dict.fromkeys(directions, link))
         self.judge.calm.disturb_pairs(directions)
 

@@ -25,7 +25,7 @@ T = TypeVar("T")
 
 RESOLVE_SECONDS = 0.001
 WORK_SECONDS = 0.001
-TASKS_KEPT = 1_000
+TASKS_KEPT = 1_000  # When a loop holds this many tasks, it drops the finished ones.
 UNBEGUN = inspect.CORO_CREATED
 
 
@@ -42,7 +42,7 @@ class Sockets(Protocol):
     async def dial(
         self, process: SimulatedLoop, factory: Any, host: str, port: int
     ) -> tuple[asyncio.Transport, Any]:
-        """Connect, and return the transport and its protocol once the other side has answered.
+        """Connect, and return the transport and its protocol once the other side has accepted.
 
         Raises:
             ConnectionRefusedError: nothing listens there.

@@ -1,22 +1,23 @@
-"""Measures the frames that a node sends on one stream. It takes no parser from the product."""
+"""Measures the frames that a node sends on one stream, independently of the product's parser."""
 
 from __future__ import annotations
 
 import msgpack
 
-_LENGTH_BYTES = 4  # They precede each frame.
-_PART = b"\x92\x09"  # A pair in msgpack, whose first item is the channel of parts.
+_LENGTH_BYTES = 4  # The size of the length prefix of each frame.
+# How a part of a large frame begins: a msgpack pair whose first item is the channel for parts.
+_PART = b"\x92\x09"
 
 
 class FrameSizes:
-    """A node writes one frame at a time, but a large one goes in parts, which are frames too."""
+    """Tracks frame sizes. Each write is one frame, but a large frame is split into part frames."""
 
     def __init__(self) -> None:
-        self._size = 0  # Of the last frame that has gone in parts.
-        self._unsent = 0
+        self._size = 0  # The size of the latest frame that was split.
+        self._unsent = 0  # How many bytes of that frame are still to come.
 
     def of(self, write: bytes) -> int:
-        """The size of the frame that the next *write* is, or of which it carries a part."""
+        """Return the size of the frame in *write*, or of the whole frame if *write* is a part."""
         if not write.startswith(_PART, _LENGTH_BYTES):
             return len(write)
         _, (part, _) = msgpack.unpackb(write[_LENGTH_BYTES:])

@@ -9,7 +9,8 @@ nothing is duplicated or reordered, because TCP prevents that.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
+from itertools import product
 from typing import Any, NamedTuple, cast
 
 from quorate.chaos.simulation.hosts.clock import Event, Rng, World
@@ -67,7 +68,7 @@ class Network:
         # The (source, target) pairs for which new connections are refused.
         self.refusals: set[tuple[str, str]] = set()
         self.silent: set[str] = set()  # Hosts without power.
-        self.holding: dict[Stream, None] = {}
+        self.holding: dict[Stream, None] = {}  # The streams whose data waits at a blocked link.
         self.observe: Observer | None = None
         self.largest_frame = 0  # In bytes.
         self._connections: list[Connection] = []
@@ -108,7 +109,7 @@ class Network:
         host, port = address
         pair = (process.host, host)
         if host in self.silent or pair in self.cuts or pair[::-1] in self.cuts:
-            return  # No answer: the caller's own timeout ends the attempt.
+            return  # No response: the caller's own timeout ends the attempt.
         back = self.world.now + self.latency(*pair[::-1])
         listener = self.listener(*address)
         if listener is None or pair in self.refusals:
@@ -160,7 +161,7 @@ class Network:
             del self._listeners[listener.address]
 
     def busy_until(self) -> float:
-        """When all data in flight has arrived. What a slow link has queued stays slow."""
+        """When all data in flight will have arrived. Healing a link does not speed that data up."""
         ends = (end for each in self._connections if not each.is_over for end in each.ends)
         return max([self.world.now, *(end.outgoing.busy_until for end in ends)])
 
@@ -207,6 +208,11 @@ class Network:
 
     def _ends_of(self, host: str) -> list[End]:
         return [end for each in self._connections for end in each.ends if end.process.host == host]
+
+
+def both_ways(hosts: Sequence[str], others: Sequence[str]) -> list[tuple[str, str]]:
+    """All (source, target) pairs from *hosts* to *others*, and from *others* to *hosts*."""
+    return [*product(hosts, others), *product(others, hosts)]
 
 
 def _refuse(answered: asyncio.Future[Any], error: OSError) -> None:

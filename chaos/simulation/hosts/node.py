@@ -41,16 +41,16 @@ def _change_hash(machine: StateMachine) -> None:
 
 
 def _break_events(machine: StateMachine) -> None:
-    """The entry raises at its very end, when it has made all its changes."""
+    """Make the next entry raise an exception at its very end, after all its changes."""
     machine.state.ring = cast("Any", None)
 
 
 def _change_state(machine: StateMachine) -> None:
-    """No event shows this."""
+    """Change the state in a way that no event reveals."""
     machine.state.term_starts = ((0, 0), *machine.state.term_starts)
 
 
-# What a bug may do to one node.
+# The ways in which the fault `corrupt` can damage a node's state machine.
 CORRUPTIONS = {"diverge": _change_hash, "raise": _break_events, "drift": _change_state}
 
 
@@ -129,7 +129,7 @@ class WatchedReplica(Replica):
 
     @property
     def slow_disk_transfers(self) -> int:
-        """The same as in `status`, which takes too long to call after every tick."""
+        """How often a slow disk made this node transfer leadership. Cheaper than `status`."""
         return self._parts.driver.disk_speed.times_outpaced
 
     def fail_upkeep(self, seconds: float) -> None:
@@ -145,7 +145,7 @@ class WatchedReplica(Replica):
 
     @property
     def trouble(self) -> Trouble | None:
-        """The same as in `status`."""
+        """Why the node has halted or diverged, as in `status`. None if it is healthy."""
         return self._parts.watchdog.trouble
 
 
@@ -187,7 +187,7 @@ class SimulatedNode:
         self._disk_quotas = disk_quotas
         self.starts = 0
         self.started_at = 0.0
-        self.corruption: str | None = None  # One of `CORRUPTIONS`, which strikes at the next entry.
+        self.corruption: str | None = None  # One of `CORRUPTIONS`, applied with the next entry.
         self._world = world
         self._network = network
         self._settings = ReplicaSettings(
@@ -201,6 +201,7 @@ class SimulatedNode:
             tail_entries=tail_entries,
             scrub_seconds=SCRUB_SECONDS,
         )
+        # For each open request of a client, the callback that reports a broken connection.
         self._calls: dict[int, Callable[[], None]] = {}
         self._call_count = 0
         host.node = self

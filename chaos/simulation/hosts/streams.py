@@ -61,9 +61,9 @@ class Stream:
         self._network = network
         self._label = f"{source}>{target}".encode()
         self._last_at = 0.0
+        # The items that wait at a blocked link, with their sequence numbers and sending times.
         self._held: list[tuple[Item, int, float]] = []
-        self._sent = 0
-        self._arrived = 0
+        self._sent = self._arrived = 0  # The sequence numbers of the latest items.
         # Set when the connection breaks: items with a higher sequence number are lost.
         self._limit: int | None = None
         self._bytes = 0  # The number of bytes in flight.
@@ -241,11 +241,9 @@ class Connection:
         self.far = End(far, inward)
         outward.receiver = self.far
         inward.receiver = self.near
-        self.near.outgoing = outward
 
     @property
     def ends(self) -> tuple[End, End]:
-        """Both ends."""
         return self.near, self.far
 
     @property

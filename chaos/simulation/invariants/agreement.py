@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from itertools import product
 
 from quorate.chaos.simulation.hosts.node import SimulatedNode
+from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.packing import Packer
 from quorate.cluster.state_machine.snapshot import writer
 
@@ -18,14 +20,14 @@ class Corrupted:
     """The nodes that a fault has corrupted."""
 
     def __init__(self) -> None:
-        self.since: dict[str, float] = {}
+        self.since: dict[str, float] = {}  # When each node was corrupted.
 
     def is_excused(self, name: str, now: float, seconds: float = HEALED_SECONDS) -> bool:
         """Whether the state of the node may still be wrong."""
         return name in self.since and now < self.since[name] + seconds
 
     def look(self, node: SimulatedNode, now: float) -> Iterator[Finding]:
-        """Check a running node."""
+        """Check that *node* has halted or diverged only if a recent corruption explains it."""
         assert node.replica is not None
         trouble = node.replica.trouble
         if trouble is None:
@@ -42,12 +44,13 @@ class Corrupted:
 
 def compare_states(nodes: Sequence[SimulatedNode]) -> Iterator[Finding]:
     """Compare the states of nodes that have applied the same entries, section by section."""
-    dumps = [
-        (node.name, [(each[1], Packer().pack(each)) for each in writer.dump(node.replica.machine)])
-        for node in nodes
-        if node.replica is not None
-    ]
-    for name, sections in dumps[1:]:
-        pairs = zip(sections, dumps[0][1], strict=False)
-        if differing := next((mine[0] for mine, first in pairs if mine != first), None):
-            yield "all nodes converge", f"{name} and {dumps[0][0]} end with other {differing}"
+    dumps = [(node.name, _packed_sections(node.replica.machine)) for node in nodes if node.replica]
+    for (first_name, first_sections), (name, sections) in product(dumps[:1], dumps[1:]):
+        pairs = zip(sections, first_sections, strict=False)
+        if differing := next((section[0] for section, first in pairs if section != first), None):
+            yield "all nodes converge", f"{name} and {first_name} end with other {differing}"
+
+
+def _packed_sections(machine: StateMachine) -> list[tuple[str, bytes]]:
+    """The name and the serialized content of each section of a snapshot of *machine*."""
+    return [(section[1], Packer().pack(section)) for section in writer.dump(machine)]

@@ -79,7 +79,8 @@ class HostClocks:
                 self._untimed_index = engine.log.last_index
             is_timed = engine.applied_index >= self._untimed_index
         self._was_timed |= is_timed
-        self._was_majority_wrong, self._errors_ms = False, set(wrong)
+        self._was_majority_wrong = False
+        self._errors_ms = set(wrong)
         return Reading(
             EPOCH_MS + self._world.real_ms,
             is_right,
@@ -102,10 +103,10 @@ class Timekeeping:
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine  # The caller applies the log to this machine.
         self._base: AppliedAt | None = None  # When the first entry with a correct date was applied.
-        self._was_unknowable = False
+        self._was_unknowable = False  # Whether the clocks of a majority have ever been wrong.
         # The time since which a majority of the clocks has been correct.
         self._is_known_since_ms: int | None = None
-        self._late_ms = 0
+        self._late_ms = 0  # How far the date of the latest entry was behind the real time.
         self._term_starts_ms: dict[int, int] = {}  # When each term's first entry was applied.
         self._elapsed = ElapsedTime(machine)
 
@@ -171,7 +172,7 @@ class ElapsedTime:
         self._last: AppliedAt | None = None
         self._was_timed = False  # Whether a majority has kept the time since the last entry.
         self._were_only_set_back = True
-        self._is_outage_forgotten = False  # Older rules lose an outage that wrong clocks hide.
+        self._is_outage_forgotten = False  # Older versions miss an outage under wrong clocks.
 
     def note(self, reading: Reading) -> None:
         """Record any entry, even one without a time."""

@@ -1,6 +1,6 @@
-"""Checks the answers to submissions: which of them are duplicates, and of which task.
+"""Checks the replies to submissions: which of them are duplicates, and of which task.
 
-`flow_control.py` checks the opposite for unique tasks: that no duplicate is added.
+The workload `flow_control` checks the opposite for unique tasks: that no duplicate is added.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ class _FirstUse(NamedTuple):
 
 
 class DuplicatePromises:
-    """Tracks the idempotency keys, and the tasks that a submission may be told it duplicates."""
+    """Tracks the idempotency keys, and the tasks of which a submission may be a duplicate."""
 
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine
@@ -117,7 +117,7 @@ class DuplicatePromises:
         is_unique = task.extras is not None and task.extras.unique is not None
         if first is now and answer.task_id != task.id and not is_unique:
             yield "a key matches only while it is kept", f"{key!r} returned {answer.task_id}"
-        if first[:2] != now[:2]:
+        if (first.body, first.task_id) != (now.body, now.task_id):
             later = f"a later submission with body {body!r} returned task {answer.task_id}"
             yield "one key, one task", f"key {key!r} was first used for {first}, but {later}"
 
@@ -150,7 +150,7 @@ class DuplicatePromises:
     def _forget_keys(self, *, only_archived: bool = False) -> None:
         """Forget old keys, by the state machine's clock even if that is wrong.
 
-        Those in memory count until the timers run.
+        An expired key that is still in memory matches until the timers remove it.
         """
         since_ms = self._kept_since_ms()
         state = self._machine.state

@@ -1,4 +1,7 @@
-"""Applies an entry of the merged log again, and says what an invariant gets of it."""
+"""Replays entries for the invariants that are checked after a run.
+
+The merged log (`Judge.ledger`) has each entry that any node has applied.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,7 @@ class Invariant(Protocol):
 
 
 class Done(NamedTuple):
-    """The replies and events of one entry, without the commands that only asked for rows."""
+    """The replies and events of one entry, except for commands that lacked their archived rows."""
 
     answered: list[tuple[Command[Any], Any]]
     events: tuple[Event, ...]
@@ -50,10 +53,11 @@ def apply_entry(machine: StateMachine, index: int, applied: Applied) -> Done:
         cluster_time_ms=entry.cluster_time_ms,
         wall_time_ms=entry.wall_time_ms,
     )
-    answered = zip(map(without_rows, commands), done.replies, strict=True)
-    return Done([each for each in answered if not isinstance(each[1], NotLookedUp)], done.events)
+    pairs = zip(map(without_rows, commands), done.replies, strict=True)
+    replies = [(command, reply) for command, reply in pairs if not isinstance(reply, NotLookedUp)]
+    return Done(replies, done.events)
 
 
 def without_rows(command: Command[Any]) -> Command[Any]:
-    """The command as its client has sent it."""
+    """The command as its client sent it, without the archived rows that were attached to it."""
     return command.command if isinstance(command, WithRows) else command

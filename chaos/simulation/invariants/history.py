@@ -1,6 +1,6 @@
 """Checks a finished run: compares the clients' history with the merged log of all nodes.
 
-The applied log is replayed on a separate state machine, so that every answer to a client can be
+The applied log is replayed on a separate state machine, so that every reply to a client can be
 compared with the correct one. The functions in this module use only the recorded data, not the
 running simulation.
 """
@@ -10,6 +10,9 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
+from itertools import accumulate
+from operator import attrgetter
 from typing import Any, NamedTuple
 
 from quorate.chaos.simulation.clients.clients import tag_of
@@ -32,7 +35,7 @@ class Replayed(NamedTuple):
     positions: Mapping[str, list[int]]
     replies: Mapping[str, Any]  # For each tag, the reply to the first command with that tag.
     events: Sequence[Event]
-    # The correct answer to each read, keyed by its position in the list of reads.
+    # The correct result of each read, keyed by its position in the list of reads.
     answers: Mapping[int, Any]
     machine: StateMachine
     accepted: Sequence[AcceptedOutcome]
@@ -54,18 +57,11 @@ def judge_history(
     ledger: Mapping[int, Applied], attempts: Sequence[Attempt], *, seconds: float
 ) -> list[Finding]:
     """Return all contradictions between the history and the log. The run lasted *seconds*."""
-    holes = [
-        index
-        for index in range(min(ledger, default=1), max(ledger, default=0))
-        if index not in ledger
-    ]
-    if holes:
+    indexes = range(min(ledger, default=1), max(ledger, default=0))
+    if holes := [index for index in indexes if index not in ledger]:
         return [("the applied log has no gaps", f"no node applied entry {holes[0]}")]
-    reads = [
-        each
-        for each in attempts
-        if each.kind is not RequestKind.WRITE and each.outcome is Outcome.OK
-    ]
+    succeeded = (attempt for attempt in attempts if attempt.outcome is Outcome.OK)
+    reads = [attempt for attempt in succeeded if attempt.kind is not RequestKind.WRITE]
     replayed = replay(ledger, reads)
     return [
         *_writes(ledger, attempts, replayed),
@@ -192,11 +188,11 @@ def _order(attempts: Sequence[Attempt]) -> Iterator[Finding]:
     If request B began after request A had returned, the index of B must not be lower than that of
     A. If both are writes, the index of B must be higher.
     """
-    done = sorted((each for each in attempts if each.outcome is Outcome.OK), key=_returned)
-    moments = [each.returned for each in done]
-    highest: list[Attempt] = []
-    for each in done:
-        highest.append(each if not highest or each.index > highest[-1].index else highest[-1])
+    done = [attempt for attempt in attempts if attempt.outcome is Outcome.OK]
+    done.sort(key=attrgetter("returned"))
+    moments = [attempt.returned for attempt in done]
+    # For each prefix of `done`, the first attempt with the highest log index.
+    highest = list(accumulate(done, partial(max, key=attrgetter("index"))))
     for each in done:
         before = bisect_left(moments, each.invoked)
         if each.kind is RequestKind.STALE or before == 0:
@@ -277,10 +273,6 @@ def _time(replayed: Replayed, seconds: float) -> Iterator[Finding]:
             "cluster time is not faster than real time",
             f"{replayed.machine.cluster_time_ms} ms passed in {seconds:.3f} s",
         )
-
-
-def _returned(attempt: Attempt) -> float:
-    return attempt.returned
 
 
 def summary(attempts: Sequence[Attempt]) -> dict[str, int]:

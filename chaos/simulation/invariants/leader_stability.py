@@ -30,6 +30,7 @@ class Calm:
         self._nodes: dict[str, float] = {}
         self._pairs: dict[frozenset[str], float] = {}
         self._leading_since: dict[str, float] = {}
+        # For each leader, the members in its configuration, and since when they are the same.
         self._electorates: dict[str, tuple[tuple[str, ...], float]] = {}
 
     def disturb(self, name: str, *, until: float = 0.0) -> None:

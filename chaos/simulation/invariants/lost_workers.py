@@ -57,7 +57,7 @@ class Losses:
         self._suspicions.before()
 
     def hear(self, answered: Answered) -> None:
-        """Count each worker command in this log entry as a heartbeat of that worker."""
+        """Record the workers' commands in a log entry. Each one counts as a heartbeat."""
         for command, reply in answered:
             worker = None
             if isinstance(command, Register):

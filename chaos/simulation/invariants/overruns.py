@@ -1,4 +1,4 @@
-"""Tracks the runs that have timed out, but go on according to their workers.
+"""Tracks overruns: runs that have timed out, but that their workers still report as running.
 
 It checks nothing itself: the checkers of limits, keys and schedules count these runs. It uses only
 commands and events, and reads the clock and the lease settings from the state machine.
@@ -22,14 +22,14 @@ OVERRUNS_FROM = 4
 
 @dataclass(slots=True)
 class Going:
-    """A run that has timed out and goes on."""
+    """A run that has timed out and is still running."""
 
     leased: Event  # The event with which it began.
     heard_ms: int  # When it timed out, or when its worker last listed it.
 
 
 class GoingRuns:
-    """The overruns, by lease token. One that ends in an entry counts as ended from its start."""
+    """The current overruns. If an entry ends one, it counts as over from that entry's start."""
 
     def __init__(self) -> None:
         self.by_token: dict[int | None, Going] = {}
@@ -67,7 +67,7 @@ class GoingRuns:
                 if (command.task_id, command.lease_token) == run:
                     return True
             elif isinstance(command, CompleteBatch):
-                if run in [each[:2] for each in command.results]:
+                if run in [(task_id, token) for task_id, token, _ in command.results]:
                     return True
             elif isinstance(command, Heartbeat) and command.worker_id == leased.worker_id:
                 if leased.lease_token in command.lease_tokens:

@@ -15,8 +15,8 @@ from quorate.chaos.simulation.invariants.leader_stability import Calm
 if TYPE_CHECKING:
     from quorate.chaos.simulation.hosts.node import SimulatedNode
 
-STEADY_SECONDS = 9.0  # An heir has run for at least this long.
-THIRD_TIME_SECONDS = 40.0  # Between one process's second transfer to a node and its third.
+STEADY_SECONDS = 9.0  # The target of a transfer must have run for at least this long.
+THIRD_TIME_SECONDS = 40.0  # The least pause before a third transfer to the same node.
 RETURN_SECONDS = 20.0  # A healthy node without setbacks leads after at most this long.
 
 
@@ -28,10 +28,11 @@ class PreferredLeaders:
         self._world = world
         self._calm = calm
         self._leaders = leaders  # By term.
-        self._heirs: dict[str, str | None] = {}  # Of each node's current transfer.
-        # The times of the transfers, by the leader, the number of its start, and the heir.
+        self._heirs: dict[str, str | None] = {}  # The target of each node's current transfer.
+        # The times of the transfers, by the leader, its count of starts, and the target.
         self._transfers: dict[tuple[str, int, str], list[float]] = defaultdict(list)
-        self._passed_over: dict[tuple[int, str], float] = {}  # Since when, by term and node.
+        # Since when a node has been due to lead, by the leader's term and the node's name.
+        self._passed_over: dict[tuple[int, str], float] = {}
 
     def moved(
         self, leader: SimulatedNode, nodes: Sequence[SimulatedNode]
@@ -41,9 +42,10 @@ class PreferredLeaders:
             return
         assert leader.replica is not None
         engine, now = leader.replica.engine, self._world.now
-        before, self._heirs[leader.name] = self._heirs.get(leader.name), engine.transfer_target
+        before = self._heirs.get(leader.name)
+        self._heirs[leader.name] = engine.transfer_target
         for node in nodes:
-            if node.name == engine.transfer_target != before:
+            if node.name == engine.transfer_target and node.name != before:
                 yield from self._check_transfer(leader, node)
             if not self._is_due(leader, node):
                 self._passed_over.pop((engine.term, node.name), None)
@@ -64,8 +66,9 @@ class PreferredLeaders:
         times.append(now)
 
     def _is_due(self, leader: SimulatedNode, node: SimulatedNode) -> bool:
+        """Whether *node* is preferred, healthy, and has had under two terms and transfers."""
         if self.priorities[node.name] <= self.priorities[leader.name]:
             return False
         chances = sum(name == node.name for name in self._leaders.values())
-        chances += sum(len(e) for (*_, heir), e in self._transfers.items() if heir == node.name)
+        chances += sum(len(times) for (*_, to), times in self._transfers.items() if to == node.name)
         return chances < 2 and self._calm.reaches(leader, node) and self._calm.reaches(node, leader)

@@ -32,7 +32,6 @@ from quorate.cluster.state_machine.operations.commands import (
 )
 from quorate.cluster.state_machine.operations.records import OperationKind, Operations
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
     Draining,
@@ -45,10 +44,7 @@ from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import CANCEL
 from quorate.cluster.state_machine.tasks.commands import DeleteTask, Removed, Retry
 
-WAITING = (
-    *(TaskStatus.SCHEDULED, TaskStatus.BLOCKED),
-    *(TaskStatus.PENDING, TaskStatus.RETRYING),
-)
+WAITING = (TaskStatus.SCHEDULED, TaskStatus.BLOCKED, TaskStatus.PENDING, TaskStatus.RETRYING)
 _ENDED = (TaskStatus.FAILED, TaskStatus.CANCELLED, TaskStatus.EXPIRED)
 # For each bulk operation, the statuses of the tasks that it must change.
 _CHANGED_BY = {
@@ -77,13 +73,14 @@ class _Entry(NamedTuple):
     @classmethod
     def of(cls, answered: Answered) -> _Entry:
         """Collect the changes from the commands and their replies."""
-        removals = [(each, reply) for each, reply in answered if isinstance(reply, Removed)]
+        commands = [command for command, _ in answered]
+        removals = [(command, reply) for command, reply in answered if isinstance(reply, Removed)]
         return cls(
             {reply.queue for _, reply in answered if isinstance(reply, PauseChanged)},
-            {each.worker_id for each, _ in answered if isinstance(each, Heartbeat | Register)},
-            {each.node for each, _ in answered if isinstance(each, ResumeNode)},
+            {c.worker_id for c in commands if isinstance(c, Heartbeat | Register)},
+            {command.node for command in commands if isinstance(command, ResumeNode)},
             {reply.task_id for _, reply in removals},
-            {each.task_id for each, _ in removals if isinstance(each, DeleteTask)},
+            {command.task_id for command, _ in removals if isinstance(command, DeleteTask)},
         )
 
 
@@ -107,7 +104,7 @@ class _Begun(NamedTuple):
             if wanted.is_damaged:
                 return False  # No run that uses this filter damages a body.
             is_wanted = wanted.queue in (None, queue) and wanted.status in (None, status)
-            if not task.spec.type:  # It came and went in one entry, so nothing more is known.
+            if not task.spec.type:  # One entry added and removed the task, so its spec is unknown.
                 return is_wanted and status in _CHANGED_BY[command.action]
             is_wanted &= set(wanted.meta) <= set(task.meta)
             is_wanted &= all(f'"{n}": {v},'.encode() in task.payload for n, v in wanted.arguments)
@@ -123,7 +120,7 @@ class _Begun(NamedTuple):
         return status == TaskStatus.FAILED and not task.spec.is_child
 
     def has_checked_before(self, task: _LastSeen) -> bool:
-        """Whether *task* has ended after the sender of the operation has checked its matches."""
+        """Whether *task* ended after the operation's `ended_by`, which excludes the task."""
         bound = None if isinstance(self.command, PurgeQueue) else self.command.ended_by
         return bound is not None and task.arrival > bound
 
@@ -149,7 +146,7 @@ class _LastSeen:
     has_steps: bool = False
     is_cancelling: bool = False  # Whether it has steps, and was ever asked to cancel.
     arrival: int = 0  # `State.newest_arrival` after the entry in which it last failed.
-    error: str | None = None  # With which it last failed.
+    error: str | None = None  # The error of its last failure.
 
 
 class Promises:
@@ -177,10 +174,8 @@ class Promises:
         """Record the state before the next entry is applied."""
         self._losses.before()
         nodes = {node for node, is_suspended in self._machine.worker_nodes.items() if is_suspended}
-        self._silent = {
-            worker.id: worker.node for worker in (self._workers() if nodes else ())
-            if worker.node in nodes
-        }  # fmt: skip
+        workers = self._machine.state.tables.workers.values() if nodes else ()
+        self._silent = {worker.id: worker.node for worker in workers if worker.node in nodes}
 
     def after(self, index: int, answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
         """Check the entry at *index*."""
@@ -208,13 +203,10 @@ class Promises:
     # Leases and removals.
 
     def _happened(self, event: Event, entry: _Entry) -> Iterator[Finding]:
+        is_removal = event.kind == "removed" and event.error is None
         if event.kind == "leased":
             yield from self._leased(event, entry)
-        elif (
-            event.kind == "removed"
-            and event.error is None
-            and not self._may_be_removed(event, entry)
-        ):
+        elif is_removal and not self._may_be_removed(event, entry):
             where = self._places.get(event.task_id or "")
             yield "only selected or expired tasks are removed", f"{event.task_id}, {where}"
 
@@ -301,7 +293,7 @@ class Promises:
             if known is not None and known.is_cancelled:
                 continue
             if known is not None and known.is_cut_short and self._machine.state.disk.quotas:
-                continue  # Archived tasks are retried only while there is room.
+                continue  # Archived tasks are retried only while there is disk space.
             if known is not None and known.digest and known.skipped < self._running(begun):
                 yield SKIPS, f"{id_} has counted {known.skipped} of {self._running(begun)}"
             spares_children = known is None or known.skipped > 0 or known.unfinished > 0
@@ -324,6 +316,3 @@ class Promises:
             for task_id, place in self._places.items()
             if place.status == TaskStatus.PROCESSING and not self._descendants.is_child(task_id)
         )
-
-    def _workers(self) -> Iterator[Worker]:
-        yield from self._machine.state.tables.workers.values()

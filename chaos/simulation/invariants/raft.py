@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Mapping
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from quorate.chaos.checkers.evidence import Entry
 from quorate.chaos.simulation.hosts.clock import World
@@ -35,12 +35,18 @@ from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.memory import disk_quota
 from quorate.cluster.state_machine.operations.records import Operations
 
+# The positions in a log entry, which is a tuple.
+_COMMAND: Final = 0
+_INDEX: Final = 1
+_TERM: Final = 2
+
 
 class _Seen(NamedTuple):
     """The state of a node after its last tick."""
 
     engine: Engine
-    end: tuple[int, int]  # The index and term of its last entry.
+    last_index: int
+    last_term: int
     committed: int  # The leader's commit index; 0 on other nodes.
 
 
@@ -61,15 +67,18 @@ class Outvoting:
         _, last_index, last_term = engine.log[-1]
         commit = engine.commit_index if engine.is_leader else 0
         before = self._seen.get(name)
-        self._seen[name] = _Seen(engine, (last_index, last_term), commit)
+        self._seen[name] = _Seen(engine, last_index, last_term, commit)
         if before is None:
             return None
-        if engine is not before.engine or _term_at(engine.log, before.end[0]) != before.end[1]:
+        if (
+            engine is not before.engine
+            or _term_at(engine.log, before.last_index) != before.last_term
+        ):
             return self._undone(*applied)
         term = _term_at(engine.log, commit)
         if commit > before.committed and term is not None:
             # Figure 8 needs rare timing to lose such an entry, so do not wait for that.
-            if self.is_strict and before.committed and before.end[1] == engine.term != term:
+            if self.is_strict and before.committed and before.last_term == engine.term != term:
                 what = f"{name} counted replicas of entry {commit}, of the earlier term {term}"
                 return "; ".join(filter(None, (what, self._undone(commit, term))))
             return self._undone(commit, term)
@@ -84,13 +93,13 @@ class Outvoting:
 
 
 def _lacks(log: Log, index: int, term: int) -> bool:
-    return index >= log[0][1] and _term_at(log, index) != term
+    return index >= log[0][_INDEX] and _term_at(log, index) != term
 
 
 def _term_at(log: Log, index: int) -> int | None:
     """The term of the entry at *index*; None if the log does not contain it."""
-    first = log[0][1]
-    return log[index - first][2] if first <= index <= log[-1][1] else None
+    first = log[0][_INDEX]
+    return log[index - first][_TERM] if first <= index <= log[-1][_INDEX] else None
 
 
 def _can_win(candidate: Engine, engines: Mapping[str, Engine]) -> bool:
@@ -142,7 +151,7 @@ class Judge:
 
     def __init__(self, world: World, network: Network) -> None:
         self.violations: list[Violation] = []
-        self.ledger: dict[int, Applied] = {}
+        self.ledger: dict[int, Applied] = {}  # The merged log: all applied entries, by index.
         self.leaders: dict[int, str] = {}  # By term.
         self.members = Members()
         # How often each notable event, such as a leadership transfer, occurred.
@@ -154,7 +163,7 @@ class Judge:
         self.excuses: dict[str, str] = {}
         self.corrupted = agreement.Corrupted()
         self.nodes: list[SimulatedNode] = []
-        self.tell: Callable[[str], None] = _discard  # Writes a line to the event log.
+        self.tell: Callable[[str], None] = lambda _line: None  # Writes to the run's event log.
         self._world = world
         self._newest = 0  # The highest log index in `self.ledger`.
         self.outvoting = Outvoting()
@@ -218,7 +227,9 @@ class Judge:
     def _check_leases(self, node: SimulatedNode, index: int) -> None:
         """Report a reused token now, because it soon breaks invariants that hide the cause."""
         events = node.replica.machine.state.ring.of_entry(index) if node.replica else ()
-        for event in (each for each in events if each.kind == "leased"):
+        for event in events:
+            if event.kind != "leased":
+                continue
             if event.lease_token in self._leased_at:
                 indexes = [self._leased_at[event.lease_token], index]
                 what = f"lease {event.lease_token} was granted twice, in entries {indexes}"
@@ -239,7 +250,7 @@ class Judge:
         error = node.replica.upkeep_failures.newest if node.replica else None
         if error is not None and not isinstance(error, InjectedError):
             self.broken("upkeep raises no error", f"{node.name}: {error.__cause__ or error!r}")
-        last = engine.log[-1][1]
+        last = engine.log[-1][_INDEX]
         if engine.commit_index > last:
             self.broken(
                 "the commit index is within the log",
@@ -322,12 +333,12 @@ class Judge:
         leader need not have entries that were committed in a later term (Raft, §5.4.3).
         """
         log = engine.log
-        first = log[0][1]
-        last = log[-1][1]
+        first = log[0][_INDEX]
+        last = log[-1][_INDEX]
         for index, applied in self.ledger.items():
             if self._committed_in[index] >= engine.term:
                 continue
-            if index >= first and (index > last or log[index - first][2] != applied.term):
+            if index >= first and (index > last or log[index - first][_TERM] != applied.term):
                 return index
         return None
 
@@ -425,23 +436,21 @@ def parting(engine: Engine, other: Engine) -> int | None:
     Two logs must match up to the last index at which their entries have the same term.
     """
     mine, theirs = engine.log, other.log
-    first = max(mine[0][1], theirs[0][1])
-    last = min(mine[-1][1], theirs[-1][1])
-    while last >= first and mine[last - mine[0][1]][2] != theirs[last - theirs[0][1]][2]:
+    my_start, their_start = mine[0][_INDEX], theirs[0][_INDEX]
+    first = max(my_start, their_start)
+    last = min(mine[-1][_INDEX], theirs[-1][_INDEX])
+    while last >= first and mine[last - my_start][_TERM] != theirs[last - their_start][_TERM]:
         last -= 1
     if last < first:
         return None
     # Skip the first entry. After a snapshot, it is a placeholder that has a term but no command.
-    head = mine[first + 1 - mine[0][1] : last + 1 - mine[0][1]]
-    same = theirs[first + 1 - theirs[0][1] : last + 1 - theirs[0][1]]
-    if head == same:
+    my_entries = mine[first + 1 - my_start : last + 1 - my_start]
+    their_entries = theirs[first + 1 - their_start : last + 1 - their_start]
+    if my_entries == their_entries:
         return None
     # Skip commands that were evicted from memory. They have already been applied, and applied
     # entries are compared separately.
-    pairs = zip(head, same, strict=True)
-    different = (a for a, b in pairs if a != b and (a[2] != b[2] or EVICTED not in (a[0], b[0])))
-    return next((entry[1] for entry in different), None)
-
-
-def _discard(_sentence: str) -> None:
-    """Discard the line."""
+    for a, b in zip(my_entries, their_entries, strict=True):
+        if a != b and (a[_TERM] != b[_TERM] or EVICTED not in (a[_COMMAND], b[_COMMAND])):
+            return a[_INDEX]
+    return None

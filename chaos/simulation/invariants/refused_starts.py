@@ -14,7 +14,7 @@ from quorate.cluster.state_machine.tasks.commands import Accepted, Fail
 
 
 class RefusalPromises:
-    """Compares the counts before and after each entry."""
+    """Compares the statistics of refused starts before and after each entry."""
 
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine
@@ -23,8 +23,8 @@ class RefusalPromises:
 
     def after(self, answered: Answered, _events: Sequence[Event]) -> Iterator[Finding]:
         """Check an entry that was just applied."""
-        accepted = (each for each, reply in answered if _is_new(reply))
-        refused = sum(isinstance(each, Fail) and not each.started for each in accepted)
+        accepted = (command for command, reply in answered if _is_new(reply))
+        refused = sum(isinstance(command, Fail) and not command.started for command in accepted)
         before, self._counted = self._counted, self._total()
         former, self._version = self._version, self._machine.version
         expected = refused if former >= REFUSED_STARTS_FROM else 0

@@ -17,12 +17,12 @@ if TYPE_CHECKING:
 
 SLOW_SECONDS = 0.1
 SLOWER_FACTOR = 10  # A leader must give way if it is this much slower than a majority.
-# It may first spend this many writes, and this long in writes, to find that out.
+# The leader may need this many writes, or this much time in writes, to notice that it is slow.
 WRITES_MAX = 5
 SECONDS_MAX = 5.0
 # A transfer to fast members that have the whole log takes at most this share of one slow write.
 TRANSFER_SHARE_MAX = 0.75
-TIMED_WRITE_SECONDS = 0.25  # With faster writes, ticks are too rare to check that.
+TIMED_WRITE_SECONDS = 0.25  # With faster writes, ticks are too rare to time a transfer.
 TICK_SECONDS_MAX = 0.05  # A longer time between two ticks means that the process was frozen.
 
 
@@ -34,7 +34,7 @@ class _Leadership:
     transfers: int  # The node's count of transfers because of its disk.
     durable_index: int = 0
     sync_seconds: float = 0.0  # The least time that the node's last write took.
-    slow_writes: int = 0  # Such writes in a row while a healthy majority was much faster.
+    slow_writes: int = 0  # Its slow writes in a row, while a healthy majority was much faster.
     was_slower: bool = False  # Whether a majority's disks were faster at any time.
     ticked_at: float = 0.0
     is_transferring: bool = False  # Whether a transfer because of the disk is in progress.
@@ -75,9 +75,8 @@ class SlowLeaders:
             return
         known.durable_index = engine.log.durable_index
         is_outpaced = low >= SLOW_SECONDS and self._count_fast(leader, others) >= needed
-        known.slow_writes = (
-            known.slow_writes + 1 if is_outpaced and low == known.sync_seconds else 0
-        )
+        is_still_slow = is_outpaced and low == known.sync_seconds
+        known.slow_writes = known.slow_writes + 1 if is_still_slow else 0
         known.sync_seconds = low
         if known.slow_writes > max(WRITES_MAX, SECONDS_MAX / low):
             yield (
@@ -92,7 +91,8 @@ class SlowLeaders:
         assert leader.replica is not None
         engine, low = leader.replica.engine, leader.host.disk.sync_seconds[0]
         now = self._world.now
-        seconds, known.ticked_at = min(now - known.ticked_at, TICK_SECONDS_MAX), now
+        seconds = min(now - known.ticked_at, TICK_SECONDS_MAX)
+        known.ticked_at = now
         known.is_transferring &= not engine.is_serving
         is_unhindered = (
             known.is_transferring

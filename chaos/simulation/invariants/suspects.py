@@ -1,5 +1,9 @@
 """Checks the rules for tasks that lose their workers, from version 4 of the state machine.
 
+A *loss* is a worker that was lost while it ran the task. After repeated losses the task is a
+*suspect*, and each further loss halves the number of suspects that may share its worker. In the
+end the task is *on trial*: it runs alone at first, on a worker that is reserved for it.
+
 The checker counts losses from the events of the log. No event says which tasks are on trial or
 which workers are reserved, so it reads these two facts from the state machine.
 """
@@ -25,6 +29,8 @@ from quorate.cluster.state_machine.workflows.commands import AddSteps
 HALVING_FROM = 4
 MINUTE_MS = 60_000
 CRASHES_MAX = 3
+SUSPECTED_FROM = 2  # The count of losses that makes a task a suspect.
+SUSPECTED_IN_PROCESSES_FROM = 5  # The same, if the worker runs its handlers in child processes.
 _LOST = "worker lost"
 _BLAMED = "the worker was lost"
 # After these errors, a task's losses are still in a row: no worker has reported on it.
@@ -36,7 +42,7 @@ class _Losses:
     """The workers that one task has lost in a row."""
 
     count: int = 0
-    alone: int = 0  # Those that had no other task.
+    alone: int = 0  # The lost workers that had no other task.
     unexplained: int = 0  # Those lost during its trial, beside tasks that have lost none since.
     suspects_max: float = inf  # An upper bound of how many suspects may share its worker.
     beside: str | None = None  # The task on trial that was on its last lost worker.
@@ -57,7 +63,7 @@ class Suspicions:
         self._workers: dict[str, Register] = {}
         # For each worker, when it last got a task, or else when it joined.
         self._served_ms: dict[str, int] = {}
-        self._slots: dict[str, int | str] = {}  # By task. The items of a batch have the same.
+        self._slots: dict[str, int | str] = {}  # By task. The tasks of a batch share a slot.
         self._on_trial: set[str] = set()  # The tasks that ran on trial before this entry.
         self.stopping: set[str] = set()  # The workers that were told to stop.
         self._returned: list[str] = []  # The tasks of the workers that this entry has lost.
@@ -111,7 +117,7 @@ class Suspicions:
         returned, self._returned = self._returned, []
         for task_id in returned:
             task = self._machine.state.task(task_id)
-            run = (task and task.run) or TaskRun()
+            run = task.run if task and task.run else TaskRun()
             losses = self._losses[task_id]
             if run.is_suspect and run.suspects_max < SLOTS_MAX and not losses.is_suspected:
                 yield (
@@ -170,11 +176,11 @@ class Suspicions:
                 self._losses[losses.beside].unexplained = 0
             losses.beside = None
         if session.has_child_processes:
-            running = [task for task in running if self._losses[task].count >= 5]
+            running = [t for t in running if self._losses[t].count >= SUSPECTED_IN_PROCESSES_FROM]
         for task in running:
             losses = self._losses[task]
             losses.alone += len(held) == 1
-            if losses.count >= 2:
+            if losses.count >= SUSPECTED_FROM:
                 losses.is_suspected = True
                 losses.suspects_max = ceil(min(losses.suspects_max, len(running)) / 2)
             if task in self._on_trial and len(held) > 1:

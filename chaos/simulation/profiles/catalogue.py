@@ -8,7 +8,7 @@ from quorate.chaos.simulation.workloads.catalogue import WORKLOADS
 PROFILES = core.PROFILES | {
     name: profile for each in WORKLOADS for name, profile in each.profiles.items()
 }
-# Seeds below `plan.ALL_FEATURES_FROM` draw from these. One more would change their runs.
+# Seeds below `plan.ALL_FEATURES_FROM` draw from these profiles. Adding one changes their runs.
 DRAWN = (
     "alone", "begun-anew", "bit-rot", "corrected-clocks", "deadly-tasks", "distant-follower",
     "estranged", "estranged-heirs", "figure-eight", "late-damage", "late-words", "late-workers",

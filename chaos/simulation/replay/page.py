@@ -17,7 +17,7 @@ from quorate.chaos.simulation.replay.recording import Detail, Recording, Step
 from quorate.chaos.simulation.replay.views import entries
 from quorate.chaos.simulation.runner import Report
 
-# Why the promises matter whose names do not say so.
+# Explanations for the rules whose names do not say why they matter.
 MEANINGS = {
     "committed entries are never lost": (
         "Clients rely on a committed entry, so every future leader must have it. The run stops as"

@@ -65,13 +65,14 @@ class Recording:
     def __init__(self, simulation: Simulation) -> None:
         self.steps: list[Step] = []
         self.messages: list[Sent] = []
-        self.views: dict[str, View] = {}  # The newest.
+        self.views: dict[str, View] = {}  # The latest state of each node.
         self._simulation = simulation
-        self._open: Step | None = None
-        self._packed: tuple[bytes, list[Message]] | None = None
+        self._open: Step | None = None  # The step in progress.
+        self._packed: tuple[bytes, list[Message]] | None = None  # The latest unsent Raft frame.
         self._under_way: defaultdict[End, list[int]] = defaultdict(list)  # By the receiving end.
         self._is_over = False
-        self._told, simulation.judge.tell = simulation.judge.tell, self._tell
+        self._told = simulation.judge.tell
+        simulation.judge.tell = self._tell
 
     def run(self) -> Report:
         """Run the simulation. The last step is its first violation, or else its end."""
@@ -190,4 +191,5 @@ class Recording:
 
 
 def _said(content: list[Message]) -> tuple[int, str]:
+    """The sender's term, and the messages of a frame in words."""
     return content[-1]["from_term"], " ".join(dict.fromkeys(map(message_in_words, content)))

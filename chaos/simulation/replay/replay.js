@@ -2,7 +2,7 @@
 
 const byId = (id) => document.getElementById(id);
 const { nodes, marked, steps, messages } = JSON.parse(byId("run").textContent);
-const LISTED_AROUND = 300; // So many steps before and after the current one are in the list.
+const LISTED_AROUND = 300; // This many steps before and after the current one are in the list.
 const LISTED_PER_LINK = 2;
 
 // A step has only the nodes that have changed.
@@ -24,24 +24,25 @@ function shape(name, attributes, ...children) {
 	return element;
 }
 
-/** The indexes at which something begins or ends. `null` stands for those between them. */
+/** The log indexes that get a column: marks and boundaries. `null` stands for omitted indexes. */
 function columns(views) {
-	const wanted = new Set(marked.flatMap((index) => [index - 1, index, index + 1]));
+	const boundaries = new Set(marked.flatMap((index) => [index - 1, index, index + 1]));
 	let end = 0;
 	for (const view of Object.values(views)) {
-		wanted.add(view.commit_index).add(view.durable_index);
+		boundaries.add(view.commit_index).add(view.durable_index);
 		for (const [first, last] of view.log) {
-			wanted.add(first).add(last);
+			boundaries.add(first).add(last);
 			end = Math.max(end, last);
 		}
 	}
-	const shown = [];
+	const indexes = [];
 	for (let index = 1; index <= Math.max(end, ...marked); index++) {
-		const isBetween = wanted.has(index - 1) && wanted.has(index + 1);
-		if (wanted.has(index) || isBetween || (index > end - 4 && index <= end)) shown.push(index);
-		else if (shown.at(-1) !== null) shown.push(null);
+		const isBetween = boundaries.has(index - 1) && boundaries.has(index + 1);
+		const isRecent = index > end - 4 && index <= end;
+		if (boundaries.has(index) || isBetween || isRecent) indexes.push(index);
+		else if (indexes.at(-1) !== null) indexes.push(null);
 	}
-	return shown;
+	return indexes;
 }
 
 function entry(view, index) {
@@ -91,11 +92,11 @@ function quoted(message, now) {
 }
 
 function sentences(step) {
-	const told = step.lines.map((line) =>
+	const lines = step.lines.map((line) =>
 		make("p", line.match(/^(fault|repair|BROKEN)\b/)?.[0].toLowerCase() ?? "", line),
 	);
 	const arrived = messages[step.message];
-	return arrived ? [make("p", "quiet", quoted(arrived, step.at)), ...told] : told;
+	return arrived ? [make("p", "quiet", quoted(arrived, step.at)), ...lines] : lines;
 }
 
 function place(name) {
@@ -106,7 +107,7 @@ function place(name) {
 /** One direction between two nodes: its drawing, and its lines for the list of messages. */
 function link(source, target, step, underWay) {
 	const isCut = step.cuts.some((pair) => pair[0] === source && pair[1] === target);
-	const sent = underWay.filter((each) => each.source === source && each.target === target);
+	const sent = underWay.filter((frame) => frame.source === source && frame.target === target);
 	const [[x, y], [toX, toY]] = [place(source), place(target)];
 	const length = Math.hypot(toX - x, toY - y);
 	const degrees = (Math.atan2(toY - y, toX - x) * 180) / Math.PI;
@@ -118,7 +119,7 @@ function link(source, target, step, underWay) {
 	);
 	const listed = sent
 		.slice(0, LISTED_PER_LINK)
-		.map((each) => make("li", "", quoted(each, step.at)));
+		.map((frame) => make("li", "", quoted(frame, step.at)));
 	const more = sent.length - listed.length;
 	if (more) listed.push(make("li", "quiet", `and ${more} more on this link`));
 	if (isCut && sent.length)
@@ -143,9 +144,9 @@ function showNetwork(step) {
 			shape("text", { y: 10 }, role),
 		),
 	);
-	byId("network").replaceChildren(...links.map((each) => each.drawn), ...circles);
+	byId("network").replaceChildren(...links.map(({ drawn }) => drawn), ...circles);
 	const none = underWay.length ? [] : [make("li", "quiet", "No message is under way.")];
-	byId("messages").replaceChildren(...none, ...links.flatMap((each) => each.listed));
+	byId("messages").replaceChildren(...none, ...links.flatMap(({ listed }) => listed));
 }
 
 /** The numbers of the steps that have the chosen detail. */

@@ -59,13 +59,16 @@ def view_of(node: SimulatedNode, before: View) -> View:
         return before._replace(role=DOWN, is_frozen=False)
     log, runs = engine.log, before.log
     ends = (runs[0][0], runs[-1][1]) if runs else None
-    if ends != (log.first_index, log.last_index) or any(
-        not log.term_at(first) == log.term_at(last) == term for first, last, term in runs
-    ):
-        groups = (list(group) for _, group in groupby(log[:], itemgetter(2)))
-        runs = tuple((group[0][1], group[-1][1], group[0][2]) for group in groups)
+    is_unchanged = ends == (log.first_index, log.last_index) and all(
+        log.term_at(first) == log.term_at(last) == term for first, last, term in runs
+    )
+    if not is_unchanged:
+        # Log entries are tuples of command, index and term. Each run has the entries of one term.
+        groups = ((term, list(group)) for term, group in groupby(log[:], itemgetter(2)))
+        runs = tuple((group[0][1], group[-1][1], term) for term, group in groups)
+    other_role = "candidate" if engine.is_candidate else "follower"
     return View(
-        "leader" if engine.is_leader else "candidate" if engine.is_candidate else "follower",
+        "leader" if engine.is_leader else other_role,
         engine.term,
         log.getVotedForNodeId(),
         runs,
@@ -103,7 +106,7 @@ def _election_changes(before: View, after: View) -> Iterator[str]:
         yield f"votes for {after.voted_for} in term {after.term}. {own}"
     elif after.term != before.term:
         yield term_change(before.term, after.term)
-    if after.role == "leader" != before.role:
+    if after.role == "leader" and before.role != "leader":
         yield "wins the election"
 
 
