@@ -207,22 +207,18 @@ async def _group_errors(
 
 
 async def _serialize_group(
-    group: _Group, period: _Period, sort: str, listed_max: int
+    group: _Group, period: _Period, sort: str, limit: int
 ) -> types.ErrorGroup:
     variants = group.variants
-    totals = await _figures(list(variants.values()), period, listed_max)
+    totals = await _figures(list(variants.values()), period, limit)
     rows: list[types.ErrorVariant] = []
-    for name in nlargest(listed_max, variants, key=lambda name: getattr(variants[name], sort)):
-        figures = (
-            totals if len(variants) == 1 else await _figures([variants[name]], period, listed_max)
-        )
+    for name in nlargest(limit, variants, key=lambda name: getattr(variants[name], sort)):
+        figures = totals if len(variants) == 1 else await _figures([variants[name]], period, limit)
         rows.append({"error_variant": name, **figures})
     return {"error_group": group.name, **totals, "variant_count": len(variants), "variants": rows}
 
 
-async def _figures(
-    variants: list[_Variant], period: _Period, listed_max: int
-) -> types.ErrorFigures:
+async def _figures(variants: list[_Variant], period: _Period, limit: int) -> types.ErrorFigures:
     await time_slices.next_step()
     times = sorted(chain.from_iterable(variant.times for variant in variants))
     by_type = await _count_names(variant.types for variant in variants)
@@ -236,13 +232,9 @@ async def _figures(
         "last_error": error,
         "queues": sorted(set().union(*[variant.queues for variant in variants])),
         "type_count": len(by_type),
-        "types": [
-            {"name": name, "count": count} for name, count in by_type.most_common(listed_max)
-        ],
+        "types": [{"name": name, "count": count} for name, count in by_type.most_common(limit)],
         "tenant_count": len(by_tenant),
-        "tenants": [
-            {"name": name, "count": count} for name, count in by_tenant.most_common(listed_max)
-        ],
+        "tenants": [{"name": name, "count": count} for name, count in by_tenant.most_common(limit)],
         "steps": period.histogram(times),
     }
 
