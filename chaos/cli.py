@@ -20,7 +20,7 @@ import click
 from quorate.chaos.commands import heal_runs, list_experiments, run_experiment, writable_path
 from quorate.chaos.exercises.commands import grade, hand_out
 from quorate.chaos.simulation.bugs.catalogue import bugs, plant
-from quorate.chaos.simulation.campaign import Tally, Terms, reports, seeds_until_caught
+from quorate.chaos.simulation.campaign import RunSettings, Tally, reports, seeds_until_caught
 from quorate.chaos.simulation.campaign import shrink as smaller
 from quorate.chaos.simulation.faults.crash_points import CRASH
 from quorate.chaos.simulation.faults.wording import in_words
@@ -113,7 +113,7 @@ def simulate_seeds(
     if (seeds is None) == (minutes is None) and not is_search:
         raise click.UsageError("give either --seeds N or --minutes M")
     _check_bug(bug)
-    terms = Terms(nodes, profile, bug)
+    terms = RunSettings(nodes, profile, bug)
     began = time.monotonic()
     until = float("inf") if minutes is None else began + minutes * 60
     tally = Tally()
@@ -134,7 +134,7 @@ def simulate_seeds(
     return 0 if tally.held and bug is None else INCONCLUSIVE
 
 
-def _print_summary(tally: Tally, terms: Terms, wall_seconds: float, *, as_json: bool) -> None:
+def _print_summary(tally: Tally, terms: RunSettings, wall_seconds: float, *, as_json: bool) -> None:
     summary = tally.as_json(wall_seconds=wall_seconds)
     if as_json:
         echo(json.dumps(summary))
@@ -151,7 +151,7 @@ def _print_summary(tally: Tally, terms: Terms, wall_seconds: float, *, as_json: 
             verdict, **summary
         )
     )
-    echo_text(_format_effects(tally.happened))
+    echo_text(_format_effects(tally.counters))
 
 
 @chaos.command("bugs", short_help="Count how many seeds it takes to find each planted bug.")
@@ -208,7 +208,7 @@ def replay(
 ) -> int:
     """Simulate one seed again and print what happens."""
     _check_bug(bug)
-    terms = Terms(nodes, profile, bug)
+    terms = RunSettings(nodes, profile, bug)
     plan = _load_plan(seed, terms, plan_file)
     for option, file in (("--html", html), ("--svg", svg)):
         if file is not None:
@@ -262,7 +262,7 @@ def shrink(
     in a file that `replay --plan` reads.
     """
     _check_bug(bug)
-    terms = Terms(nodes, profile, bug)
+    terms = RunSettings(nodes, profile, bug)
     plan = _load_plan(seed, terms, plan_file)
     target = writable_path(out, default=f"seed-{seed}.json", option="--out")
     first = simulate(plan, bug=bug)
@@ -287,7 +287,7 @@ def shrink(
     echo(f"reduced {len(plan.faults)} faults to {len(shrunk.faults)}; still broken: {rule}")
     for fault in shrunk.faults:
         echo(f"  {fault.at:.3f} s {in_words(fault, leader='the leader')}")
-    echo(f"  {_format_command('replay', seed, Terms(bug=bug))} --plan {target}")
+    echo(f"  {_format_command('replay', seed, RunSettings(bug=bug))} --plan {target}")
     return BROKEN
 
 
@@ -295,7 +295,7 @@ def _save(plan: Plan, file: Path) -> None:
     file.write_text(json.dumps(plan.as_json()) + "\n")
 
 
-def _load_plan(seed: int, terms: Terms, plan_file: BinaryIO | None) -> Plan:
+def _load_plan(seed: int, terms: RunSettings, plan_file: BinaryIO | None) -> Plan:
     if plan_file is None:
         return terms.plan(seed)
     try:
@@ -334,7 +334,7 @@ def _format_effects(effects: Counter[str]) -> str:
     return ", ".join(counts)
 
 
-def _print_report(report: Report, terms: Terms) -> None:
+def _print_report(report: Report, terms: RunSettings) -> None:
     echo(f"seed {report.plan.seed}: {_format_verdict(report, terms)}")
     if report.verdict is Verdict.HELD:
         return
@@ -344,16 +344,16 @@ def _print_report(report: Report, terms: Terms) -> None:
         echo(f"  {_format_command(verb, report.plan.seed, terms)}")
 
 
-def _format_command(verb: str, seed: int, terms: Terms) -> str:
+def _format_command(verb: str, seed: int, terms: RunSettings) -> str:
     options = [f"--{name} {value}" for name, value in terms._asdict().items() if value is not None]
     return " ".join([f"quorate chaos {verb} {seed}", *options])
 
 
-def _format_verdict(report: Report, terms: Terms) -> str:
+def _format_verdict(report: Report, terms: RunSettings) -> str:
     is_missed = report.verdict is Verdict.HELD and terms.bug is not None
     return "the planted bug has not shown" if is_missed else report.verdict
 
 
-def _exit_status(report: Report, terms: Terms) -> int:
+def _exit_status(report: Report, terms: RunSettings) -> int:
     held = 0 if terms.bug is None else INCONCLUSIVE
     return {Verdict.HELD: held, Verdict.BROKEN: BROKEN}.get(report.verdict, INCONCLUSIVE)

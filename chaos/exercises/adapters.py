@@ -78,7 +78,9 @@ def impose_appends(stack: ExitStack, ask: AskStudent, judge: Judge) -> None:
 
 def impose_commits(stack: ExitStack, ask: AskStudent, judge: Judge) -> None:
     """Let the student decide which entries a leader commits."""
-    judge.outvoting.is_strict = False  # An entry on all nodes is safe in any term (Raft, §5.4.2).
+    judge.commit_safety.is_strict = (
+        False  # An entry on all nodes is safe in any term (Raft, §5.4.2).
+    )
 
     def tick(original: Any, engine: Engine, seconds: float) -> None:
         if not engine.is_leader:

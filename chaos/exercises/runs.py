@@ -44,8 +44,8 @@ _GENERATORS = (
     generators.halve,
     generators.one_way,
     generators.slow_link,
-    sequences.usurp,
-    sequences.strand,
+    sequences.depose_unnoticed,
+    sequences.strand_leader,
 )
 RECOVERY_SECONDS = 4.0  # How long a scripted run continues after its last fault.
 CATCH_UP_SECONDS = 3.0  # How long a node may then take to commit what it has missed.

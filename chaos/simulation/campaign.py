@@ -26,24 +26,24 @@ AFTER_SECONDS = 0.5  # How long a shortened plan runs after its last fault.
 
 def shrink(plan: Plan, fails: Callable[[Plan], bool], *, tries: int = 200) -> Plan:
     """Return a smaller plan for which *fails* is still true. Call *fails* at most *tries* times."""
-    left = tries
+    tries_left = tries
 
     def still_fails(candidate: Plan) -> bool:
-        nonlocal left
-        left -= 1
+        nonlocal tries_left
+        tries_left -= 1
         return fails(candidate)
 
     parts = 2
-    while plan.faults and left > 0 and parts <= 2 * len(plan.faults):
+    while plan.faults and tries_left > 0 and parts <= 2 * len(plan.faults):
         for candidate in _without_a_part(plan, parts):
-            if left > 0 and still_fails(candidate):
+            if tries_left > 0 and still_fails(candidate):
                 plan, parts = candidate, max(parts - 1, 2)
                 break
         else:
             parts *= 2
-    for candidate_of in _SIMPLER:
-        candidate = candidate_of(plan)
-        if left > 0 and candidate != plan and still_fails(candidate):
+    for simplify in _SIMPLIFICATIONS:
+        candidate = simplify(plan)
+        if tries_left > 0 and candidate != plan and still_fails(candidate):
             plan = candidate
     return plan
 
@@ -55,25 +55,25 @@ def _without_a_part(plan: Plan, parts: int) -> Iterator[Plan]:
         yield replace(plan, faults=faults[:start] + faults[start + size :])
 
 
-def _shorter(plan: Plan) -> Plan:
+def _cut_end(plan: Plan) -> Plan:
     last = max(fault.at for fault in plan.faults) if plan.faults else 0.0
     return replace(plan, seconds=min(plan.seconds, last + AFTER_SECONDS))
 
 
-def _earlier(plan: Plan) -> Plan:
+def _close_gaps(plan: Plan) -> Plan:
     """Shorten the periods without faults."""
     faults: list[Fault] = []
-    gained = last = 0.0
+    saved = last = 0.0
     for fault in plan.faults:
-        gained += max(0.0, fault.at - last - 2.0)
+        saved += max(0.0, fault.at - last - 2.0)
         last = fault.at
-        faults.append(fault._replace(at=fault.at - gained))
-    return replace(plan, faults=tuple(faults), seconds=plan.seconds - gained)
+        faults.append(fault._replace(at=fault.at - saved))
+    return replace(plan, faults=tuple(faults), seconds=plan.seconds - saved)
 
 
-_SIMPLER: tuple[Callable[[Plan], Plan], ...] = (
-    _shorter,
-    _earlier,
+_SIMPLIFICATIONS: tuple[Callable[[Plan], Plan], ...] = (
+    _cut_end,
+    _close_gaps,
     lambda plan: replace(plan, readers=0),
     lambda plan: replace(plan, workers=0),
     lambda plan: replace(plan, workflow_users=0, step_workers=0),
@@ -87,10 +87,10 @@ _SIMPLER: tuple[Callable[[Plan], Plan], ...] = (
 
 # Replace each process after this many seeds. Otherwise heap fragmentation makes its memory grow by
 # half a gigabyte an hour.
-SEEDS_A_PROCESS = 100
+SEEDS_PER_PROCESS = 100
 
 
-class Terms(NamedTuple):
+class RunSettings(NamedTuple):
     """Settings that all runs of a campaign share.
 
     If `nodes` or `profile` is None, each run chooses a random value from its seed. But if `bug`
@@ -121,7 +121,7 @@ class Tally:
     terms: int = 0
     acknowledged: int = 0
     # How often each notable event, such as a snapshot transfer, occurred.
-    happened: Counter[str] = field(default_factory=Counter)
+    counters: Counter[str] = field(default_factory=Counter)
 
     def add(self, report: Report) -> None:
         """Add the report of one seed."""
@@ -131,7 +131,7 @@ class Tally:
         self.entries += report.entries
         self.terms += report.terms
         self.acknowledged += report.attempts.get("ok", 0)
-        self.happened.update(report.happened)
+        self.counters.update(report.counters)
         if report.verdict is Verdict.HELD:
             self.held += 1
         elif report.verdict is Verdict.BROKEN:
@@ -153,44 +153,44 @@ class Tally:
             "entries": self.entries,
             "terms": self.terms,
             "acknowledged": self.acknowledged,
-            "happened": dict(sorted(self.happened.items())),
+            "happened": dict(sorted(self.counters.items())),
         }
 
 
 def reports(
     first_seed: int,
     seeds: int | None,
-    terms: Terms,
+    settings: RunSettings,
     *,
     jobs: int,
     is_time_up: Callable[[], bool],
 ) -> Iterator[Report]:
     """Run consecutive seeds, *jobs* at a time, and yield their reports in seed order."""
     numbers = count(first_seed) if seeds is None else range(first_seed, first_seed + seeds)
-    if jobs == 1 and seeds is not None and seeds <= SEEDS_A_PROCESS:
+    if jobs == 1 and seeds is not None and seeds <= SEEDS_PER_PROCESS:
         for seed in numbers:
             if is_time_up():
                 return
-            yield _run(seed, terms)
+            yield _run(seed, settings)
         return
     # Spawned, not forked: a forked process would share the parent's open files.
     context = multiprocessing.get_context("spawn")
     ignore_ctrl_c = (signal.SIGINT, signal.SIG_IGN)  # This process reports it, and ends the others.
-    with context.Pool(jobs, signal.signal, ignore_ctrl_c, SEEDS_A_PROCESS) as pool:
+    with context.Pool(jobs, signal.signal, ignore_ctrl_c, SEEDS_PER_PROCESS) as pool:
         window: list[Any] = []
         for seed in numbers:
             if is_time_up():
                 break
-            window.append(pool.apply_async(_run, (seed, terms)))
+            window.append(pool.apply_async(_run, (seed, settings)))
             if len(window) >= 2 * jobs:
                 yield window.pop(0).get()
         for waiting in window:
             yield waiting.get()
 
 
-def _run(seed: int, terms: Terms) -> Report:
+def _run(seed: int, settings: RunSettings) -> Report:
     try:
-        report = simulate(terms.plan(seed), bug=terms.bug)
+        report = simulate(settings.plan(seed), bug=settings.bug)
     except Exception as error:
         error.add_note(f"The simulation itself failed, with seed {seed}.")
         raise
@@ -210,13 +210,13 @@ def seeds_until_caught(
     If no seed detects the bug, `seeds` in the result is None. A seed that also fails without the
     bug does not count.
     """
-    terms = Terms(profile=bugs()[bug].profile, bug=bug)
-    caught: dict[str, Any] = {"bug": bug, "theme": terms.profile}
+    settings = RunSettings(profile=bugs()[bug].profile, bug=bug)
+    caught: dict[str, Any] = {"bug": bug, "theme": settings.profile}
     for number in range(seeds_max):
         seed = first_seed + number
         on_seed(seed)
-        report = _run(seed, terms)
+        report = _run(seed, settings)
         is_broken = report.verdict is Verdict.BROKEN
-        if is_broken and _run(seed, terms._replace(bug=None)).verdict is not Verdict.BROKEN:
+        if is_broken and _run(seed, settings._replace(bug=None)).verdict is not Verdict.BROKEN:
             return caught | {"seeds": number + 1, "seed": seed, "rule": report.violations[0].rule}
     return caught | {"seeds": None, "seed": None, "rule": None}

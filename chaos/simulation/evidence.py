@@ -68,10 +68,10 @@ def evidence_of(
     """
     observer, attempts = cluster.judge.observer, history.attempts
     machines = [node.replica.machine for node in cluster.nodes if node.replica is not None]
-    machine = max(machines, key=lambda each: each.applied_index, default=None)
-    rows = [row for number, each in enumerate(attempts) for row in _rows(number, each)]
+    machine = max(machines, key=lambda machine: machine.applied_index, default=None)
+    rows = [row for number, attempt in enumerate(attempts) for row in _rows(number, attempt)]
     rows += _bulk_retries(attempts, events)
-    rows += _revivals(changes)
+    rows += _reopenings(changes)
     bodies = cluster.bodies.contents() if changes or cluster.plan.block_rows else {}
     return Evidence(
         rows=rows,
@@ -80,7 +80,9 @@ def evidence_of(
         observations=observer.observations,
         faults=observer.faults,
         begun_anew=observer.begun_anew,
-        final={} if machine is None else _final(machine, bodies, rows, _purged(attempts, events)),
+        final={}
+        if machine is None
+        else _final_statuses(machine, bodies, rows, _purged(attempts, events)),
         workflows=_workflows(machine or StateMachine(), bodies, history, changes, events),
         is_drained=False,
         healed=cluster.plan.seconds,
@@ -90,38 +92,38 @@ def evidence_of(
 
 def _rows(number: int, attempt: Attempt) -> Iterator[Row]:
     """Yield one history row for each task in a request, if the checkers cover such requests."""
-    asked, value = attempt.asked, attempt.value
+    request, value = attempt.request, attempt.value
     type_ = Type.FAIL if isinstance(value, Refused) else _TYPES.get(attempt.outcome, Type.INFO)
     is_ok = type_ is Type.OK
 
-    def row(f: str, args: dict[str, Any], told: Any) -> Row:
+    def row(f: str, args: dict[str, Any], reply: Any) -> Row:
         return Row(
             *(attempt.process, f, args, f"{attempt.process}-{number}"),
-            *(attempt.invoked, attempt.returned, type_, told if is_ok else None),
+            *(attempt.invoked, attempt.returned, type_, reply if is_ok else None),
             *(attempt.node, attempt.index),
         )
 
-    if isinstance(asked, Submit):
-        for at, task in enumerate(asked.tasks):
+    if isinstance(request, Submit):
+        for at, task in enumerate(request.tasks):
             added = value.tasks[at] if is_ok else None
             reply = added and {"id": added.task_id, "duplicate": added.is_duplicate}
-            yield row("submit", _submitted(task, asked.visible), reply)
-    elif type(asked) in _VERBS:
-        args = {"id": asked.task_id}
-        if isinstance(asked, Complete | Fail | Release):
-            args |= {"lease_token": asked.lease_token, "result": _DONE}
+            yield row("submit", _submit_fields(task, request.visible), reply)
+    elif type(request) in _VERBS:
+        args = {"id": request.task_id}
+        if isinstance(request, Complete | Fail | Release):
+            args |= {"lease_token": request.lease_token, "result": _DONE}
         reply = is_ok and {"status": str(value.status), "duplicate": value.is_duplicate}
-        yield row(_VERBS[type(asked)], args, reply)
-    elif isinstance(asked, Signal):
-        args = {"id": asked.task_id, "name": asked.name, "data": asked.payload.decode()}
+        yield row(_VERBS[type(request)], args, reply)
+    elif isinstance(request, Signal):
+        args = {"id": request.task_id, "name": request.name, "data": request.payload.decode()}
         yield row("signal", args, is_ok and {"step": value.step, "duplicate": value.is_duplicate})
-    elif isinstance(asked, GetTask):
+    elif isinstance(request, GetTask):
         status = None if value is None else str(value.status)
         seen = {"status": status, "result": _DONE if status == "completed" else None}
-        yield row("task", {"id": asked.task_id, "stale": attempt.kind is RequestKind.STALE}, seen)
+        yield row("task", {"id": request.task_id, "stale": attempt.kind is RequestKind.STALE}, seen)
 
 
-def _submitted(task: NewTask, visible: tuple[str, ...] | None) -> dict[str, Any]:
+def _submit_fields(task: NewTask, visible: tuple[str, ...] | None) -> dict[str, Any]:
     """The fields of the HTTP request that would submit *task*, and the queues of its token."""
     spec = task.spec
     args = {
@@ -145,7 +147,7 @@ def _bulk_retries(attempts: Sequence[Attempt], events: Sequence[Event]) -> Itera
 
     The checkers know only requests about one task, and the reply to a bulk retry names no tasks.
     """
-    first = next((each for each in attempts if _is_bulk_retry(each.asked)), None)
+    first = next((attempt for attempt in attempts if _is_bulk_retry(attempt.request)), None)
     if first is None:
         return
     ended: dict[str, bool] = {}
@@ -158,7 +160,7 @@ def _bulk_retries(attempts: Sequence[Attempt], events: Sequence[Event]) -> Itera
         ended[event.task_id] = event.status in FINAL
 
 
-def _revivals(changes: Sequence[Change]) -> Iterator[Row]:
+def _reopenings(changes: Sequence[Change]) -> Iterator[Row]:
     """Yield a retry with an unknown outcome for each task that a descendant's retry reopened."""
     for change in changes:
         for task_id, old in change.before.items():
@@ -167,9 +169,9 @@ def _revivals(changes: Sequence[Change]) -> Iterator[Row]:
                 yield Row(tag, "retry", {"id": task_id}, tag, 0.0, FOREVER, Type.INFO)
 
 
-def _is_bulk_retry(asked: object) -> bool:
-    return isinstance(asked, RetryDead) or (
-        isinstance(asked, ActOnTasks) and asked.action is OperationKind.RETRY
+def _is_bulk_retry(request: object) -> bool:
+    return isinstance(request, RetryDead) or (
+        isinstance(request, ActOnTasks) and request.action is OperationKind.RETRY
     )
 
 
@@ -177,7 +179,7 @@ def _purged(attempts: Sequence[Attempt], events: Sequence[Event]) -> set[str | N
     """The removed tasks that a client had asked to delete, by their id or by their queue."""
     queues: set[str | None] = set()  # None stands for all queues.
     task_ids: set[str] = set()
-    for request in (attempt.asked for attempt in attempts):
+    for request in (attempt.request for attempt in attempts):
         if isinstance(request, PurgeQueue):
             queues.add(request.queue)
         elif isinstance(request, ActOnTasks) and request.action is OperationKind.DELETE:
@@ -193,7 +195,7 @@ def _purged(attempts: Sequence[Attempt], events: Sequence[Event]) -> set[str | N
     }
 
 
-def _final(
+def _final_statuses(
     machine: StateMachine,
     bodies: Mapping[Stored, bytes],
     rows: Sequence[Row],
@@ -225,9 +227,11 @@ def _workflows(
     """What clients and handlers saw of workflows, and the steps that *machine* has at the end."""
     tasks = {task.id: task for change in changes for task in change.after.values()}
     lists = [
-        _step_list(each.asked.task_id, each.index, each.value)
-        for each in history.attempts
-        if isinstance(each.value, StepPage) and each.value.after is None and not each.value.more
+        _step_list(attempt.request.task_id, attempt.index, attempt.value)
+        for attempt in history.attempts
+        if isinstance(attempt.value, StepPage)
+        and attempt.value.after is None
+        and not attempt.value.more
     ]
     parents, notify, deliveries = {}, {}, {}
     for task in tasks.values():
@@ -252,7 +256,9 @@ def _workflows(
         parents=parents,
         notify=notify,
         deliveries=deliveries,
-        recipients=[each.task_id for each in events if each.task_id and each.queue == CHAT_QUEUE],
+        recipients=[
+            event.task_id for event in events if event.task_id and event.queue == CHAT_QUEUE
+        ],
         replays={
             old.lease_token: change.after[old.id].spec.replay
             for change in changes

@@ -37,7 +37,7 @@ class Attempt:
     process: str
     kind: RequestKind
     node: str
-    asked: Any  # The command or the query.
+    request: Any  # The command or the query.
     # Identifies a write in the log, if its command has a field for the tag. Empty for a read.
     tag: str
     invoked: float
@@ -62,5 +62,5 @@ class History:
     def count(self, outcome: Outcome, *kinds: RequestKind) -> int:
         """Count the attempts with *outcome*. If *kinds* are given, count only such requests."""
         return sum(
-            each.outcome is outcome and (not kinds or each.kind in kinds) for each in self.attempts
+            row.outcome is outcome and (not kinds or row.kind in kinds) for row in self.attempts
         )

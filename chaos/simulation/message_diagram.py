@@ -122,16 +122,16 @@ def draw(
 
     Events before *since* only determine the state of each node at the start.
     """
-    shown = [mark for mark in marks if since <= mark.at <= until]
+    in_window = [mark for mark in marks if since <= mark.at <= until]
     states = dict.fromkeys(names, "runs")
     for mark in marks:
         if mark.at < since:
             states |= _changes(mark, names)
     columns = {name: LEFT + COLUMN * (at + 0.5) for at, name in enumerate(names)}
     width = LEFT + COLUMN * len(names) + RIGHT
-    known = [arrow for arrow in arrows if {arrow.source, arrow.target} <= columns.keys()]
-    legend, top = _legend(known, width, f"Messages from {since:.2f} s to {until:.2f} s")
-    lines, rows, bottom = _body(_rows(known, shown), columns, states, top + 44)
+    between_nodes = [arrow for arrow in arrows if {arrow.source, arrow.target} <= columns.keys()]
+    legend, top = _legend(between_nodes, width, f"Messages from {since:.2f} s to {until:.2f} s")
+    lines, rows, bottom = _body(_rows(between_nodes, in_window), columns, states, top + 44)
     heads = [_text(x, top + 24, name, "name") for name, x in columns.items()]
     heads += [_text(x, bottom + 24, name, "name") for name, x in columns.items()]
     size = f'viewBox="0 0 {width} {bottom + 44}" width="{width}" height="{bottom + 44}"'
@@ -246,9 +246,9 @@ def _legend(arrows: Iterable[Arrow], width: float, title: str) -> tuple[list[str
 def _changes(mark: Mark, names: Iterable[str]) -> dict[str, str]:
     """Return the event's node and its new state, if the event changes a node's state."""
     for pattern, state in _STATES.items():
-        found = pattern.fullmatch(mark.text)
-        if found and found[1] in names:
-            return {found[1]: state}
+        match = pattern.fullmatch(mark.text)
+        if match and match[1] in names:
+            return {match[1]: state}
     return {}
 
 

@@ -28,7 +28,7 @@ class Observer:
         self._ended: dict[str, float] = {}
         self._disks: dict[str, int] = {}  # How often each node's disk had been replaced.
 
-    def look(self, node: SimulatedNode, applied_index: int, state_hash: bytes) -> None:
+    def observe(self, node: SimulatedNode, applied_index: int, state_hash: bytes) -> None:
         """Record what *node*, with this applied index and hash, would report in `GET /cluster`."""
         if node.replica is None:
             return
@@ -39,14 +39,14 @@ class Observer:
         if not is_elected and 2 * node.host.disk.sync_seconds[1] >= STORE_SECONDS:
             return
         role = "leader" if engine.is_leader else "follower"
-        shown = engine.term, engine.commit_index, applied_index, state_hash.hex()
-        sight = Observation(self._world.now, node.name, role, *shown)
-        self.observations.append(sight._replace(is_only_member=is_only_member))
+        status = engine.term, engine.commit_index, applied_index, state_hash.hex()
+        observation = Observation(self._world.now, node.name, role, *status)
+        self.observations.append(observation._replace(is_only_member=is_only_member))
 
     def applied(self, node: SimulatedNode, entry: Entry, state_hash: bytes) -> None:
         """*node* applied *entry*."""
         self.logs[node.name][entry.index] = entry
-        self.look(node, entry.index, state_hash)
+        self.observe(node, entry.index, state_hash)
 
     def paused(self, node: SimulatedNode, seconds: float) -> None:
         """The process of *node* is frozen from now on."""

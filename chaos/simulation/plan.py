@@ -20,7 +20,7 @@ from quorate.chaos.simulation.faults.generators import (
 )
 from quorate.chaos.simulation.hosts.clock import Rng, seeded_rng
 from quorate.chaos.simulation.hosts.network import BYTES_PER_SECOND
-from quorate.chaos.simulation.profiles.catalogue import DRAWN, PROFILES
+from quorate.chaos.simulation.profiles.catalogue import ORIGINAL_PROFILES, PROFILES
 from quorate.chaos.simulation.workloads.catalogue import KNOBS
 from quorate.chaos.simulation.workloads.workload import LARGE_BODIES, SMALL_BLOCKS, WorkloadProfile
 from quorate.cluster.settings import BODY_CACHE_BYTES, COMPARE_SECONDS, ERASE_SECONDS, PACK_BYTES
@@ -29,7 +29,7 @@ from quorate.cluster.state_machine.packing import RANGE_BITS
 from quorate.cluster.state_machine.step_values import NEWEST_REPLAY, SECOND_REPLAY
 
 SECONDS = (8.0, 20.0)  # The range for the length of the phase in which faults are injected.
-PROFILED = 0.2  # The share of seeds that use a workload profile.
+PROFILED_SHARE = 0.2  # The share of seeds that use a workload profile.
 PROFILED_NODES_MIN = 3  # The fault sequences of profiles need this many nodes.
 # The profile name for runs without a workload profile. Such runs may use any fault generator.
 ORDINARY = "ordinary"
@@ -132,20 +132,20 @@ class Plan:
         faults = tuple(Fault(at, kind, tuple(args)) for at, kind, args in content["faults"])
         pairs = {name: tuple(content[name]) for name in ("latency", "sync_seconds")}
         pairs |= {name: tuple(content.get(name, ())) for name in ("disk_quotas", "priorities")}
-        members: dict[str, Any] = {**content, **pairs, "faults": faults}
-        knobs = {name: members.pop(name, default) for name, default in KNOBS.items()}
-        return cls(**members, knobs=knobs)
+        fields: dict[str, Any] = {**content, **pairs, "faults": faults}
+        knobs = {name: fields.pop(name, default) for name, default in KNOBS.items()}
+        return cls(**fields, knobs=knobs)
 
 
 def draw(seed: int, *, nodes: int | None = None, profile: str | None = None) -> Plan:
     """Generate the plan for *seed*. If given, *nodes* and *profile* override the random choices."""
     rng = seeded_rng(seed, "plan")
-    drawn = rng.choices((1, 3, 5), weights=(1, 7, 2))[0]
+    drawn_nodes = rng.choices((1, 3, 5), weights=(1, 7, 2))[0]
     latency_low = rng.choice((0.0001, 0.0005, 0.005))
     sync_low = rng.choice((0.0002, 0.001, 0.004))
     plan = Plan(
         seed=seed,
-        nodes=nodes or drawn,
+        nodes=nodes or drawn_nodes,
         seconds=rng.uniform(*SECONDS),
         submitters=rng.randint(1, 3),
         workers=rng.randint(0, 2),
@@ -172,8 +172,8 @@ def draw(seed: int, *, nodes: int | None = None, profile: str | None = None) -> 
     # Choose the profile with a separate random generator, so that this choice does not change the
     # plans that have no profile.
     rng = seeded_rng(seed, "theme")
-    profiles = DRAWN if seed < ALL_FEATURES_FROM else sorted(PROFILES)
-    drawn_profile = rng.choice(profiles) if rng.random() < PROFILED else ORDINARY
+    profiles = ORIGINAL_PROFILES if seed < ALL_FEATURES_FROM else sorted(PROFILES)
+    drawn_profile = rng.choice(profiles) if rng.random() < PROFILED_SHARE else ORDINARY
     profile = profile or drawn_profile
     if profile == ORDINARY or (nodes is not None and nodes < PROFILED_NODES_MIN):
         return _ordinary(plan)

@@ -31,8 +31,8 @@ from quorate.chaos.simulation.hosts.clock import World, seeded_rng
 from quorate.chaos.simulation.hosts.cluster import Cluster
 from quorate.chaos.simulation.hosts.node import SCRUB_SECONDS, SimulatedNode
 from quorate.chaos.simulation.invariants.history import events_of, judge_history, summary
-from quorate.chaos.simulation.invariants.membership import judge_orders
-from quorate.chaos.simulation.invariants.raft import LOOK_SECONDS, Violation, engine_of
+from quorate.chaos.simulation.invariants.membership import judge_requests
+from quorate.chaos.simulation.invariants.raft import CHECK_SECONDS, Violation, engine_of
 from quorate.chaos.simulation.plan import Plan
 from quorate.chaos.simulation.workloads.bodies.clients import Archivist
 from quorate.chaos.simulation.workloads.bodies.invariants import BACKED_UP, REWRITTEN, judge_reads
@@ -67,7 +67,7 @@ CONVERGES = "all nodes converge"
 COMPARISON_SECONDS = 0.047
 # For each statistic in the report, the crash point (a named location in the product's code) whose
 # executions it counts.
-PASSED = {
+COUNTED_POINTS = {
     "snapshots taken": "snapshot.taken",
     "snapshot transfers": "snapshot.transfer_begins",
     "snapshots installed": "snapshot.machine_replaced",
@@ -108,7 +108,7 @@ class Report:
     entries: int  # Log entries that at least one node applied.
     terms: int  # Terms that had a leader.
     attempts: dict[str, int]
-    happened: dict[str, int]  # How often each notable event, such as a snapshot transfer, occurred.
+    counters: dict[str, int]  # How often each notable event, such as a snapshot transfer, occurred.
 
     def as_json(self) -> dict[str, Any]:
         """The report as JSON-compatible values."""
@@ -122,7 +122,7 @@ class Report:
             "entries": self.entries,
             "terms": self.terms,
             "attempts": self.attempts,
-            "happened": self.happened,
+            "happened": self.counters,
         }
 
 
@@ -148,7 +148,7 @@ class Simulation:
     def _run(self) -> Report:
         try:
             with self.cluster.crashes.watching():
-                self._break()
+                self._inject_faults()
                 self._heal()
                 self._converge()
                 if self.plan.body_bytes:
@@ -162,7 +162,7 @@ class Simulation:
             for rule, what in self._findings():
                 self.judge.broken(rule, what)
         if not self.judge.violations:
-            self._ask_checkers()
+            self._run_checkers()
         return self._report()
 
     def run_quietly(self) -> Report:
@@ -188,7 +188,7 @@ class Simulation:
         """What each command of the finished run did, if the run has workflows."""
         return changes_of(self.judge.ledger) if self.plan.workflow_users else []
 
-    def _ask_checkers(self) -> None:
+    def _run_checkers(self) -> None:
         for name, verdict in check(self.evidence()).items():
             if name == "liveness" and (self.plan.disk_quotas or self.plan.knobs["maintainers"]):
                 continue  # It mistakes refusals for an outage. `_heal` has checked liveness.
@@ -196,19 +196,19 @@ class Simulation:
                 self.judge.broken(f"the checker '{name}'", verdict.why)
 
     def _findings(self) -> list[tuple[str, str]]:
-        changes, orders = self.judge.members.changes(), self.cluster.operator.orders
+        changes, requests = self.judge.members.changes(), self.cluster.operator.requests
         attempts = self.history.attempts
         intact = [node.name for node in self.cluster.nodes if not node.host.disk.originals]
         return [
-            *judge_orders(changes, orders),
+            *judge_requests(changes, requests),
             *judge_reads(attempts, intact=set(intact) - self.cluster.bodies.deprived),
-            *(finding for each in WORKLOADS for finding in each.at_end(self)),
+            *(finding for workload in WORKLOADS for finding in workload.at_end(self)),
             *judge_history(self.judge.ledger, attempts, seconds=self.world.now),
         ]
 
     # A run has three phases: inject faults, heal the cluster, and wait for it to converge.
 
-    def _break(self) -> None:
+    def _inject_faults(self) -> None:
         for fault in self.plan.faults:
             self.world.at(fault.at, self.cluster.inject, fault)
         self.cluster.start()
@@ -251,7 +251,7 @@ class Simulation:
         deadline = self.world.now + CHANGE_SECONDS
         while operator.is_busy and not self.world.is_halted:
             if self.world.now >= deadline:
-                what = operator.orders[-1] if operator.orders else "nothing"
+                what = operator.requests[-1] if operator.requests else "nothing"
                 self.judge.broken("membership changes finish once faults are healed", f"{what}")
                 break
             self._run_until(self.world.now + 0.2)
@@ -262,7 +262,7 @@ class Simulation:
     def _finish_maintenance(self) -> None:
         """Wait until the clients have ended their maintenance and their erasures."""
         deadline = self.world.now + CHANGE_SECONDS
-        while not (all(each.is_done for each in self.clients) or self.world.is_halted):
+        while not (all(client.is_done for client in self.clients) or self.world.is_halted):
             if self.world.now >= deadline:
                 self.judge.broken(
                     "maintenance and erasures end once faults are healed", "one lasts"
@@ -312,7 +312,7 @@ class Simulation:
         """Wait until the idle nodes have repaired their bodies, and erased the dead ones."""
         bodies = self.cluster.bodies
         dead = bodies.dead()
-        self.judge.happened["dead bodies"] = len(dead)
+        self.judge.counters["dead bodies"] = len(dead)
         deadline = self.world.now + max(self.plan.erase_seconds, 2 * SCRUB_SECONDS)
         # With tiny packs and ranges, a collection takes about one disk operation for each body.
         deadline += len(bodies.contents()) * self.plan.sync_seconds[1]
@@ -357,9 +357,9 @@ class Simulation:
     def _run_until(self, moment: float) -> None:
         """Run until the time *moment*, and check the expensive invariants at regular intervals."""
         while self.world.now < moment and not self.world.is_halted:
-            look_at = (self.world.now // LOOK_SECONDS + 1) * LOOK_SECONDS
-            self.world.run(min(moment, look_at))
-            if self.world.now >= look_at:
+            check_at = (self.world.now // CHECK_SECONDS + 1) * CHECK_SECONDS
+            self.world.run(min(moment, check_at))
+            if self.world.now >= check_at:
                 self.judge.look()
                 self.cluster.sizes.check(self.cluster.nodes)
                 for node in self.cluster.nodes if self.plan.body_bytes else ():
@@ -384,13 +384,13 @@ class Simulation:
             len(judge.ledger),
             len(judge.leaders),
             summary(self.history.attempts),
-            self._happened(),
+            self._counters(),
         )
 
-    def _happened(self) -> dict[str, int]:
+    def _counters(self) -> dict[str, int]:
         passed = self.cluster.crashes.passed
-        counts = Counter({what: passed[point] for what, point in PASSED.items()})
-        counts.update(self.judge.happened)
+        counts = Counter({what: passed[point] for what, point in COUNTED_POINTS.items()})
+        counts.update(self.judge.counters)
         for (what, _), times in self.judge.members.changes().items():
             counts[{"add": "members added", "remove": "members removed"}[what]] += times
         return dict(sorted(counts.items()))
@@ -400,7 +400,7 @@ class _Probe(Client):
     """Writes through one node until ten writes in a row have succeeded."""
 
     in_a_row = 0
-    _written = 0
+    _writes = 0
 
     @property
     def is_satisfied(self) -> bool:
@@ -408,13 +408,13 @@ class _Probe(Client):
 
     async def run(self) -> None:
         while not self.is_satisfied:
-            self._written += 1
-            attempt = await self.write(partial(_a_task, f"{self.name}-{self._written}"))
+            self._writes += 1
+            attempt = await self.write(partial(_probe_task, f"{self.name}-{self._writes}"))
             self.in_a_row = self.in_a_row + 1 if attempt.outcome is Outcome.OK else 0
             await self.rest(0.02)
 
 
-def _a_task(task_id: str, tag: str) -> Submit:
+def _probe_task(task_id: str, tag: str) -> Submit:
     return Submit((NewTask.of(task_id, "echo", b"", "text/plain", submitted_by=tag),))
 
 

@@ -29,13 +29,13 @@ class Recorder:
         self._world = simulation.world
         self.names = [node.name for node in simulation.cluster.nodes]
         simulation.cluster.network.observe = self._observe
-        told = simulation.judge.tell
+        previous_log = simulation.judge.log
 
-        def tell(sentence: str) -> None:
-            told(sentence)
+        def log(sentence: str) -> None:
+            previous_log(sentence)
             self._mark(sentence)
 
-        simulation.judge.tell = tell
+        simulation.judge.log = log
 
     def _mark(self, sentence: str) -> None:
         self.marks += [Mark(self._world.now, line) for line in textwrap.wrap(sentence, LINE_MAX)]
@@ -70,23 +70,23 @@ QUIET_SECONDS = 1.0  # How often the log gets a line that summarizes the clients
 class Narrator:
     """Writes a simulation's events as log lines."""
 
-    def __init__(self, simulation: Simulation, tell: Callable[[str], None]) -> None:
+    def __init__(self, simulation: Simulation, write: Callable[[str], None]) -> None:
         self._simulation = simulation
-        self._tell = tell
-        self._told_attempts = 0
-        simulation.judge.tell = self.say
+        self._write = write
+        self._reported_attempts = 0
+        simulation.judge.log = self.say
         simulation.world.after(QUIET_SECONDS, self._summarize)
 
     def say(self, sentence: str) -> None:
         """Write one line, with the simulated time."""
-        self._tell(f"+{self._simulation.world.now:.2f} s {sentence}")
+        self._write(f"+{self._simulation.world.now:.2f} s {sentence}")
 
     def _summarize(self) -> None:
         attempts = self._simulation.history.attempts
-        fresh = attempts[self._told_attempts :]
-        self._told_attempts = len(attempts)
+        fresh = attempts[self._reported_attempts :]
+        self._reported_attempts = len(attempts)
         if fresh:
-            known = sum(attempt.outcome is Outcome.OK for attempt in fresh)
+            done = sum(attempt.outcome is Outcome.OK for attempt in fresh)
             open_ = sum(attempt.outcome is Outcome.OPEN for attempt in fresh)
-            self.say(f"    requests of clients: {len(fresh)} new, {known} done, {open_} waiting")
+            self.say(f"    requests of clients: {len(fresh)} new, {done} done, {open_} waiting")
         self._simulation.world.after(QUIET_SECONDS, self._summarize)

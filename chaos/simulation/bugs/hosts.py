@@ -20,7 +20,7 @@ from quorate.cluster.state_machine.submitting import adding
 from quorate.cluster.stopwatch import Stopwatch
 from quorate.cluster.transport.wire import Handshake
 
-PROFILE = "wrong-clocks"
+_WRONG_CLOCKS = "wrong-clocks"
 _CORRECTED = "corrected-clocks"
 _IN_STEPS = "stepped-clocks"
 
@@ -28,7 +28,7 @@ _IN_STEPS = "stepped-clocks"
 @planted(
     "leaders-own-clock",
     removes="one node's wrong clock does not change the cluster's wall time",
-    profile=PROFILE,
+    profile=_WRONG_CLOCKS,
 )
 def _leaders_own_clock(stack: ExitStack) -> None:
     replace(stack, MajorityClock, "now_ms", lambda _original: lambda self: self._wall_ms())
@@ -37,7 +37,7 @@ def _leaders_own_clock(stack: ExitStack) -> None:
 @planted(
     "outages-not-counted",
     removes="a task's delay keeps running while there is no leader",
-    profile=PROFILE,
+    profile=_WRONG_CLOCKS,
 )
 def _outages_not_counted(stack: ExitStack) -> None:
     replace(stack, MajorityClock, "follow", constant((False, None)))
@@ -151,20 +151,20 @@ def _past_dates_are_delays(stack: ExitStack) -> None:
     replace(stack, adding, "PAST_DATES_FROM", lambda version: version + 100)
 
     # In the simulation only schedules set `run_at`, and every version reports theirs as a date.
-    def shown(state: Any, task: Any) -> Any:
+    def run_date_ms(state: Any, task: Any) -> Any:
         is_delay = calendar.was_early(task) and not task.is_dated
         return task.run_at_ms + state.calendar_offset_ms if is_delay else task.run_at_ms
 
-    replace(stack, calendar, "run_date_ms", lambda _original: shown)
+    replace(stack, calendar, "run_date_ms", lambda _original: run_date_ms)
 
 
-_PROFILE = "older-copies"
+_OLDER_COPIES = "older-copies"
 
 
 @planted(
     "older-copy-votes",
     removes="a node restored from an older copy votes as if it still had the entries that it lost",
-    profile=_PROFILE,
+    profile=_OLDER_COPIES,
 )
 def _older_copy_votes(stack: ExitStack) -> None:
     replace(stack, DiskComparison, "_compare", constant(None))
@@ -173,7 +173,7 @@ def _older_copy_votes(stack: ExitStack) -> None:
 @planted(
     "start-unheard",
     removes="before it votes, a node asks its peers whether its disk is out of date",
-    profile=_PROFILE,
+    profile=_OLDER_COPIES,
 )
 def _start_unheard(stack: ExitStack) -> None:
     def start(original: Any, self: DiskExchange, *, is_new: bool) -> None:  # noqa: ARG001 - As in the original.
@@ -183,7 +183,9 @@ def _start_unheard(stack: ExitStack) -> None:
 
 
 @planted(
-    "slowest-unawaited", removes="nodes that start together wait for each other", profile=_PROFILE
+    "slowest-unawaited",
+    removes="nodes that start together wait for each other",
+    profile=_OLDER_COPIES,
 )
 def _slowest_unawaited(stack: ExitStack) -> None:
     def heard(original: Any, self: DiskExchange, peer: str, *, is_starting: bool) -> None:  # noqa: ARG001
@@ -195,7 +197,7 @@ def _slowest_unawaited(stack: ExitStack) -> None:
 @planted(
     "late-members-unawaited",
     removes="a node with an older copy of its disk does not vote until every member has reported",
-    profile=_PROFILE,
+    profile=_OLDER_COPIES,
 )
 def _late_members_unawaited(stack: ExitStack) -> None:
     replace(stack, DiskComparison, "_unreported", constant(()))
@@ -204,7 +206,7 @@ def _late_members_unawaited(stack: ExitStack) -> None:
 @planted(
     "older-copy-forgotten",
     removes="a node remembers across restarts that its disk is an older copy",
-    profile=_PROFILE,
+    profile=_OLDER_COPIES,
 )
 def _older_copy_forgotten(stack: ExitStack) -> None:
     def unpack(original: Any, self: Memory, content: bytes) -> None:
@@ -217,7 +219,7 @@ def _older_copy_forgotten(stack: ExitStack) -> None:
 @planted(
     "reported-logs-ignored",
     removes="a node with an older copy of its disk votes as if it had the newest reported log",
-    profile=_PROFILE,
+    profile=_OLDER_COPIES,
 )
 def _reported_logs_ignored(stack: ExitStack) -> None:
     def process_report(
@@ -234,7 +236,7 @@ def _reported_logs_ignored(stack: ExitStack) -> None:
 @planted(
     "starts-uncounted",
     removes="a node notices if its disk is a copy from before its previous start",
-    profile=_PROFILE,
+    profile=_OLDER_COPIES,
 )
 def _starts_uncounted(stack: ExitStack) -> None:
     replace(stack, Memory, "is_continued", constant(True))
@@ -243,10 +245,10 @@ def _starts_uncounted(stack: ExitStack) -> None:
 @planted(
     "copy-displaces",
     removes="a running node keeps its connections when a copy of it starts",
-    profile=_PROFILE,
+    profile=_OLDER_COPIES,
 )
 def _copy_displaces(stack: ExitStack) -> None:
-    replace(stack, Handshake, "process", lambda _original: property(lambda _greeting: ""))
+    replace(stack, Handshake, "process", lambda _original: property(lambda _handshake: ""))
 
 
 @planted(

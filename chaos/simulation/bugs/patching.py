@@ -42,13 +42,13 @@ def planted(
     The *group* defaults to that of the module in which the patch function is defined.
     """
 
-    def enter(patch: Patch) -> Patch:
+    def register(patch: Patch) -> Patch:
         if name in PLANTED:
             raise ValueError(f"two planted bugs have the name {name!r}")
         PLANTED[name] = Planted(name, removes, patch, profile, group or _group_of(patch))
         return patch
 
-    return enter
+    return register
 
 
 def replace(stack: ExitStack, owner: Any, name: str, make: Callable[[Any], Any]) -> None:
@@ -64,7 +64,7 @@ def replace(stack: ExitStack, owner: Any, name: str, make: Callable[[Any], Any])
 
 def wrap(stack: ExitStack, owner: Any, name: str, wrapper: Callable[..., Any]) -> None:
     """Replace a function or a method by *wrapper*, whose first argument is the original."""
-    replace(stack, owner, name, lambda old: lambda *given, **named: wrapper(old, *given, **named))
+    replace(stack, owner, name, lambda old: lambda *args, **kwargs: wrapper(old, *args, **kwargs))
 
 
 def replace_entry(
@@ -89,18 +89,20 @@ def wrap_command(stack: ExitStack, kind: type[Any], wrapper: Callable[..., Any])
 
 def skip_sections(stack: ExitStack, name: str) -> None:
     """Make nodes ignore the sections with this *name* when they load a snapshot."""
-    assert any(each.name == name for each in PARTS.sections), f"no section is named {name}"
+    assert any(section.name == name for section in PARTS.sections), f"no section is named {name}"
 
-    def take_in(original: Any, self: Loader, number: int, found: str, *content: Any) -> None:
-        if found != name:
-            original(self, number, found, *content)
+    def load_section(
+        original: Any, self: Loader, number: int, section_name: str, *content: Any
+    ) -> None:
+        if section_name != name:
+            original(self, number, section_name, *content)
 
-    wrap(stack, Loader, "_load_section", take_in)
+    wrap(stack, Loader, "_load_section", load_section)
 
 
 def constant(value: Any) -> Callable[[Any], Any]:
     """Return an argument for `replace` that makes the replaced function always return *value*."""
-    return lambda _original: lambda *_args, **_named: value
+    return lambda _original: lambda *_args, **_kwargs: value
 
 
 def _group_of(patch: Patch) -> str:

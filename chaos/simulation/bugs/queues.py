@@ -34,7 +34,7 @@ from quorate.cluster.state_machine.tasks import outcomes
 from quorate.cluster.state_machine.type_options import records as type_options
 
 PROFILE = "steered"
-_REACH = 3  # With the planted bug, a purge stops after this many tasks.
+_PURGED_MAX = 3  # With the planted bug, a purge stops after this many tasks.
 
 
 @planted(
@@ -101,7 +101,7 @@ def _purge_loses_interest(stack: ExitStack) -> None:
         purge = scans[OperationKind.PURGE]
 
         def find(state: State, operation: Operation) -> Iterator[tuple[int, Task | None]]:
-            return purge.find(state, operation) if operation.done < _REACH else iter(())
+            return purge.find(state, operation) if operation.done < _PURGED_MAX else iter(())
 
         return MappingProxyType({**scans, OperationKind.PURGE: purge._replace(find=find)})
 
@@ -155,7 +155,7 @@ def _options_lost_in_snapshots(stack: ExitStack) -> None:
     "unstarted-is-an-attempt", removes="a run that never started is not an attempt", profile=PROFILE
 )
 def _unstarted_is_an_attempt(stack: ExitStack) -> None:
-    def fail_unstarted(_original: Any, state: State, task: Task, error: str, **named: Any) -> None:
-        outcomes.fail_attempt(state, task, error, may_retry=True, **named)
+    def fail_unstarted(_original: Any, state: State, task: Task, error: str, **kwargs: Any) -> None:
+        outcomes.fail_attempt(state, task, error, may_retry=True, **kwargs)
 
     wrap(stack, outcomes, "fail_unstarted", fail_unstarted)

@@ -69,8 +69,8 @@ def _apply_beyond_durable(stack: ExitStack) -> None:
 def _truncate_without_conflict(stack: ExitStack) -> None:
     def strip(_original: Any, self: Engine, message: dict[str, Any]) -> None:
         self._keep_tail = False
-        vouched = message["prevLogIdx"] + len(message["entries"])
-        message["commit_index"] = min(message["commit_index"], vouched)
+        last_sent = message["prevLogIdx"] + len(message["entries"])
+        message["commit_index"] = min(message["commit_index"], last_sent)
 
     wrap(stack, Engine, "_strip_matching_prefix", strip)
 
@@ -169,17 +169,17 @@ def _stale_terms_unanswered(stack: ExitStack) -> None:
     profile="long-tails",
 )
 def _one_step_backtracking(stack: ExitStack) -> None:
-    def answer(_original: Any, self: Engine, node: Any, **told: Any) -> None:
-        next_index = told.get("nextNodeIdx")
+    def send_next_index(_original: Any, self: Engine, node: Any, **kwargs: Any) -> None:
+        next_index = kwargs.get("nextNodeIdx")
         if next_index is None:
             next_index = self.log.last_index + 1
-        is_reset = bool(told.get("reset"))
+        is_reset = bool(kwargs.get("reset"))
         self.dispatch(
             node.id,
             {"type": "next_node_idx", "next_node_idx": next_index, "reset": is_reset},
         )
 
-    wrap(stack, Engine, "_SyncObj__sendNextNodeIdx", answer)
+    wrap(stack, Engine, "_SyncObj__sendNextNodeIdx", send_next_index)
     replace(stack, Engine, "replicate_soon", constant(None))
 
 
@@ -204,11 +204,11 @@ def _leader_never_falls_back(stack: ExitStack) -> None:
     profile="estranged",
 )
 def _no_pre_vote(stack: ExitStack) -> None:
-    def mind_the_election(self: Engine) -> None:
+    def check_election_timeout(self: Engine) -> None:
         if not self.is_leader and self.election_deadline <= self.clock() and self.is_member:
             self._campaign()
 
-    replace(stack, Engine, "_check_election_timeout", lambda _original: mind_the_election)
+    replace(stack, Engine, "_check_election_timeout", lambda _original: check_election_timeout)
 
 
 @planted(
@@ -268,9 +268,9 @@ def _snapshot_clears_the_log(stack: ExitStack) -> None:
     profile="bit-rot",
 )
 def _damage_is_cut(stack: ExitStack) -> None:
-    def frame_body(original: Any, self: Replay, *given: Any, **named: Any) -> Any:
+    def frame_body(original: Any, self: Replay, *args: Any, **kwargs: Any) -> Any:
         try:
-            return original(self, *given, **named)
+            return original(self, *args, **kwargs)
         except StorageDamaged:
             return None
 

@@ -128,21 +128,21 @@ def _expired_is_certain(stack: ExitStack) -> None:
     "clock-read-in-apply", removes="applying an entry reads no clock: the time is in the entry"
 )
 def _clock_read_in_apply(stack: ExitStack) -> None:
-    def apply_entry(original: Any, self: StateMachine, commands: Any, **named: Any) -> Any:
+    def apply_entry(original: Any, self: StateMachine, commands: Any, **kwargs: Any) -> Any:
         loop = asyncio._get_running_loop()
         if loop is not None:
-            named["wall_time_ms"] = EPOCH_MS + int(loop.time() * 1_000)
-        return original(self, commands, **named)
+            kwargs["wall_time_ms"] = EPOCH_MS + int(loop.time() * 1_000)
+        return original(self, commands, **kwargs)
 
     wrap(stack, StateMachine, "apply_entry", apply_entry)
 
 
 @planted("lease-token-reused", removes="lease tokens only increase")
 def _lease_token_reused(stack: ExitStack) -> None:
-    def grant(original: Any, state: State, task: Any, worker: Any, **how: bool) -> None:
+    def grant(original: Any, state: State, task: Any, worker: Any, **kwargs: bool) -> None:
         if state.newest_token % 4 == 3:
             state.newest_token -= 1
-        original(state, task, worker, **how)
+        original(state, task, worker, **kwargs)
 
     wrap(stack, leases, "grant", grant)
 

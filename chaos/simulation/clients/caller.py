@@ -12,10 +12,10 @@ from quorate.chaos.simulation.hosts.event_loop import SimulatedLoop
 from quorate.chaos.simulation.hosts.network import Network
 from quorate.chaos.simulation.hosts.node import Operation, SimulatedNode
 
-PATIENCE_SECONDS = 7.0  # A caller's request timeout. It is longer than the replica's timeout.
+TIMEOUT_SECONDS = 7.0  # A caller's request timeout. It is longer than the replica's timeout.
 
 
-class Broken(Exception):
+class ConnectionBroken(Exception):
     """The connection to the node broke during a request."""
 
 
@@ -81,7 +81,7 @@ class Caller(ABC):
         node: SimulatedNode,
         operation: Operation,
         *,
-        patience_seconds: float = PATIENCE_SECONDS,
+        timeout_seconds: float = TIMEOUT_SECONDS,
         sending_seconds: float = 0.0,
     ) -> Any:
         """Run *operation* on *node* and return its result.
@@ -91,42 +91,42 @@ class Caller(ABC):
         Raises:
             NotServed: no process listened on the node.
             Broken: the node died or closed the connection.
-            TimeoutError: no reply came within *patience_seconds*.
+            TimeoutError: no reply came within *timeout_seconds*.
             QuorateError: the operation raised it.
         """
-        answer: asyncio.Future[Any] = self.process.create_future()
-        there = self._network.latency(self.name, node.name)
-        self.world.after(there + sending_seconds, self._arrive, node, operation, answer)
-        async with asyncio.timeout(patience_seconds):
-            return await answer
+        reply: asyncio.Future[Any] = self.process.create_future()
+        latency = self._network.latency(self.name, node.name)
+        self.world.after(latency + sending_seconds, self._arrive, node, operation, reply)
+        async with asyncio.timeout(timeout_seconds):
+            return await reply
 
     def _arrive(
-        self, node: SimulatedNode, operation: Operation, answer: asyncio.Future[Any]
+        self, node: SimulatedNode, operation: Operation, reply: asyncio.Future[Any]
     ) -> None:
         """Deliver the request, unless the link is blocked or the node's host has no power."""
         if self._network.is_cut(self.name, node.name) or not node.is_powered:
             return
         is_served = node.serve(
             operation,
-            lambda value, error: self._reply(node.name, answer, value, error),
-            lambda: self._reply(node.name, answer, None, Broken()),
+            lambda value, error: self._send_reply(node.name, reply, value, error),
+            lambda: self._send_reply(node.name, reply, None, ConnectionBroken()),
         )
         if not is_served:
-            self._reply(node.name, answer, None, NotServed())
+            self._send_reply(node.name, reply, None, NotServed())
 
-    def _reply(
-        self, name: str, answer: asyncio.Future[Any], value: Any, error: BaseException | None
+    def _send_reply(
+        self, name: str, reply: asyncio.Future[Any], value: Any, error: BaseException | None
     ) -> None:
         if self._network.is_cut(name, self.name):
             return
         when = self.world.now + self._network.latency(name, self.name)
-        self.world.push(when, Event(self.process, _resolve, (answer, value, error), None))
+        self.world.push(when, Event(self.process, _resolve, (reply, value, error), None))
 
 
-def _resolve(answer: asyncio.Future[Any], value: Any, error: BaseException | None) -> None:
-    if answer.done():
+def _resolve(reply: asyncio.Future[Any], value: Any, error: BaseException | None) -> None:
+    if reply.done():
         return
     if error is None:
-        answer.set_result(value)
+        reply.set_result(value)
     else:
-        answer.set_exception(error)
+        reply.set_exception(error)

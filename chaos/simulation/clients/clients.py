@@ -54,8 +54,8 @@ TYPES = ("echo", "sum")
 TENANTS = (None, "acme", "umbrella")
 LIMITS = ("api", "disk")
 DEMANDS = ((), (("api", 1),), (("api", 2),), (("api", 1), ("disk", 2)))  # Units of the limits.
-KEYED = 0.3  # The share of tasks with an idempotency key.
-REPEATED = 0.1  # The share of submissions that repeat an earlier one.
+KEYED_SHARE = 0.3  # The share of tasks with an idempotency key.
+REPEATED_SHARE = 0.1  # The share of submissions that repeat an earlier one.
 REPEATS_FROM_MAX = 20  # A repeated submission is one of this many latest tasks.
 MARK = "<marked>"  # With large bodies, half of the tasks have this text in their data.
 RETENTIONS_MS = (Policy().retention_ms, 1, 500, 2_000)  # Only runs with large bodies use all.
@@ -83,7 +83,7 @@ class Client(Caller):
         self._tags = 0
         self._sent_at = 0.0  # When the client's link will have carried all earlier commands.
 
-    def knows(self, version: int) -> bool:
+    def has_version(self, version: int) -> bool:
         """Whether any running node's state machine has reached *version* or a later version."""
         return any(
             node.replica is not None and node.replica.machine.version >= version
@@ -114,7 +114,7 @@ class Client(Caller):
         async def operation(replica: Replica) -> Any:
             return await replica.propose_nowait(proposed, may_linger=lingers)
 
-        return await self._carry_out(attempt, node, operation)
+        return await self._execute(attempt, node, operation)
 
     def as_proposed(self, command: Command[Any]) -> Command[Any]:
         """The form in which *command* is sent. It must have the same effect."""
@@ -149,28 +149,28 @@ class Client(Caller):
         consistency = Consistency.LINEARIZABLE if kind is RequestKind.READ else Consistency.STALE
 
         async def operation(replica: Replica) -> Any:
-            answer = await replica.read(query, consistency=consistency, min_index=min_index)
+            result = await replica.read(query, consistency=consistency, min_index=min_index)
             blocks = replica.machine.state.of(Archive).blocks
             if query.skips_lost_bodies:
                 attempt.may_skip_tasks = bool(blocks and replica.reads.lost())
-            return answer
+            return result
 
-        return await self._carry_out(attempt, node, operation)
+        return await self._execute(attempt, node, operation)
 
-    def _begin(self, node: SimulatedNode, kind: RequestKind, asked: Any, tag: str) -> Attempt:
-        attempt = Attempt(self.name, kind, node.name, asked, tag, self.world.now)
+    def _begin(self, node: SimulatedNode, kind: RequestKind, request: Any, tag: str) -> Attempt:
+        attempt = Attempt(self.name, kind, node.name, request, tag, self.world.now)
         self.history.attempts.append(attempt)
         return attempt
 
     def _sending_seconds(self, attempt: Attempt) -> float:
         """How long a command takes on a narrow link, behind this client's earlier ones."""
         rate, now = float(self.plan.knobs["client_bytes_per_second"]), self.world.now
-        if not rate or not isinstance(attempt.asked, Command):
+        if not rate or not isinstance(attempt.request, Command):
             return 0.0
-        self._sent_at = max(self._sent_at, now) + len(pack_command(attempt.asked)) / rate
+        self._sent_at = max(self._sent_at, now) + len(pack_command(attempt.request)) / rate
         return self._sent_at - now
 
-    async def _carry_out(
+    async def _execute(
         self, attempt: Attempt, node: SimulatedNode, operation: Operation
     ) -> Attempt:
         try:
@@ -198,8 +198,8 @@ class Submitter(Client):
 
     _tasks = 0
 
-    def __init__(self, *given: Any) -> None:
-        super().__init__(*given)
+    def __init__(self, *args: Any) -> None:
+        super().__init__(*args)
         self._keys: list[Idempotency] = []  # The idempotency keys used so far.
         # The latest tasks, kept so that some of them can be submitted again.
         self._submitted: list[NewTask] = []
@@ -216,7 +216,7 @@ class Submitter(Client):
 
     async def _submit(self) -> None:
         tasks = tuple(self._new_task() for _ in range(self.rng.choice((1, 1, 1, 5))))
-        if self._submitted and self.rng.random() < REPEATED:
+        if self._submitted and self.rng.random() < REPEATED_SHARE:
             tasks = (self.rng.choice(self._submitted),)
         self._submitted = [*self._submitted, *tasks][-REPEATS_FROM_MAX:]
         await self._send(tasks)
@@ -229,7 +229,7 @@ class Submitter(Client):
             await self.read(GetTask(tasks[0].id), kind=self.rng.choice(READ_KINDS))
 
     def _tagged(self, task: NewTask, tag: str) -> NewTask:
-        origin = tag if self.plan.chosen_retries and self.knows(4) else None
+        origin = tag if self.plan.chosen_retries and self.has_version(4) else None
         extras = (task.extras or NO_EXTRAS)._replace(submitted_by=tag, origin=origin)
         return task._replace(extras=extras)
 
@@ -237,7 +237,7 @@ class Submitter(Client):
         self._tasks += 1
         rng = self.rng
         mark = MARK.encode() if self.plan.body_bytes and self._tasks % 2 else b""
-        uses_flow_control = self.plan.limiters and self.knows(FLOW_CONTROL_FROM)
+        uses_flow_control = self.plan.limiters and self.has_version(FLOW_CONTROL_FROM)
         return NewTask.of(
             f"{self.name}-{self._tasks}",
             self._new_type(),
@@ -255,8 +255,8 @@ class Submitter(Client):
                 if self.plan.body_bytes
                 else RETENTIONS_MS[0],
             ),
-            idempotency=self._new_key() if rng.random() < KEYED else None,
-            left_out=rng.choice((0, ALL_LEFT_OUT, ALL_LEFT_OUT - 1)) if self.knows(3) else 0,
+            idempotency=self._new_key() if rng.random() < KEYED_SHARE else None,
+            left_out=rng.choice((0, ALL_LEFT_OUT, ALL_LEFT_OUT - 1)) if self.has_version(3) else 0,
             **(self._flow_control() if uses_flow_control else {}),
         )
 

@@ -21,15 +21,15 @@ from quorate.cluster.errors import ChangeRefused, NoQuorum
 if TYPE_CHECKING:
     from quorate.chaos.simulation.hosts.cluster import Cluster
 
-PATIENCE_SECONDS = 5.0  # Timeout of one request.
-LOOK_SECONDS = 0.05  # How often the operator checks for a queued membership change.
+TIMEOUT_SECONDS = 5.0  # Timeout of one request.
+POLL_SECONDS = 0.05  # How often the operator checks for a queued membership change.
 MEMBERS_MAX = 7
 
 Job = Callable[[], Awaitable[None]]
 
 
 @dataclass(slots=True)
-class Order:
+class AdminRequest:
     """One request of the operator, and its outcome."""
 
     what: str  # "add", "remove" or "lead".
@@ -37,10 +37,10 @@ class Order:
     outcome: Outcome = Outcome.OPEN
 
     def __str__(self) -> str:
-        what = "hand over to" if self.what == "lead" else self.what
+        action = "hand over to" if self.what == "lead" else self.what
         name = self.name or "another node"
-        ends = {Outcome.OK: "has succeeded", Outcome.FAIL: "has failed"}
-        return f"the request to {what} {name} {ends.get(self.outcome, 'has no answer')}"
+        outcomes = {Outcome.OK: "has succeeded", Outcome.FAIL: "has failed"}
+        return f"the request to {action} {name} {outcomes.get(self.outcome, 'has no answer')}"
 
 
 class Operator(Caller):
@@ -49,7 +49,7 @@ class Operator(Caller):
     def __init__(self, world: World, cluster: Cluster) -> None:
         rng = seeded_rng(cluster.plan.seed, "operator")
         super().__init__(world, cluster.network, "operator", cluster.nodes, rng)
-        self.orders: list[Order] = []
+        self.requests: list[AdminRequest] = []
         self._cluster = cluster
         self._jobs: list[Job] = []
         self._is_finishing = False
@@ -62,7 +62,7 @@ class Operator(Caller):
                 self.is_busy = True
                 await self._jobs.pop(0)()
                 self.is_busy = False
-            await asyncio.sleep(LOOK_SECONDS)
+            await asyncio.sleep(POLL_SECONDS)
 
     def pick(self) -> SimulatedNode:
         """Choose a random member. A node that has not been added yet does not know the leader."""
@@ -87,7 +87,7 @@ class Operator(Caller):
         """Request one leadership transfer to *node*, or to the most up-to-date member if None."""
         name = None if node is None else node.name
         self.process.create_task(
-            self._order("lead", name or "", lambda replica: replica.change_leader(name))
+            self._request("lead", name or "", lambda replica: replica.change_leader(name))
         )
 
     def finish(self) -> None:
@@ -99,14 +99,14 @@ class Operator(Caller):
     async def _add(self) -> None:
         if len(self._cluster.members) >= MEMBERS_MAX:
             return
-        name = self._cluster.enlist().name
+        name = self._cluster.start_new_node().name
         await self._until_known(
             "add", name, lambda replica: replica.add_member(name, f"{name}:{RAFT_PORT}")
         )
 
     async def _remove(self, node: SimulatedNode) -> None:
         if len(self._cluster.members) > 1 and node.name in self._cluster.members:
-            await self._dismiss(node.name)
+            await self._remove_member(node.name)
             await self.rest(1.0)  # A removed node may learn of its removal late or never.
             self._cluster.retire(node)
 
@@ -114,28 +114,28 @@ class Operator(Caller):
         if len(self._cluster.members) > 2 and node.name in self._cluster.members:
             self._cluster.retire(node)
             await self.rest(1.0)
-            await self._dismiss(node.name)
+            await self._remove_member(node.name)
             await self._add()
 
-    async def _dismiss(self, name: str) -> None:
+    async def _remove_member(self, name: str) -> None:
         await self._until_known("remove", name, lambda replica: replica.remove_member(name))
 
-    async def _until_known(self, what: str, name: str, operation: Operation) -> None:
+    async def _until_known(self, action: str, name: str, operation: Operation) -> None:
         """Repeat the request until the membership is as requested."""
-        while (name in self._cluster.members) != (what == "add"):
-            await self._order(what, name, operation)
+        while (name in self._cluster.members) != (action == "add"):
+            await self._request(action, name, operation)
             await self.rest(0.3)
 
-    async def _order(self, what: str, name: str, operation: Operation) -> None:
-        order = Order(what, name)
-        self.orders.append(order)
+    async def _request(self, action: str, name: str, operation: Operation) -> None:
+        request = AdminRequest(action, name)
+        self.requests.append(request)
         try:
-            await self.ask(self.pick(), operation, patience_seconds=PATIENCE_SECONDS)
+            await self.ask(self.pick(), operation, timeout_seconds=TIMEOUT_SECONDS)
         except (ChangeRefused, NoQuorum, NotServed):
-            order.outcome = Outcome.FAIL
+            request.outcome = Outcome.FAIL
         except Exception:  # noqa: BLE001 - after other errors, the outcome is unknown.
-            order.outcome = Outcome.INFO
+            request.outcome = Outcome.INFO
         else:
-            order.outcome = Outcome.OK
-        self.world.record(str(order).encode())
-        self._cluster.judge.tell(str(order))
+            request.outcome = Outcome.OK
+        self.world.record(str(request).encode())
+        self._cluster.judge.log(str(request))

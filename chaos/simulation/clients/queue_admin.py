@@ -27,14 +27,14 @@ class Steward(Client):
 
     _operations = 0
 
-    def __init__(self, *given: Any) -> None:
-        super().__init__(*given)
+    def __init__(self, *args: Any) -> None:
+        super().__init__(*args)
         self._paused: list[str] = []  # The queues that this administrator has paused.
 
     async def run(self) -> None:
         acts: tuple[Callable[[], Awaitable[None]], ...] = (
             *(self._pause, self._purge, self._drain, self._act_on_tasks, self._retry_checked),
-            *(self._retry_dead, self._remove_dead, self._touch_a_task) * 2,
+            *(self._retry_dead, self._remove_dead, self._act_on_one_task) * 2,
         )
         while True:
             await self.rest(self.plan.pause_seconds)
@@ -53,54 +53,54 @@ class Steward(Client):
         await self.propose(ResumeQueue(queue))
 
     async def _purge(self) -> None:
-        operation, queue = self._operation(), self.rng.choice(QUEUES)
+        operation, queue = self._new_operation_id(), self.rng.choice(QUEUES)
         await self.propose(PurgeQueue(operation, queue))
 
     async def _retry_dead(self) -> None:
-        operation, queue = self._operation(), self.rng.choice((None, *QUEUES))
+        operation, queue = self._new_operation_id(), self.rng.choice((None, *QUEUES))
         await self.propose(RetryDead(operation, queue))
 
     async def _retry_checked(self) -> None:
         """Count the dead letters, and later retry only those, as a node does for a scoped token."""
-        reach = await self._answer(CountReach(OperationKind.RETRY))
-        if reach is not None and self.knows(CHILD_RETRIES_FROM):
+        reach = await self._query(CountReach(OperationKind.RETRY))
+        if reach is not None and self.has_version(CHILD_RETRIES_FROM):
             await self.rest(self.plan.pause_seconds)
-            await self.propose(RetryDead(self._operation(), ended_by=reach.arrival))
+            await self.propose(RetryDead(self._new_operation_id(), ended_by=reach.arrival))
 
     async def _act_on_tasks(self) -> None:
-        operation, action = self._operation(), self.rng.choice(ACTIONS)
-        wanted = TaskFilter(
+        operation, action = self._new_operation_id(), self.rng.choice(ACTIONS)
+        task_filter = TaskFilter(
             status=self.rng.choice((None, TaskStatus.FAILED, TaskStatus.CANCELLED)),
             queue=self.rng.choice(QUEUES),
             text=MARK if self.plan.body_bytes else None,
         )
-        await self.propose(ActOnTasks(operation, action, wanted))
+        await self.propose(ActOnTasks(operation, action, task_filter))
 
     async def _remove_dead(self) -> None:
-        page = await self._answer(ListDead(limit=10))
+        page = await self._query(ListDead(limit=10))
         if page is not None and page.tasks:
             task_id = self.rng.choice(page.tasks).id
             await self.propose(RemoveDead(task_id))
 
     async def _drain(self) -> None:
-        page = await self._answer(ListWorkers())
+        page = await self._query(ListWorkers())
         active = [w.id for w in page.workers if w.status is WorkerStatus.ACTIVE] if page else []
         if active:
             worker_id = self.rng.choice(active)
             await self.propose(Drain(worker_id))
 
-    async def _touch_a_task(self) -> None:
-        page = await self._answer(ListTasks(limit=10))
+    async def _act_on_one_task(self) -> None:
+        page = await self._query(ListTasks(limit=10))
         if page is not None and page.tasks:
-            acts = (Cancel, Retry, DeleteTask) if self.knows(4) else (Cancel, Retry)
+            acts = (Cancel, Retry, DeleteTask) if self.has_version(4) else (Cancel, Retry)
             task_id, act = self.rng.choice(page.tasks).id, self.rng.choice(acts)
             await self.propose(act(task_id))
 
-    async def _answer(self, query: Query[Any]) -> Any:
+    async def _query(self, query: Query[Any]) -> Any:
         """Send *query* to a random node; return its result, or None if the request failed."""
-        asked = await self.read(query)
-        return asked.value if asked.outcome is Outcome.OK else None
+        attempt = await self.read(query)
+        return attempt.value if attempt.outcome is Outcome.OK else None
 
-    def _operation(self) -> str:
+    def _new_operation_id(self) -> str:
         self._operations += 1
         return f"{self.name}-{self._operations}"

@@ -37,12 +37,12 @@ from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Release
 
 # How many tasks a worker prefetches beyond its slots. The worker asks for prefetching only in every
 # second `Offer` command (its request for tasks).
-AHEAD = 2
+PREFETCH = 2
 # The probability that a worker simulates a deployment of new code before it asks for tasks.
-DEPLOYED = 0.1
+DEPLOY_CHANCE = 0.1
 LONG_SECONDS = 70.0  # How long a long task runs: longer than a worker is reserved for one task.
 EARLY_SECONDS = 20.0  # For this long after its start, a long task crashes beside any other.
-FAILING = "fails_with"  # If a task's data has this field, each attempt fails with its value.
+ERROR_FIELD = "fails_with"  # If a task's data has this field, each attempt fails with its value.
 OVERRUN_SECONDS = 6.0  # How long a handler runs that ignores its timeout.
 EXCEPTION_BYTES_MAX = 32 << 10  # As in the API.
 IN_PROCESSES = 0.15  # The share of sessions that claim to run their handlers in child processes.
@@ -58,7 +58,7 @@ class Worker(Client):
     code = "v"  # The start of its `code_version`.
     _sessions = 0
     # The runs that continue while the worker does other work, with the times at which they end.
-    _going: dict[Lease, float]
+    _running_until: dict[Lease, float]
 
     async def run(self) -> None:
         while True:
@@ -66,7 +66,7 @@ class Worker(Client):
             await self._session(f"{self.name}-{self._sessions}", self.pick())
 
     async def _session(self, worker_id: str, home: SimulatedNode) -> None:
-        version = f"{self.code}{self._sessions}" if self.knows(3) else None
+        version = f"{self.code}{self._sessions}" if self.has_version(3) else None
         register = Register(
             worker_id,
             "",
@@ -76,30 +76,31 @@ class Worker(Client):
             self.slots,
             home.name,
             code_version=version,
-            has_child_processes=self.knows(4) and seeded_rng(0, worker_id).random() < IN_PROCESSES,
+            has_child_processes=self.has_version(4)
+            and seeded_rng(0, worker_id).random() < IN_PROCESSES,
             takes_large=self.takes_large,
         )
         register = self._with_abilities(register)
         if not await self._register(register, home):
             return
         epoch = 0
-        self._going = {}
+        self._running_until = {}
         while True:
             if (upgraded := self._with_abilities(register)) != register:
                 register = upgraded  # The cluster has been upgraded.
                 await self._register(register, home)
-            if self.rng.random() < DEPLOYED and self.knows(3):
+            if self.rng.random() < DEPLOY_CHANCE and self.has_version(3):
                 await self._set_options()
             epoch += 1
             offered = await self.write_until_known(partial(self._offer, worker_id, epoch))
-            if _is_over(offered):
+            if _has_lost_session(offered):
                 return
             await self._pause()
             leases = await self._leases(worker_id, offered)
             if not await self._work(leases):
                 return  # A task has killed the worker, which abandons all its tasks and restarts.
             heartbeat = await self._heartbeat(worker_id, leases, home)
-            if _is_over(heartbeat):
+            if _has_lost_session(heartbeat):
                 return
             if isinstance(heartbeat.value, Renewed) and heartbeat.value.drain:
                 await self.propose(Leave(worker_id))
@@ -109,9 +110,9 @@ class Worker(Client):
 
     def _with_abilities(self, command: Register) -> Register:
         """Add those of the worker's abilities to *command* that the cluster's version supports."""
-        if self.knows(STEPS_FROM):
+        if self.has_version(STEPS_FROM):
             command = replace(command, runs_steps=self.runs_steps)
-        rules = next(filter(self.knows, (THIRD_REPLAY_FROM, REPLAY_FROM)), 1)
+        rules = next(filter(self.has_version, (THIRD_REPLAY_FROM, REPLAY_FROM)), 1)
         return replace(command, replay=min(self.replay, newest_replay(rules)))
 
     async def _register(self, command: Register, home: SimulatedNode) -> bool:
@@ -120,36 +121,39 @@ class Worker(Client):
 
     async def _pause(self) -> None:
         """Sleep between two rounds: for a fixed time during a long task, to keep its lease."""
-        if any(lease.type == LONG_DEADLY for lease in self._going):
+        if any(lease.type == LONG_DEADLY for lease in self._running_until):
             await asyncio.sleep(self.plan.pause_seconds)
         else:
             await self.rest(self.plan.pause_seconds)
 
     async def _work(self, leases: tuple[Lease, ...]) -> bool:
         """Run new tasks, and end the runs whose time is over. False if a task kills the worker."""
-        going = {lease.token for lease in self._going}
+        running = {lease.token for lease in self._running_until}
         for lease in leases:
             if lease.type == DEADLY:
                 return False
-            if lease.token in going:
+            if lease.token in running:
                 continue
             if self._is_crowded(leases):
                 return False
             if lease.type == LONG_DEADLY:
-                self._going[lease] = self.world.now + LONG_SECONDS
+                self._running_until[lease] = self.world.now + LONG_SECONDS
             else:
                 await self._finish(lease)
-        for lease in [each for each, end in self._going.items() if end <= self.world.now]:
+        for lease in [run for run, end in self._running_until.items() if end <= self.world.now]:
             if lease.type == LONG_DEADLY:
                 return False
-            del self._going[lease]
+            del self._running_until[lease]
             await self._complete(lease)
         return True
 
     def _is_crowded(self, leases: tuple[Lease, ...]) -> bool:
         """Whether a long task shares the worker with another task in its first seconds."""
-        ages = {run.token: self.world.now + LONG_SECONDS - end for run, end in self._going.items()}
-        held = {lease.token: lease.type for lease in (*self._going, *leases)}
+        ages = {
+            run.token: self.world.now + LONG_SECONDS - end
+            for run, end in self._running_until.items()
+        }
+        held = {lease.token: lease.type for lease in (*self._running_until, *leases)}
         return len(held) > 1 and any(
             type_ == LONG_DEADLY and ages.get(token, 0) < EARLY_SECONDS
             for token, type_ in held.items()
@@ -165,27 +169,27 @@ class Worker(Client):
         self, worker_id: str, leases: tuple[Lease, ...], home: SimulatedNode
     ) -> Attempt:
         """Send a heartbeat through the connected node."""
-        tokens = tuple(dict.fromkeys(lease.token for lease in (*leases, *self._going)))
+        tokens = tuple(dict.fromkeys(lease.token for lease in (*leases, *self._running_until)))
         return await self.write(lambda _tag: Heartbeat(worker_id, tokens, home.name), node=home)
 
     def _offer(self, worker_id: str, epoch: int, _tag: str) -> Offer:
-        types = (*TYPES, DEADLY) if epoch % 2 and self.knows(3) else ()
-        ahead = tuple((type_, AHEAD) for type_ in types)
-        return Offer(worker_id, epoch, self.slots, is_standing=True, ahead=ahead)
+        types = (*TYPES, DEADLY) if epoch % 2 and self.has_version(3) else ()
+        prefetch = tuple((type_, PREFETCH) for type_ in types)
+        return Offer(worker_id, epoch, self.slots, is_standing=True, ahead=prefetch)
 
     async def _leases(self, worker_id: str, offered: Attempt) -> tuple[Lease, ...]:
         granted = offered.value.leases if isinstance(offered.value, Offered) else ()
         leases = tuple(grant for grant in granted if isinstance(grant, Lease))
         if leases:  # Before version 4, the reply contains the complete leases.
             return leases
-        asked = await self.read(WorkerLeases(worker_id))
-        return asked.value if asked.outcome is Outcome.OK else ()
+        attempt = await self.read(WorkerLeases(worker_id))
+        return attempt.value if attempt.outcome is Outcome.OK else ()
 
     async def _finish(self, lease: Lease) -> None:
         for _ in range(self.rng.randrange(3) if self.plan.body_bytes else 0):
             await self.write(lambda tag: Report(lease.task_id, lease.token, self.body(tag)))
-        if FAILING.encode() in lease.payload:
-            error = json.loads(lease.payload)[FAILING]
+        if ERROR_FIELD.encode() in lease.payload:
+            error = json.loads(lease.payload)[ERROR_FIELD]
             await self.write_until_known(
                 lambda tag: Fail(lease.task_id, lease.token, f"{error}\n{tag}")
             )
@@ -193,26 +197,26 @@ class Worker(Client):
         # Some runs take longer than their lease, so that their results arrive late.
         await self.rest(self.rng.choice((0.05, 0.05, 0.05, 0.05, 2.0)))
         retry_share = self.plan.chosen_retries
-        if retry_share and self.knows(4) and self.rng.random() < retry_share:
+        if retry_share and self.has_version(4) and self.rng.random() < retry_share:
             await self._choose_retry(lease)
             return
         chance = self.rng.random()
         if chance < 0.1:
-            if lease.timeout_ms is not None and self.knows(4):
-                self._going[lease] = self.world.now + OVERRUN_SECONDS
+            if lease.timeout_ms is not None and self.has_version(4):
+                self._running_until[lease] = self.world.now + OVERRUN_SECONDS
             return  # Report no result in time, so that the task's lease expires.
         if chance < 0.2:
             await self.write(lambda _tag: Release(lease.task_id, lease.token))
         elif chance < 0.35:
-            knows_all = self.knows(3)
-            started = self.rng.random() < 0.7 or not knows_all
+            has_version_3 = self.has_version(3)
+            started = self.rng.random() < 0.7 or not has_version_3
             await self.write_until_known(
                 lambda tag: Fail(
                     lease.task_id,
                     lease.token,
                     self.body(tag).decode() if self.plan.maximizers else tag,
                     started=started,
-                    exception=self.body(tag)[:EXCEPTION_BYTES_MAX] if knows_all else None,
+                    exception=self.body(tag)[:EXCEPTION_BYTES_MAX] if has_version_3 else None,
                 )
             )
         else:
@@ -238,6 +242,6 @@ class Worker(Client):
         )
 
 
-def _is_over(attempt: Attempt) -> bool:
+def _has_lost_session(attempt: Attempt) -> bool:
     reply, reasons = attempt.value, (Refusal.WORKER_LOST, Refusal.WORKER_UNKNOWN)
     return isinstance(reply, Refused) and reply.refusal in reasons

@@ -24,7 +24,7 @@ def corrupt(cluster: Cluster, name: Argument, how: Argument, kill_seconds: Argum
     if not (is_in_time and is_first and reserve(cluster, seconds=HEALED_SECONDS)):
         return
     cluster.judge.corrupted.since[node.name] = cluster.world.now
-    cluster.judge.happened["nodes corrupted"] += 1
+    cluster.judge.counters["nodes corrupted"] += 1
     node.corruption = str(how)
     if kill_seconds:
         cluster.world.after(float(kill_seconds), node.cut_power)

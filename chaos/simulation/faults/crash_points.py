@@ -38,10 +38,10 @@ def body_points() -> tuple[str, ...]:
 def _all_points() -> tuple[str, ...]:
     """The sorted names of all crash points, found by searching the source for `reach` calls."""
     sources = Path(cluster.__file__).parent.rglob("*.py")
-    return tuple(sorted({name for each in sources for name in _CALL.findall(each.read_text())}))
+    return tuple(sorted({name for path in sources for name in _CALL.findall(path.read_text())}))
 
 
-class Armed(NamedTuple):
+class PlannedCrash(NamedTuple):
     """A planned crash: the point at which a process of one host will die."""
 
     point: str
@@ -56,11 +56,11 @@ class Crashes:
         self.passed: Counter[str] = Counter()  # How often any process reached each point.
         self._world = world
         # The planned crash of each host. It stays planned if the host's process restarts.
-        self._armed: dict[str, Armed] = {}
+        self._armed: dict[str, PlannedCrash] = {}
 
     def arm(self, host: str, point: str, *, count: int, die: Callable[[str], None]) -> None:
         """Call *die* when a process of *host* reaches *point* for the *count*-th time."""
-        self._armed[host] = Armed(point, count, die)
+        self._armed[host] = PlannedCrash(point, count, die)
 
     def disarm(self) -> None:
         """Cancel all planned crashes."""

@@ -38,8 +38,8 @@ def put_back_copy(
     absent, node = cluster.named(str(away)), cluster.named(str(restored))
     absent.kill("stopped until its peer is restored")
     cluster.world.after(age, _put_back, cluster, node, node.host.disk.copy())
-    for each in (absent, node):
-        cluster.world.after(age + seconds, each.start)
+    for stopped in (absent, node):
+        cluster.world.after(age + seconds, stopped.start)
 
 
 def put_back_copy_and_restart(
@@ -67,9 +67,9 @@ def put_back_copy_and_restart(
     after(RESTART_SECONDS, node.start)
     after(float(stays), absent.kill, "stopped until its peer is restored")
     after(age, _put_back, cluster, node, node.host.disk.copy())
-    for each in cluster.nodes:
-        after(age, each.kill)
-        after(age + seconds + (0.0 if each in (absent, node) else lateness), each.start)
+    for member in cluster.nodes:
+        after(age, member.kill)
+        after(age + seconds + (0.0 if member in (absent, node) else lateness), member.start)
     if lateness > VERY_LATE_SECONDS:
         after(age + seconds + 1.0, node.kill)
         after(age + seconds + 1.0 + RESTART_SECONDS, node.start)
@@ -78,7 +78,7 @@ def put_back_copy_and_restart(
 def _put_back(cluster: Cluster, node: SimulatedNode, copy: Files) -> None:
     node.kill("its disk is restored from an older copy")
     node.host.disk.put_back(copy)
-    cluster.judge.happened["disks put back"] += 1
+    cluster.judge.counters["disks put back"] += 1
 
 
 def start_copy(cluster: Cluster, name: Argument) -> None:
@@ -86,8 +86,8 @@ def start_copy(cluster: Cluster, name: Argument) -> None:
     if not reserve(cluster, seconds=COPY_SECONDS + SETTLED_SECONDS):
         return
     original = cluster.named(str(name))
-    cluster.judge.happened["copies started"] += 1
-    number = cluster.judge.happened["copies started"]
+    cluster.judge.counters["copies started"] += 1
+    number = cluster.judge.counters["copies started"]
     copy = cluster.clone(original, f"{original.name}-copy{number}")
     copy.host.disk.put_back(original.host.disk.copy())
     cluster.judge.excuses[copy.name] = "it runs on a copy of another node's disk"

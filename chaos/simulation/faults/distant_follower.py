@@ -38,7 +38,7 @@ def return_from_afar(cluster: Cluster, delay_seconds: Argument) -> None:
         after(number * BACKUP_SECONDS, leader.serve, _back_up, _ignore, _ignore)
     behind = BEHIND_ROUND_TRIPS * round_trip
     after(seconds - behind, _expect, cluster, follower, behind)
-    cluster.judge.happened["distant followers"] += 1
+    cluster.judge.counters["distant followers"] += 1
 
 
 async def _back_up(replica: Replica) -> None:

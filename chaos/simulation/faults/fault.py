@@ -21,8 +21,8 @@ class Fault(NamedTuple):
     args: tuple[Argument, ...] = ()
 
     def __str__(self) -> str:
-        return " ".join([f"{self.at:.3f} s", self.kind, *map(_shown, self.args)])
+        return " ".join([f"{self.at:.3f} s", self.kind, *map(_format_argument, self.args)])
 
 
-def _shown(argument: Argument) -> str:
+def _format_argument(argument: Argument) -> str:
     return argument if isinstance(argument, str) else f"{argument:g}"

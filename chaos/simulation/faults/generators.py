@@ -16,28 +16,28 @@ from quorate.chaos.simulation.hosts.clock import Rng
 FaultGenerator = Callable[[float, list[str], Rng], Iterator[Fault]]
 
 
-def target_of(names: list[str], rng: Rng) -> str:
+def draw_target(names: list[str], rng: Rng) -> str:
     """A random target for a fault: the current leader, or any node."""
     return LEADER if rng.random() < 0.4 else rng.choice(names)
 
 
-def a_while(rng: Rng, longest: float = 6.0) -> float:
+def draw_delay(rng: Rng, longest: float = 6.0) -> float:
     """A random duration, mostly short and sometimes long."""
     return rng.choice((0.05, 0.3, 1.0, 1.0)) * longest * rng.random()
 
 
-def an_error(rng: Rng) -> float:
+def draw_clock_error(rng: Rng) -> float:
     """A random wall clock error in ms: half a second, ten minutes, an hour or two days."""
     return rng.choice((-1, 1)) * rng.choice((500.0, 600e3, 3.6e6, 172.8e6))
 
 
 def kill(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
-    target = target_of(names, rng)
+    target = draw_target(names, rng)
     yield Fault(at, "kill", (target,))
-    yield Fault(at + a_while(rng), "start_all")
+    yield Fault(at + draw_delay(rng), "start_all")
 
 
-def relapse(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+def kill_repeatedly(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """Kill the first node again and again, each time soon after it could have become the leader."""
     for number in range(6):
         killed_at = at + number * rng.uniform(13.5, 14.0)
@@ -48,79 +48,79 @@ def relapse(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
 def kill_many(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     for name in rng.sample(names, rng.randint(1, len(names))):
         yield Fault(at + rng.choice((0.0, 0.05)) * rng.random(), "kill", (name,))
-    yield Fault(at + a_while(rng, 3.0), "start_all")
+    yield Fault(at + draw_delay(rng, 3.0), "start_all")
 
 
 def power_cut(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
-    yield Fault(at, "cut_power", (target_of(names, rng),))
-    yield Fault(at + a_while(rng), "start_all")
+    yield Fault(at, "cut_power", (draw_target(names, rng),))
+    yield Fault(at + draw_delay(rng), "start_all")
 
 
 def power_cut_many(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     for name in rng.sample(names, rng.randint(1, len(names))):
         yield Fault(at, "cut_power", (name,))
-    yield Fault(at + a_while(rng, 3.0), "start_all")
+    yield Fault(at + draw_delay(rng, 3.0), "start_all")
 
 
 def kill_then_power_cut(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """Restart processes so that they read unsynced data, then cut the power of their hosts."""
     for name in rng.sample(names, rng.randint(1, len(names))):
         yield Fault(at, "kill", (name,))
-    restarted = at + a_while(rng, 1.0)
+    restarted = at + draw_delay(rng, 1.0)
     yield Fault(restarted, "start_all")
-    again = restarted + a_while(rng, 3.0)
+    again = restarted + draw_delay(rng, 3.0)
     for name in rng.sample(names, rng.randint(1, len(names))):
         yield Fault(again, "cut_power", (name,))
-    yield Fault(again + a_while(rng, 3.0), "start_all")
+    yield Fault(again + draw_delay(rng, 3.0), "start_all")
 
 
 def leave(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
-    yield Fault(at, "stop", (target_of(names, rng),))
-    yield Fault(at + 0.2 + a_while(rng), "start_all")
+    yield Fault(at, "stop", (draw_target(names, rng),))
+    yield Fault(at + 0.2 + draw_delay(rng), "start_all")
 
 
 def pause(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
-    yield Fault(at, "pause", (target_of(names, rng), a_while(rng, 5.0)))
+    yield Fault(at, "pause", (draw_target(names, rng), draw_delay(rng, 5.0)))
 
 
 def isolate(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
-    yield Fault(at, "isolate", (target_of(names, rng),))
-    yield Fault(at + a_while(rng, 8.0), "heal", ("isolate",))
+    yield Fault(at, "isolate", (draw_target(names, rng),))
+    yield Fault(at + draw_delay(rng, 8.0), "heal", ("isolate",))
 
 
 def halve(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     some = rng.sample(names, rng.randint(1, len(names)))
     yield Fault(at, "part", tuple(sorted(some)))
-    yield Fault(at + a_while(rng, 8.0), "heal", ("part",))
+    yield Fault(at + draw_delay(rng, 8.0), "heal", ("part",))
 
 
 def one_way(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     for _ in range(rng.randint(1, 3)):
-        yield Fault(at, "cut", (target_of(names, rng), rng.choice(names)))
-    yield Fault(at + a_while(rng, 8.0), "heal", ("cut",))
+        yield Fault(at, "cut", (draw_target(names, rng), rng.choice(names)))
+    yield Fault(at + draw_delay(rng, 8.0), "heal", ("cut",))
 
 
 def mute(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     kind = rng.choice(("mute", "deafen"))
-    yield Fault(at, kind, (target_of(names, rng),))
-    yield Fault(at + a_while(rng, 8.0), "heal", (kind,))
+    yield Fault(at, kind, (draw_target(names, rng),))
+    yield Fault(at + draw_delay(rng, 8.0), "heal", (kind,))
 
 
 def bridge(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """Split the nodes into two halves, except for one node that still reaches both halves."""
-    yield Fault(at, "bridge", (target_of(names, rng),))
-    yield Fault(at + a_while(rng, 8.0), "heal", ("bridge",))
+    yield Fault(at, "bridge", (draw_target(names, rng),))
+    yield Fault(at + draw_delay(rng, 8.0), "heal", ("bridge",))
 
 
 def ring(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """Cut links so that each node reaches a different majority."""
     if len(names) > 1:
         yield Fault(at, "ring")
-    yield Fault(at + a_while(rng, 8.0), "heal", ("ring",))
+    yield Fault(at + draw_delay(rng, 8.0), "heal", ("ring",))
 
 
 def flap(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
-    target = target_of(names, rng)
+    target = draw_target(names, rng)
     for _ in range(rng.randint(3, 10)):
         yield Fault(at, "isolate", (target,))
         at += rng.uniform(0.05, 0.6)
@@ -130,32 +130,32 @@ def flap(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
 
 def reset(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     for _ in range(rng.randint(1, 4)):
-        yield Fault(at, "reset", (target_of(names, rng), rng.choice(names)))
-        at += a_while(rng, 1.0)
+        yield Fault(at, "reset", (draw_target(names, rng), rng.choice(names)))
+        at += draw_delay(rng, 1.0)
 
 
 def refuse(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
-    target = target_of(names, rng)
+    target = draw_target(names, rng)
     yield Fault(at, "refuse", (target,))
     yield Fault(at, "reset", (target, rng.choice(names)))
-    yield Fault(at + a_while(rng), "heal", ("refuse",))
+    yield Fault(at + draw_delay(rng), "heal", ("refuse",))
 
 
 def slow_link(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     low = rng.choice((0.02, 0.1, 0.3))
-    yield Fault(at, "slow_link", (target_of(names, rng), low, low * rng.uniform(1, 3)))
-    yield Fault(at + a_while(rng), "heal", ("slow_link",))
+    yield Fault(at, "slow_link", (draw_target(names, rng), low, low * rng.uniform(1, 3)))
+    yield Fault(at + draw_delay(rng), "heal", ("slow_link",))
 
 
 def throttle(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
-    yield Fault(at, "throttle", (target_of(names, rng), rng.choice((3_000.0, 100_000.0))))
-    yield Fault(at + a_while(rng), "heal", ("throttle",))
+    yield Fault(at, "throttle", (draw_target(names, rng), rng.choice((3_000.0, 100_000.0))))
+    yield Fault(at + draw_delay(rng), "heal", ("throttle",))
 
 
 def slow_disk(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     low = rng.choice((0.02, 0.2, 0.8))
-    yield Fault(at, "slow_disk", (target_of(names, rng), low, low * rng.uniform(1, 3)))
-    yield Fault(at + a_while(rng), "mend_disks")
+    yield Fault(at, "slow_disk", (draw_target(names, rng), low, low * rng.uniform(1, 3)))
+    yield Fault(at + draw_delay(rng), "mend_disks")
 
 
 def slow_leader(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
@@ -167,16 +167,16 @@ def slow_leader(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
 
 
 def fail_sync(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
-    yield Fault(at, "fail_sync", (target_of(names, rng),))
+    yield Fault(at, "fail_sync", (draw_target(names, rng),))
 
 
 def fill_disk(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
-    yield Fault(at, "fill_disk", (target_of(names, rng),))
-    yield Fault(at + a_while(rng), "mend_disks")
+    yield Fault(at, "fill_disk", (draw_target(names, rng),))
+    yield Fault(at + draw_delay(rng), "mend_disks")
 
 
 def clock(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
-    yield Fault(at, "skew", (target_of(names, rng), an_error(rng)))
+    yield Fault(at, "skew", (draw_target(names, rng), draw_clock_error(rng)))
 
 
 def all_clocks(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
@@ -184,15 +184,15 @@ def all_clocks(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
 
 
 def cut_clients(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
-    yield Fault(at, "cut_clients", (target_of(names, rng),))
-    yield Fault(at + a_while(rng), "heal", ("cut_clients",))
+    yield Fault(at, "cut_clients", (draw_target(names, rng),))
+    yield Fault(at + draw_delay(rng), "heal", ("cut_clients",))
 
 
 def wipe(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """Wipe the last node's disk. Always choosing that node keeps all other disks intact."""
     if len(names) > 1:
         yield Fault(at, "wipe", (names[-1],))
-        yield Fault(at + a_while(rng, 2.0), "start_all")
+        yield Fault(at + draw_delay(rng, 2.0), "start_all")
 
 
 def damage(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
@@ -200,7 +200,7 @@ def damage(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     if len(names) > 1:
         yield Fault(at, "kill", (names[-1],))
         yield Fault(at + 0.001, "flip_bit", (names[-1],))
-        yield Fault(at + a_while(rng, 2.0), "start_all")
+        yield Fault(at + draw_delay(rng, 2.0), "start_all")
 
 
 def damage_running(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
@@ -209,7 +209,7 @@ def damage_running(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
         yield Fault(at, "flip_bit", (names[-1],))
         if rng.random() < 0.3:
             point = rng.choice(("log.after_segment_created", "log.after_segment_removed"))
-            yield Fault(at, "crash", (names[-1], point, 1, a_while(rng, 2.0), "cut_power"))
+            yield Fault(at, "crash", (names[-1], point, 1, draw_delay(rng, 2.0), "cut_power"))
 
 
 def crash(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
@@ -217,8 +217,8 @@ def crash(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     for _ in range(rng.randint(1, 3)):
         passes = rng.choice((1, 1, 2, 10, 100))
         how = rng.choice(("kill", "cut_power"))
-        target = target_of(names, rng)
-        yield Fault(at, "crash", (target, rng.choice(points()), passes, a_while(rng, 3.0), how))
+        target = draw_target(names, rng)
+        yield Fault(at, "crash", (target, rng.choice(points()), passes, draw_delay(rng, 3.0), how))
 
 
 def crash_while_forming(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
@@ -233,17 +233,17 @@ def add(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:  # noqa: ARG0
 
 def remove(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     yield Fault(at, "add_member")
-    yield Fault(at + a_while(rng, 3.0), "remove_member", (target_of(names, rng),))
+    yield Fault(at + draw_delay(rng, 3.0), "remove_member", (draw_target(names, rng),))
 
 
 def replace(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
-    yield Fault(at, "replace_member", (target_of(names, rng),))
+    yield Fault(at, "replace_member", (draw_target(names, rng),))
 
 
 def change_leader(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     for _ in range(rng.randint(1, 3)):
         yield Fault(at, "change_leader", rng.choice(((), (rng.choice(names),))))
-        at += a_while(rng, 1.0)
+        at += draw_delay(rng, 1.0)
 
 
 # A membership change can finish only if the disks of all other members are intact. So a plan has

@@ -14,8 +14,8 @@ def reserve(cluster: Cluster, *, seconds: float) -> bool:
     """Return whether such a fault may start now. If so, no other one may start for *seconds*."""
     now = cluster.world.now
     engines = [engine_of(node) for node in cluster.nodes]
-    is_well = all(raft is not None and raft.is_formed and raft.is_member for raft in engines)
-    if now < cluster.is_busy_until or not is_well or not cluster.judge.ledger:
+    is_healthy = all(raft is not None and raft.is_formed and raft.is_member for raft in engines)
+    if now < cluster.reserved_until or not is_healthy or not cluster.judge.ledger:
         return False
-    cluster.is_busy_until = now + seconds
+    cluster.reserved_until = now + seconds
     return True

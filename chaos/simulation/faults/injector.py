@@ -53,7 +53,7 @@ def crash(
     end = {"kill": node.kill, "cut_power": node.cut_power}[str(how)]
 
     def die(reached: str) -> None:
-        cluster.judge.happened[CRASH + reached] += 1
+        cluster.judge.counters[CRASH + reached] += 1
         end(f"{ENDINGS[str(how)]}, just as it {moment_of(reached)}")
         cluster.world.after(float(seconds), node.start)
 
@@ -62,7 +62,7 @@ def crash(
 
 def stop(cluster: Cluster, name: Argument) -> None:
     node = cluster.named(str(name))
-    cluster.judge.calm.disturb(node.name)
+    cluster.judge.health.disturb(node.name)
     node.stop()
 
 
@@ -86,7 +86,7 @@ def pause(cluster: Cluster, name: Argument, seconds: Argument) -> None:
         node.process.pause()
         cluster.judge.observer.paused(node, float(seconds))
         cluster.world.after(float(seconds), node.process.resume)
-        cluster.judge.calm.disturb(node.name, until=cluster.world.now + float(seconds))
+        cluster.judge.health.disturb(node.name, until=cluster.world.now + float(seconds))
 
 
 def isolate(cluster: Cluster, name: Argument) -> None:
@@ -136,14 +136,14 @@ def ring(cluster: Cluster) -> None:
 def reset(cluster: Cluster, name: Argument, other: Argument) -> None:
     pair = cluster.named(str(name)).name, cluster.named(str(other)).name
     cluster.network.reset(*pair)
-    cluster.judge.calm.disturb_pairs([pair])
+    cluster.judge.health.disturb_pairs([pair])
 
 
 def refuse(cluster: Cluster, name: Argument) -> None:
     node = cluster.named(str(name))
     directions = both_ways([node.name], cluster.others(node))
     cluster.network.refusals.update(directions)
-    cluster.judge.calm.disturb_pairs(directions)
+    cluster.judge.health.disturb_pairs(directions)
 
 
 def slow_link(cluster: Cluster, name: Argument, low: Argument, high: Argument) -> None:
@@ -155,7 +155,7 @@ def slow_way(
 ) -> None:
     direction = cluster.named(str(source)).name, cluster.named(str(target)).name
     cluster.network.unusual[direction] = Link((float(low), float(high)))
-    cluster.judge.calm.disturb_pairs([direction])
+    cluster.judge.health.disturb_pairs([direction])
 
 
 def throttle(cluster: Cluster, name: Argument, bytes_per_second: Argument) -> None:
@@ -172,40 +172,40 @@ def heal(cluster: Cluster, kind: Argument | None = None) -> None:
     """Undo the network faults of *kind*, or of every kind."""
     network = cluster.network
     if kind in (None, "refuse"):
-        cluster.judge.calm.disturb_pairs(sorted(network.refusals))
+        cluster.judge.health.disturb_pairs(sorted(network.refusals))
         network.refusals.clear()
     if kind in (None, "slow_link", "slow_way", "throttle"):
-        cluster.judge.calm.disturb_pairs(sorted(network.unusual))
+        cluster.judge.health.disturb_pairs(sorted(network.unusual))
         network.unusual.clear()
-    for each in cluster.cut_kinds if kind is None else [str(kind)]:
-        cluster.heal_cuts(each)
+    for cut_kind in cluster.cut_kinds if kind is None else [str(kind)]:
+        cluster.heal_cuts(cut_kind)
 
 
 def slow_disk(cluster: Cluster, name: Argument, low: Argument, high: Argument) -> None:
     node = cluster.named(str(name))
     node.host.disk.sync_seconds = (float(low), float(high))
-    cluster.judge.calm.disturb(node.name, until=float("inf"))
+    cluster.judge.health.disturb(node.name, until=float("inf"))
 
 
 def fail_sync(cluster: Cluster, name: Argument) -> None:
     node = cluster.named(str(name))
     node.host.disk.fails_next_sync = True
     cluster.judge.excuses[node.name] = "its fdatasync failed"
-    cluster.judge.calm.disturb(node.name)
+    cluster.judge.health.disturb(node.name)
 
 
 def fill_disk(cluster: Cluster, name: Argument) -> None:
     node = cluster.named(str(name))
     node.host.disk.is_full = True
     cluster.judge.excuses[node.name] = "its disk was full"
-    cluster.judge.calm.disturb(node.name, until=float("inf"))
+    cluster.judge.health.disturb(node.name, until=float("inf"))
 
 
 def refuse_packs(cluster: Cluster, name: Argument) -> None:
     node = cluster.named(str(name))
     node.host.disk.refuses_packs = True
     cluster.judge.excuses[node.name] = "its disk had no room for a pack"
-    cluster.judge.calm.disturb(node.name, until=float("inf"))
+    cluster.judge.health.disturb(node.name, until=float("inf"))
 
 
 def mend_disks(cluster: Cluster) -> None:
@@ -214,7 +214,7 @@ def mend_disks(cluster: Cluster) -> None:
         disk.is_full = disk.refuses_packs = disk.fails_next_sync = False
         if disk.sync_seconds != cluster.plan.sync_seconds or node.name in cluster.judge.excuses:
             disk.sync_seconds = cluster.plan.sync_seconds
-            cluster.judge.calm.mend(node.name)
+            cluster.judge.health.mend(node.name)
 
 
 def flip_bit(cluster: Cluster, name: Argument) -> None:
@@ -229,7 +229,7 @@ def flip_bit(cluster: Cluster, name: Argument) -> None:
 def damage_packs(cluster: Cluster, name: Argument, how: Argument, share: Argument) -> None:
     """Damage a share of a node's packs (files with large values). The node must keep running."""
     count = cluster.named(str(name)).host.disk.damage_packs(str(how), float(share))
-    cluster.judge.happened["packs damaged"] += count
+    cluster.judge.counters["packs damaged"] += count
 
 
 def wipe(cluster: Cluster, name: Argument) -> None:
@@ -288,8 +288,8 @@ def change_leader(cluster: Cluster, name: Argument | None = None) -> None:
 
 
 KINDS: dict[str, Callable[..., None]] = {
-    do.__name__: do
-    for do in (
+    inject.__name__: inject
+    for inject in (
         kill, cut_power, stop, start_all, pause, isolate, part, cut, mute, deafen, bridge, ring,
         reset, refuse, slow_link, slow_way, throttle, cut_clients, heal, slow_disk, fail_sync,
         fill_disk, mend_disks, flip_bit, wipe, skew, skew_all, crash, add_member, remove_member,

@@ -21,7 +21,7 @@ def damage_then_replace(cluster: Cluster, bits: Argument) -> None:
     leader = cluster.leader
     for _ in range(int(bits)):
         leader.host.disk.flip_bit()
-    cluster.judge.happened["running nodes damaged"] += 1
+    cluster.judge.counters["running nodes damaged"] += 1
     follower = cluster.named(cluster.others(leader)[0])
     follower.kill("its disk is replaced")
     follower.host.disk.wipe()
@@ -36,6 +36,6 @@ def damage_then_restart(cluster: Cluster, name: Argument, bits: Argument) -> Non
     node = cluster.named(str(name))
     for _ in range(int(bits)):
         node.host.disk.flip_bit()
-    cluster.judge.happened["running nodes damaged"] += 1
+    cluster.judge.counters["running nodes damaged"] += 1
     cluster.world.after(REPAIR_SECONDS, node.kill)
     cluster.world.after(REPAIR_SECONDS + 0.1, node.start)

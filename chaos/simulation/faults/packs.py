@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from quorate.chaos.simulation.faults.crash_points import body_points
 from quorate.chaos.simulation.faults.fault import Fault
-from quorate.chaos.simulation.faults.generators import a_while, target_of
+from quorate.chaos.simulation.faults.generators import draw_delay, draw_target
 from quorate.chaos.simulation.hosts.clock import Rng
 
 # At these points, a node also changes which files hold its bodies.
@@ -27,7 +27,7 @@ def damage(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     yield Fault(at, "damage_packs", (names[-1], how, share))
     if rng.random() < 0.5:
         yield Fault(at + 0.001, "cut_power", (names[-1],))
-        yield Fault(at + a_while(rng, 2.0), "start_all")
+        yield Fault(at + draw_delay(rng, 2.0), "start_all")
 
 
 def damage_sender(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
@@ -47,10 +47,10 @@ def crash(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """Crash a node while it writes, fetches or deletes bodies."""
     point, passes = rng.choice((*body_points(), *_SNAPSHOT_POINTS)), rng.choice((1, 1, 3))
     how = rng.choice(("kill", "cut_power"))
-    yield Fault(at, "crash", (target_of(names, rng), point, passes, a_while(rng, 3.0), how))
+    yield Fault(at, "crash", (draw_target(names, rng), point, passes, draw_delay(rng, 3.0), how))
 
 
 def fail_writes(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """A disk has space for the log, but not for a pack."""
-    yield Fault(at, "refuse_packs", (target_of(names, rng),))
-    yield Fault(at + a_while(rng), "mend_disks")
+    yield Fault(at, "refuse_packs", (draw_target(names, rng),))
+    yield Fault(at + draw_delay(rng), "mend_disks")

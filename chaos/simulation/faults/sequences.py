@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from quorate.chaos.simulation.faults.fault import LEADER, Fault
-from quorate.chaos.simulation.faults.generators import an_error
+from quorate.chaos.simulation.faults.generators import draw_clock_error
 from quorate.chaos.simulation.hosts.clock import Rng
 
 
-def late_echo(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+def late_replies(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """A deposed leader leads again, and then gets delayed replies to messages of its earlier term.
 
     All followers but one lose their connections to the leader. They elect another leader, which
@@ -51,7 +51,7 @@ def late_vote(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     yield Fault(at + 2.5, "heal", ("slow_way",))
 
 
-def begin_anew(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+def restart_unnoticed(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """A leader restarts so quickly that an isolated follower does not notice.
 
     The follower has proposals that it has not yet seen applied, and sends them again to the
@@ -68,19 +68,19 @@ def begin_anew(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     yield Fault(at + 1.5, "heal", ("slow_way",))
 
 
-def stand_in_vain(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+def crash_successor(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """The target of a leadership transfer dies before it requests votes.
 
     It has already raised its term, so it restarts with a later term than the other nodes.
     """
-    leader, heir = rng.sample(names, 2)
+    leader, successor = rng.sample(names, 2)
     yield Fault(at, "change_leader", (leader,))
     at += 0.5
-    yield Fault(at, "crash", (heir, "driver.after_durable", 1, 0.2, "kill"))
-    yield Fault(at, "change_leader", (heir,))
+    yield Fault(at, "crash", (successor, "driver.after_durable", 1, 0.2, "kill"))
+    yield Fault(at, "change_leader", (successor,))
 
 
-def estrange(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+def cut_one_follower(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """Only one node loses its connection to the leader, briefly or for longer."""
     one = rng.choice(names)
     if rng.random() < 0.5:
@@ -89,7 +89,7 @@ def estrange(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     yield Fault(at, "reset", (LEADER, one))
 
 
-def usurp(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+def depose_unnoticed(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """The followers elect a new leader; the old leader is isolated and does not notice this yet."""
     for name in names:
         yield Fault(at, "reset", (LEADER, name))
@@ -154,7 +154,7 @@ def fall_behind(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     yield Fault(at + rng.uniform(0.5, 1.5), "heal", ("isolate",))
 
 
-def strand(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+def strand_leader(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """An isolated leader appends entries, dies, and restarts soon after the next election.
 
     After its restart, it does not know how much of its log is committed. So it may be sent a
@@ -173,7 +173,7 @@ def strand(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     yield Fault(at + rng.uniform(0.1, 0.4), "start_all")
 
 
-def outrun(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+def crash_while_adding(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """A single-node cluster loses power during a write, while a new member catches up."""
     yield Fault(at, "add_member")
     at += rng.uniform(0.1, 0.4)
@@ -220,7 +220,7 @@ def vote_again(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     yield Fault(at + 0.05, "heal", ("isolate",))
 
 
-def rot(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+def corrupt_acknowledged(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """Corrupt acknowledged entries on the last node's disk while another node lags behind.
 
     Then the leader, which has the only intact copy, is isolated. It would otherwise resend them.
@@ -238,14 +238,16 @@ def rot(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     yield Fault(at + rng.uniform(2.0, 3.0), "heal", ("isolate",))
 
 
-def mislead(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+def skew_leader(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """A node with a wrong wall clock briefly leads. Sometimes all nodes are then killed."""
     one, other = rng.sample(names, 2)
-    yield Fault(0.0, "skew", (one, an_error(rng)))  # This clock is wrong from the first entry on.
+    yield Fault(
+        0.0, "skew", (one, draw_clock_error(rng))
+    )  # This clock is wrong from the first entry on.
     # This step ends the previous clock error. If another node's clock is wrong, `skew` corrects
     # that clock instead of changing the clock of `other`.
     yield Fault(at - 1.0, "skew", (other, 0.0))
-    yield Fault(at, "skew", (other, an_error(rng)))
+    yield Fault(at, "skew", (other, draw_clock_error(rng)))
     yield Fault(at, "change_leader", (other,))
     if rng.random() < 0.5:
         at += rng.uniform(0.2, 0.6)
@@ -255,7 +257,7 @@ def mislead(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
 
 
 # *names* is not needed, because this fault affects all nodes.
-def mislead_all(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:  # noqa: ARG001
+def skew_all_clocks(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:  # noqa: ARG001
     """All wall clocks are wrong by an hour for a while.
 
     An hour is shorter than the retention time, so no finished task is removed early.
@@ -268,16 +270,16 @@ def put_back(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """One node is restored from an older copy, and starts together with a node that was down."""
     away, restored = rng.sample(names, 2)
     age = rng.uniform(2.5, 5.0)
-    how = away, restored, age, rng.uniform(0.1, 2.5)
+    args = away, restored, age, rng.uniform(0.1, 2.5)
     kind = rng.choices(("others run", "only they know", "they are late"), weights=(1, 1, 2))[0]
     if kind == "others run":
-        yield Fault(at, "put_back_copy", how)
+        yield Fault(at, "put_back_copy", args)
     elif kind == "only they know":
         # Only the late nodes can detect the copy, so they must be back within the timeout.
-        yield Fault(at, "put_back_copy_and_restart", (*how, rng.uniform(0.0, 4.0), 0.0))
+        yield Fault(at, "put_back_copy_and_restart", (*args, rng.uniform(0.0, 4.0), 0.0))
     else:
         stays = rng.choice((0.3, age - 1.0, age - 0.3))
-        yield Fault(at, "put_back_copy_and_restart", (*how, rng.uniform(4.0, 11.0), stays))
+        yield Fault(at, "put_back_copy_and_restart", (*args, rng.uniform(4.0, 11.0), stays))
 
 
 def damage_late(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:

@@ -56,7 +56,7 @@ SENTENCES = {
     "return_from_afar": _IF_HEALTHY + "a follower stops, and returns with a delay of {0:.2f} s",
     "corrupt": _IF_HEALTHY + "a bug corrupts the state of {0} at its next entry",
 }
-_HEALINGS = {
+_HEAL_SENTENCES = {
     "isolate": "no node is cut off any more",
     "part": "the partition ends",
     "cut": "the links that were blocked one by one work again",
@@ -115,10 +115,10 @@ _MOMENTS = {
 
 def in_words(fault: Fault, *, leader: str) -> str:
     """Describe *fault*. *leader* is the node that the target `LEADER` means now."""
-    args = [leader if each == LEADER else each for each in fault.args]
+    args = [leader if arg == LEADER else arg for arg in fault.args]
     match fault.kind, args:
         case "heal", [kind]:
-            return _HEALINGS.get(str(kind), SENTENCES["heal"])
+            return _HEAL_SENTENCES.get(str(kind), SENTENCES["heal"])
         case "change_leader", []:
             args = ["another node"]
         case "cut" | "reset", [one, other] if one == other:

@@ -46,7 +46,7 @@ class Died(BaseException):
 class Event(asyncio.TimerHandle):
     """A scheduled call that can be cancelled."""
 
-    __slots__ = ("call", "given", "is_timer", "moment", "process", "scope")
+    __slots__ = ("args", "call", "context", "due_at", "is_timer", "process")
 
     __eq__ = object.__eq__
     __hash__ = object.__hash__
@@ -55,23 +55,23 @@ class Event(asyncio.TimerHandle):
         self,
         process: SimulatedLoop | None,
         call: Callable[..., object],
-        given: tuple[Any, ...],
-        scope: Context | None,
+        args: tuple[Any, ...],
+        context: Context | None,
     ) -> None:
         # The base class's constructor is not called, for speed: a run creates millions of events.
         self.process = process
         self.call: Callable[..., object] | None = call
-        self.given = given
-        self.scope = scope
+        self.args = args
+        self.context = context
         self.is_timer = False
-        self.moment = 0.0
+        self.due_at = 0.0
 
     def when(self) -> float:
-        return self.moment
+        return self.due_at
 
     def cancel(self) -> None:
         self.call = None
-        self.given = ()
+        self.args = ()
 
     def cancelled(self) -> bool:
         return self.call is None
@@ -94,15 +94,15 @@ class World:
         self._is_halted = False
         self._hash = blake2b(digest_size=16)
 
-    def at(self, when: float, call: Callable[..., object], *given: Any) -> Event:
+    def at(self, when: float, call: Callable[..., object], *args: Any) -> Event:
         """Schedule *call* at the time *when*. It belongs to no process, so it always runs."""
-        event = Event(None, call, given, None)
+        event = Event(None, call, args, None)
         self.push(when, event)
         return event
 
-    def after(self, seconds: float, call: Callable[..., object], *given: Any) -> Event:
+    def after(self, seconds: float, call: Callable[..., object], *args: Any) -> Event:
         """Like `at`, but schedule *call* for *seconds* from now."""
-        return self.at(self.now + seconds, call, *given)
+        return self.at(self.now + seconds, call, *args)
 
     def push(self, when: float, event: Event) -> None:
         """Add *event*. Events that are due at the same time run in the order they were added."""
@@ -143,7 +143,7 @@ class World:
                     self.now = when
                 self.acting = process = event.process
                 if process is None:
-                    call(*event.given)
+                    call(*event.args)
                     continue
                 if not process.can_run:
                     process.postpone(event)
@@ -153,10 +153,10 @@ class World:
                     asyncio._set_running_loop(process.as_asyncio)
                 self.events += 1
                 try:
-                    if event.scope is None:
-                        call(*event.given)
+                    if event.context is None:
+                        call(*event.args)
                     else:
-                        event.scope.run(call, *event.given)
+                        event.context.run(call, *event.args)
                 except Died:
                     continue  # The process was killed while this callback ran.
                 except Exception as error:  # noqa: BLE001 - reported by the loop's handler.

@@ -60,7 +60,7 @@ class Cluster:
         self._cuts: dict[str, set[Direction]] = {}
         self._is_healed = False
         # No fault that needs a healthy cluster (`healthy_cluster.py`) may start before this time.
-        self.is_busy_until = 0.0
+        self.reserved_until = 0.0
 
     def _host(self, name: str) -> NodeHost:
         seed = self.plan.seed
@@ -69,7 +69,7 @@ class Cluster:
 
     def _node(self, name: str, members: Iterable[str], *, node_id: str = "") -> SimulatedNode:
         plan = self.plan
-        addresses = {each: f"{each}:{RAFT_PORT}" for each in members}
+        addresses = {member: f"{member}:{RAFT_PORT}" for member in members}
         addresses[node_id or name] = f"{name}:{RAFT_PORT}"
         node = SimulatedNode(
             self.world,
@@ -115,8 +115,8 @@ class Cluster:
         for node in self.nodes:
             if node.has_exited or (self._is_healed and not node.is_up):
                 node.has_exited = False
-                again = node.renew if node.refuses_to_start else node.start
-                self.world.after(self._rng.uniform(*SUPERVISOR_SECONDS), again)
+                restart = node.renew if node.refuses_to_start else node.start
+                self.world.after(self._rng.uniform(*SUPERVISOR_SECONDS), restart)
         self.world.after(0.1, self._supervise)
 
     # Nodes by role.
@@ -160,12 +160,12 @@ class Cluster:
         """Whether the cluster has formed. Forming needs every member, not just a majority."""
         return self.judge.members.names is not None
 
-    def enlist(self) -> SimulatedNode:
+    def start_new_node(self) -> SimulatedNode:
         """Start a new node that knows the current members but is not a member yet."""
         name = self._next_name()
         node = self._node(name, [*sorted(self.members), name])
         self.nodes.append(node)
-        self.judge.calm.disturb(name)
+        self.judge.health.disturb(name)
         node.start()
         return node
 
@@ -187,13 +187,13 @@ class Cluster:
         self.world.record(str(fault).encode())
         if self.retired.isdisjoint(fault.args):
             sentence = in_words(fault, leader=self._newest_leader().name)
-            self.judge.tell(f"{'repair' if fault.kind in REPAIRS else 'fault'}: {sentence}")
+            self.judge.log(f"{'repair' if fault.kind in REPAIRS else 'fault'}: {sentence}")
             injector.KINDS[fault.kind](self, *fault.args)
 
     def heal(self) -> None:
         """Undo all faults that can be undone, and keep all nodes running from now on."""
         if not self.world.is_halted:
-            self.judge.tell("repair: all faults end, and the cluster must accept writes again")
+            self.judge.log("repair: all faults end, and the cluster must accept writes again")
         self._is_healed = True
         self.crashes.disarm()
         injector.heal(self)
@@ -211,19 +211,19 @@ class Cluster:
         cut = {pair for pair in directions if pair[0] != pair[1]}
         self._cuts.setdefault(kind, set()).update(cut)
         self.network.cut(cut)
-        self.judge.calm.disturb_pairs(sorted(cut))
+        self.judge.health.disturb_pairs(sorted(cut))
 
     def heal_cuts(self, kind: str) -> None:
         """Unblock the links that this *kind* of fault blocked, unless another kind blocks them."""
         healed = self._cuts.pop(kind, set()).difference(*self._cuts.values())
-        self.judge.calm.disturb_pairs(sorted(healed))
+        self.judge.health.disturb_pairs(sorted(healed))
         self.network.heal(healed)
 
     def change_links(self, node: SimulatedNode, link: Link) -> None:
         """Set the network conditions between *node* and all other nodes, in both directions."""
         directions = both_ways([node.name], self.others(node))
         self.network.unusual.update(dict.fromkeys(directions, link))
-        self.judge.calm.disturb_pairs(directions)
+        self.judge.health.disturb_pairs(directions)
 
     @property
     def cut_kinds(self) -> list[str]:

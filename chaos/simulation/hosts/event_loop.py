@@ -26,7 +26,7 @@ T = TypeVar("T")
 RESOLVE_SECONDS = 0.001
 WORK_SECONDS = 0.001
 TASKS_KEPT = 1_000  # When a loop holds this many tasks, it drops the finished ones.
-UNBEGUN = inspect.CORO_CREATED
+NOT_STARTED = inspect.CORO_CREATED
 
 
 class Sockets(Protocol):
@@ -148,7 +148,7 @@ class SimulatedLoop:
     ) -> asyncio.TimerHandle:
         event = Event(self, callback, args, context)
         event.is_timer = True
-        event.moment = when
+        event.due_at = when
         if not self.is_dead:
             self.world.push(when, event)
         return event
@@ -188,7 +188,7 @@ class SimulatedLoop:
         """Run *func* at a later virtual time; each executor runs one call at a time."""
         future: asyncio.Future[T] = self.create_future()
         event = Event(None, self._work, (), None)
-        event.given = (event, future, func, args)
+        event.args = (event, future, func, args)
         self.working[event] = partial(func, *args)
         done_at = max(self.world.now, self._busy_until.get(id(executor), 0.0))
         done_at += self._work_seconds()
@@ -260,7 +260,7 @@ class SimulatedLoop:
 
 def _close_unstarted(coroutine: object) -> None:
     """Close a coroutine that will never start, so that Python does not warn about it."""
-    if inspect.iscoroutine(coroutine) and inspect.getcoroutinestate(coroutine) == UNBEGUN:
+    if inspect.iscoroutine(coroutine) and inspect.getcoroutinestate(coroutine) == NOT_STARTED:
         coroutine.close()
 
 

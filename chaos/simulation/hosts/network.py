@@ -86,15 +86,15 @@ class Network:
     async def dial(
         self, process: SimulatedLoop, factory: Any, host: str, port: int
     ) -> tuple[asyncio.Transport, Any]:
-        answered: asyncio.Future[End] = process.create_future()
-        there = self.latency(process.host, host)
-        self.world.after(there, self._request, process, factory, (host, port), answered)
+        connected: asyncio.Future[End] = process.create_future()
+        latency = self.latency(process.host, host)
+        self.world.after(latency, self._request, process, factory, (host, port), connected)
         try:
-            end = await answered
+            end = await connected
         except asyncio.CancelledError:
             # A real event loop also closes a connection that opened just before the cancellation.
-            if not answered.cancelled() and answered.exception() is None:
-                answered.result().close()
+            if not connected.cancelled() and connected.exception() is None:
+                connected.result().close()
             raise
         return end, end.protocol
 
@@ -103,7 +103,7 @@ class Network:
         process: SimulatedLoop,
         factory: Callable[[], Any],
         address: tuple[str, int],
-        answered: asyncio.Future[End],
+        connected: asyncio.Future[End],
     ) -> None:
         """Deliver the connection request, unless the link is blocked or the host has no power."""
         host, port = address
@@ -114,26 +114,26 @@ class Network:
         listener = self.listener(*address)
         if listener is None or pair in self.refusals:
             error = ConnectionRefusedError(111, f"nothing listens at {host}:{port}")
-            self.world.push(back, Event(process, _refuse, (answered, error), None))
+            self.world.push(back, Event(process, _refuse, (connected, error), None))
             return
-        given = (process, factory, listener, answered)
-        self.world.push(back, Event(process, self._open, given, None))
+        args = (process, factory, listener, connected)
+        self.world.push(back, Event(process, self._open, args, None))
 
     def _open(
         self,
         process: SimulatedLoop,
         factory: Callable[[], Any],
         listener: ListeningPort,
-        answered: asyncio.Future[End],
+        connected: asyncio.Future[End],
     ) -> None:
-        if answered.done():
+        if connected.done():
             return  # The caller has given up.
         connection = Connection(self, process, listener.process)
-        self._connections = [each for each in self._connections if not each.is_over]
+        self._connections = [other for other in self._connections if not other.is_over]
         self._connections.append(connection)
         connection.near.outgoing.send(Opening(listener))
         connection.near.begin(factory())
-        answered.set_result(connection.near)
+        connected.set_result(connection.near)
 
     # Streams and listeners call these methods.
 
@@ -152,8 +152,8 @@ class Network:
 
     def listener(self, host: str, port: int) -> ListeningPort | None:
         """The listener at this address, if its process is alive."""
-        found = self._listeners.get((host, port))
-        return None if found is None or found.process.is_dead else found
+        listener = self._listeners.get((host, port))
+        return None if listener is None or listener.process.is_dead else listener
 
     def forget(self, listener: ListeningPort) -> None:
         """Remove a closed listener."""
@@ -162,7 +162,7 @@ class Network:
 
     def busy_until(self) -> float:
         """When all data in flight will have arrived. Healing a link does not speed that data up."""
-        ends = (end for each in self._connections if not each.is_over for end in each.ends)
+        ends = (end for pipe in self._connections if not pipe.is_over for end in pipe.ends)
         return max([self.world.now, *(end.outgoing.busy_until for end in ends)])
 
     # These methods inject faults.
@@ -186,7 +186,7 @@ class Network:
         """Close the connections of a dead process; its kernel notifies the peers."""
         for end in self._ends_of(process.host):
             if end.process is process:
-                end.fall()
+                end.reset()
 
     def power_lost(self, host: str) -> None:
         """Disconnect a host without notifying its peers."""
@@ -196,7 +196,7 @@ class Network:
         """Reconnect a host after a power cut, and reset the connections that it had before."""
         self.silent.discard(host)
         for end in self._ends_of(host):
-            end.fall()
+            end.reset()
 
     def reset(self, host: str, other: str) -> None:
         """Break every connection between two hosts, like a router that lost its state."""
@@ -207,7 +207,7 @@ class Network:
                     end.outgoing.send(Closing(ConnectionResetError(104, "connection reset")))
 
     def _ends_of(self, host: str) -> list[End]:
-        return [end for each in self._connections for end in each.ends if end.process.host == host]
+        return [end for pipe in self._connections for end in pipe.ends if end.process.host == host]
 
 
 def both_ways(hosts: Sequence[str], others: Sequence[str]) -> list[tuple[str, str]]:
@@ -215,6 +215,6 @@ def both_ways(hosts: Sequence[str], others: Sequence[str]) -> list[tuple[str, st
     return [*product(hosts, others), *product(others, hosts)]
 
 
-def _refuse(answered: asyncio.Future[Any], error: OSError) -> None:
-    if not answered.done():
-        answered.set_exception(error)
+def _refuse(connected: asyncio.Future[Any], error: OSError) -> None:
+    if not connected.done():
+        connected.set_exception(error)

@@ -68,7 +68,7 @@ class Witness(Protocol):
     def configured(self, node: SimulatedNode, index: int, configuration: Configuration) -> None:
         """*node* applied an entry that changes the members."""
 
-    def moved(self, node: SimulatedNode) -> None:
+    def ticked(self, node: SimulatedNode) -> None:
         """The engine of *node* has finished a tick."""
 
     def ended(self, node: SimulatedNode, why: str) -> None:
@@ -77,7 +77,7 @@ class Witness(Protocol):
     def failed(self, node: SimulatedNode, error: BaseException) -> None:
         """The replica of *node* failed, or could not start."""
 
-    def went_wrong(self, node: SimulatedNode, context: dict[str, Any]) -> None:
+    def raised(self, node: SimulatedNode, context: dict[str, Any]) -> None:
         """An exception in *node* was not handled."""
 
 
@@ -109,7 +109,7 @@ class WatchedHooks(Hooks):
 
     def engine_moved(self) -> None:
         super().engine_moved()
-        self.node.witness.moved(self.node)
+        self.node.witness.ticked(self.node)
 
 
 class WatchedReplica(Replica):
@@ -238,7 +238,7 @@ class SimulatedNode:
             self.name,
             sockets=self._network,
             work_seconds=self.host.disk.work_seconds,
-            on_error=lambda context: self.witness.went_wrong(self, context),
+            on_error=lambda context: self.witness.raised(self, context),
         )
         self.process.start(self._main())
 
@@ -306,8 +306,8 @@ class SimulatedNode:
         process.kill()
         if self.is_powered:
             self._network.process_died(process)
-            for broken in list(self._calls.values()):
-                broken()
+            for on_broken in list(self._calls.values()):
+                on_broken()
         self._calls.clear()
         self.witness.ended(self, why)
 
@@ -316,20 +316,20 @@ class SimulatedNode:
     def serve(
         self,
         operation: Operation,
-        answered: Callable[[Any, BaseException | None], None],
-        broken: Callable[[], None],
+        on_reply: Callable[[Any, BaseException | None], None],
+        on_broken: Callable[[], None],
     ) -> bool:
         """Run *operation* in this node's process; return False if the node does not listen.
 
-        *answered* is called with the outcome, or *broken* is called if the process dies first. If
+        *on_reply* is called with the outcome, or *on_broken* is called if the process dies first. If
         the host loses power, neither callback is called.
         """
         if self.process is None or self.replica is None:
             return False
         self._call_count += 1
         number = self._call_count
-        self._calls[number] = broken
-        self.process.create_task(self._run(number, self.replica, operation, answered))
+        self._calls[number] = on_broken
+        self.process.create_task(self._run(number, self.replica, operation, on_reply))
         return True
 
     async def _run(
@@ -337,7 +337,7 @@ class SimulatedNode:
         number: int,
         replica: Replica,
         operation: Operation,
-        answered: Callable[[Any, BaseException | None], None],
+        on_reply: Callable[[Any, BaseException | None], None],
     ) -> None:
         value, problem = None, None
         try:
@@ -345,4 +345,4 @@ class SimulatedNode:
         except QuorateError as error:
             problem = error
         if self._calls.pop(number, None) is not None:
-            answered(value, problem)
+            on_reply(value, problem)

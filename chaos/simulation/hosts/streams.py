@@ -167,14 +167,14 @@ class End(asyncio.Transport):
             if item.listener.is_serving():
                 self.begin(item.listener.factory())
             else:
-                self.fall()
+                self.reset()
         elif isinstance(item, Closing):
             if item.error is None and self.protocol is not None:
                 self.protocol.eof_received()
             self._is_closing = True
             self._lose(item.error)
 
-    def fall(self) -> None:
+    def reset(self) -> None:
         """Break the connection because its process or host is gone; the peer is notified."""
         if not self._is_closing:
             self._is_closing = True
@@ -200,7 +200,7 @@ class End(asyncio.Transport):
 
     def abort(self) -> None:
         if not self._is_closing and not self.process.is_dead:
-            self.fall()
+            self.reset()
             self.process.call_soon(self._lose, None)
 
     def is_closing(self) -> bool:

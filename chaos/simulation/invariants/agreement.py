@@ -26,7 +26,7 @@ class Corrupted:
         """Whether the state of the node may still be wrong."""
         return name in self.since and now < self.since[name] + seconds
 
-    def look(self, node: SimulatedNode, now: float) -> Iterator[Finding]:
+    def check(self, node: SimulatedNode, now: float) -> Iterator[Finding]:
         """Check that *node* has halted or diverged only if a recent corruption explains it."""
         assert node.replica is not None
         trouble = node.replica.trouble

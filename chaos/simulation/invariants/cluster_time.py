@@ -68,7 +68,9 @@ class HostClocks:
         wrong = [node.host.skew_ms for node in members if node.host.skew_ms]
         is_right = not self._was_majority_wrong and 2 * len(wrong) < len(names)
         if not is_right:
-            is_far_behind = all(each <= -FAR_BEHIND_MS for each in self._errors_ms if each)
+            is_far_behind = all(
+                error_ms <= -FAR_BEHIND_MS for error_ms in self._errors_ms if error_ms
+            )
             self._were_only_set_back &= self._was_timed and is_far_behind
         timing = [node for node in members if node.replica and node.replica.knows_wall_time]
         is_timed = 2 * len(timing) > len(names)
@@ -105,7 +107,7 @@ class Timekeeping:
         self._base: AppliedAt | None = None  # When the first entry with a correct date was applied.
         self._was_unknowable = False  # Whether the clocks of a majority have ever been wrong.
         # The time since which a majority of the clocks has been correct.
-        self._is_known_since_ms: int | None = None
+        self._known_since_ms: int | None = None
         self._late_ms = 0  # How far the date of the latest entry was behind the real time.
         self._term_starts_ms: dict[int, int] = {}  # When each term's first entry was applied.
         self._elapsed = ElapsedTime(machine)
@@ -122,9 +124,9 @@ class Timekeeping:
         yield from self._elapsed.after(reading)
         if not reading.is_majority_right:
             self._was_unknowable = True
-            self._is_known_since_ms = None
-        elif self._is_known_since_ms is None:
-            self._is_known_since_ms = real_ms
+            self._known_since_ms = None
+        elif self._known_since_ms is None:
+            self._known_since_ms = real_ms
         date_ms = machine.wall_time_ms + machine.calendar_offset_ms
         self._late_ms = real_ms - date_ms
         if machine.version < DATES_FROM or self._was_unknowable:
@@ -155,7 +157,7 @@ class Timekeeping:
     def finished(self) -> Iterator[tuple[str, str]]:
         """Check the date at the end of the run, when all nodes are connected again."""
         yield from self._elapsed.finished()
-        since_ms = self._is_known_since_ms
+        since_ms = self._known_since_ms
         date_ms = self._machine.wall_time_ms + self._machine.calendar_offset_ms
         real_ms = date_ms + self._late_ms
         is_known = since_ms is not None and real_ms - since_ms > SETTLED_MS
@@ -187,7 +189,7 @@ class ElapsedTime:
         last, self._last = self._last, now
         is_knowable = self._was_timed or self._were_only_set_back
         # Until the clocks are corrected, nobody knows how long an outage that they hide was.
-        is_hidden = any(each.hides_outage for each in self._machine.set_backs)
+        is_hidden = any(jump.hides_outage for jump in self._machine.set_backs)
         self._was_timed = reading.is_timed and not is_hidden
         if self._first is None or last is None:
             self._first = now if reading.is_timed else None

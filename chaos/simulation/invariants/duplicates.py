@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from quorate.chaos.simulation.invariants.entries import Answered, Finding
+from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.commands import Refusal, Refused, Tick
 from quorate.cluster.state_machine.events import Event
@@ -55,11 +55,11 @@ class DuplicatePromises:
         self._withdrawn: set[str] = set()  # Those of them that are cancelled or deleted.
         self._cancelling: set[str] = set()
 
-    def after(self, answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
         # The order of events and commands within the entry is not known.
         self._withdrawn -= {event.task_id for event in events}
-        for command, reply in answered:
+        for command, reply in replies:
             if isinstance(command, SetKeyRetention):
                 self._expired_ms = self._kept_since_ms()
                 self._retention_ms = command.retention_ms
@@ -69,7 +69,7 @@ class DuplicatePromises:
                 self._forget_keys(only_archived=True)
                 yield from self._submitted(command, reply)
         for event in events:
-            self._happened(event)
+            self._note_event(event)
         self._forget_keys()
         state = self._machine.state
         self._archived = len(self._keys) - len(state.of(Keys)) if state.of(Archive).keys else 0
@@ -80,45 +80,45 @@ class DuplicatePromises:
             if reply.refusal is Refusal.IDEMPOTENCY_CONFLICT and not self._is_conflict(command):
                 yield "one key, one task", f"{reply.detail}, but none of these keys conflicts"
             return
-        for task, answer in zip(command.tasks, reply.tasks, strict=True):
-            if not answer.is_duplicate and self._version >= DUPLICATE_SCOPES_FROM:
+        for task, submitted in zip(command.tasks, reply.tasks, strict=True):
+            if not submitted.is_duplicate and self._version >= DUPLICATE_SCOPES_FROM:
                 self._tenants[task.id] = task.spec.tenant
-            elif answer.task_id != task.id and answer.task_id in self._queues:
-                yield from self._check_duplicate(task, answer.task_id, command.visible)
+            elif submitted.task_id != task.id and submitted.task_id in self._queues:
+                yield from self._check_duplicate(task, submitted.task_id, command.visible)
             if task.idempotency is not None:
-                yield from self._check_key(task, task.idempotency, answer, command.visible)
+                yield from self._check_key(task, task.idempotency, submitted, command.visible)
 
     def _check_duplicate(
         self, task: NewTask, earlier: str, visible: tuple[str, ...] | None
     ) -> Iterator[Finding]:
         """Check that *task* may count as a duplicate of the task *earlier*."""
-        told = f"{task.id} was answered with {earlier}"
+        what = f"{task.id} was answered with {earlier}"
         if visible is not None and self._queues[earlier] not in visible:
-            yield "names match only in visible queues", f"{told} of {self._queues[earlier]}"
+            yield "names match only in visible queues", f"{what} of {self._queues[earlier]}"
         unique = None if task.extras is None else task.extras.unique
         if unique is None or task.idempotency is not None:
             return
         if unique.in_queue and self._tenants[earlier] != task.spec.tenant:
-            yield "tasks of different tenants are no duplicates", told
+            yield "tasks of different tenants are no duplicates", what
         if earlier in self._withdrawn:
-            yield "a cancelled or deleted task has no duplicates", told
+            yield "a cancelled or deleted task has no duplicates", what
 
     def _check_key(
         self,
         task: NewTask,
         idempotency: Idempotency,
-        answer: SubmittedTask,
+        submitted: SubmittedTask,
         visible: tuple[str, ...] | None,
     ) -> Iterator[Finding]:
         """Check that submissions with the same idempotency key have the same body and task id."""
         key, body = idempotency
-        now = _FirstUse(body, answer.task_id, self._machine.wall_time_ms)
+        now = _FirstUse(body, submitted.task_id, self._machine.wall_time_ms)
         first = self._keys.setdefault((key, visible), now)
         is_unique = task.extras is not None and task.extras.unique is not None
-        if first is now and answer.task_id != task.id and not is_unique:
-            yield "a key matches only while it is kept", f"{key!r} returned {answer.task_id}"
+        if first is now and submitted.task_id != task.id and not is_unique:
+            yield "a key matches only while it is kept", f"{key!r} returned {submitted.task_id}"
         if (first.body, first.task_id) != (now.body, now.task_id):
-            later = f"a later submission with body {body!r} returned task {answer.task_id}"
+            later = f"a later submission with body {body!r} returned task {submitted.task_id}"
             yield "one key, one task", f"key {key!r} was first used for {first}, but {later}"
 
     def _is_conflict(self, command: Submit) -> bool:
@@ -128,7 +128,7 @@ class DuplicatePromises:
         keyed = [task.idempotency for task in command.tasks if task.idempotency is not None]
         return any(bodies.setdefault(key, body) != body for key, body in keyed)
 
-    def _happened(self, event: Event) -> None:
+    def _note_event(self, event: Event) -> None:
         task_id = event.task_id
         if task_id is None or task_id not in self._tenants:
             return

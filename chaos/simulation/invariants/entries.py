@@ -17,17 +17,17 @@ from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 
 Finding = tuple[str, str]  # The violated rule, and a description of the violation.
-Answered = Sequence[tuple[Command[Any], Any]]  # An entry's commands with their replies.
+Replies = Sequence[tuple[Command[Any], Any]]  # An entry's commands with their replies.
 
 
 class Invariant(Protocol):
     """Follows a state machine to which the merged log is applied after the run."""
 
-    def after(self, answered: Answered, events: Sequence[Event], /) -> Iterator[Finding]:
+    def after(self, replies: Replies, events: Sequence[Event], /) -> Iterator[Finding]:
         """Check the entry that was just applied."""
 
 
-class Done(NamedTuple):
+class EntryResult(NamedTuple):
     """The replies and events of one entry, except for commands that lacked their archived rows."""
 
     answered: list[tuple[Command[Any], Any]]
@@ -41,21 +41,21 @@ class Done(NamedTuple):
                 yield tag, reply
 
 
-def apply_entry(machine: StateMachine, index: int, applied: Applied) -> Done:
+def apply_entry(machine: StateMachine, index: int, applied: Applied) -> EntryResult:
     """Apply one entry of the merged log, which must have commands."""
     assert applied.command is not None
     entry = codec.unpack_entry(applied.command)
     commands = [command for group in entry.groups for command in group.commands]
-    done = machine.apply_entry(
+    result = machine.apply_entry(
         commands,
         index=index,
         term=applied.term,
         cluster_time_ms=entry.cluster_time_ms,
         wall_time_ms=entry.wall_time_ms,
     )
-    pairs = zip(map(without_rows, commands), done.replies, strict=True)
+    pairs = zip(map(without_rows, commands), result.replies, strict=True)
     replies = [(command, reply) for command, reply in pairs if not isinstance(reply, NotLookedUp)]
-    return Done(replies, done.events)
+    return EntryResult(replies, result.events)
 
 
 def without_rows(command: Command[Any]) -> Command[Any]:

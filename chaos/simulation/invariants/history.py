@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 from quorate.chaos.simulation.clients.clients import tag_of
 from quorate.chaos.simulation.history import Attempt, Outcome, RequestKind
 from quorate.chaos.simulation.invariants.cluster_time import Timekeeping
-from quorate.chaos.simulation.invariants.entries import Answered, Done, Finding, apply_entry
+from quorate.chaos.simulation.invariants.entries import EntryResult, Finding, Replies, apply_entry
 from quorate.chaos.simulation.invariants.queues import Promises
 from quorate.chaos.simulation.invariants.raft import Applied
 from quorate.chaos.simulation.workloads.archive.invariants import ArchivePromises
@@ -36,10 +36,12 @@ class Replayed(NamedTuple):
     replies: Mapping[str, Any]  # For each tag, the reply to the first command with that tag.
     events: Sequence[Event]
     # The correct result of each read, keyed by its position in the list of reads.
-    answers: Mapping[int, Any]
+    read_results: Mapping[int, Any]
     machine: StateMachine
     accepted: Sequence[AcceptedOutcome]
-    answered: Mapping[int, Answered]  # For each log index, the entry's commands with their replies.
+    entry_replies: Mapping[
+        int, Replies
+    ]  # For each log index, the entry's commands with their replies.
     broken: Sequence[Finding]  # Violations found during the replay.
 
 
@@ -72,7 +74,7 @@ def judge_history(
         *_fences(replayed),
         *_time(replayed, seconds),
         *replayed.broken,
-        *judge_output(replayed.answered, replayed.events, reads),
+        *judge_output(replayed.entry_replies, replayed.events, reads),
     ]
 
 
@@ -81,7 +83,7 @@ def replay(ledger: Mapping[int, Applied], reads: Sequence[Attempt]) -> Replayed:
     machine = StateMachine()
     promises = Promises(machine)
     timekeeping, archive = Timekeeping(machine), ArchivePromises(machine)
-    answered: dict[int, Answered] = {}
+    answered: dict[int, Replies] = {}
     broken: list[Finding] = []
     positions: dict[str, list[int]] = defaultdict(list)
     replies: dict[str, Any] = {}
@@ -99,18 +101,18 @@ def replay(ledger: Mapping[int, Applied], reads: Sequence[Attempt]) -> Replayed:
         if applied.command is not None:
             promises.before()
             done = apply_entry(machine, index, applied)
-            broken += archive.after(done.answered, done.events)
-            broken += promises.after(index, done.answered, done.events)
+            broken += archive.after(done.entry_replies, done.events)
+            broken += promises.after(index, done.entry_replies, done.events)
             if applied.reading is not None:
                 broken += timekeeping.after(applied.reading, term=applied.term)
-            answered[index] = done.answered
+            answered[index] = done.entry_replies
             events += done.events
             accepted += _accepted_outcomes(done, tokens)
             for tag, reply in done.tagged():
                 positions[tag].append(index)
                 replies.setdefault(tag, reply)
         for number in waiting.get(index, ()):
-            answers[number] = machine.answer(reads[number].asked)
+            answers[number] = machine.answer(reads[number].request)
             broken += archive.read(reads[number])
     broken += (*timekeeping.finished(), *archive.finished())
     return Replayed(positions, replies, events, answers, machine, accepted, answered, broken)
@@ -127,14 +129,16 @@ def events_of(ledger: Mapping[int, Applied]) -> list[Event]:
     ]
 
 
-def _accepted_outcomes(done: Done, tokens: dict[str | None, int]) -> Iterator[AcceptedOutcome]:
+def _accepted_outcomes(
+    done: EntryResult, tokens: dict[str | None, int]
+) -> Iterator[AcceptedOutcome]:
     """Yield the entry's accepted `Complete` and `Fail` commands, and update *tokens*."""
     leased = [
         (event.task_id, event.lease_token or 0) for event in done.events if event.kind == "leased"
     ]
     before = {task_id: tokens.get(task_id, 0) for task_id, _ in leased}
     tokens.update(leased)
-    for command, reply in done.answered:
+    for command, reply in done.entry_replies:
         if isinstance(command, Complete | Fail) and isinstance(reply, Accepted):
             now = tokens.get(command.task_id, 0)
             if not reply.is_duplicate:
@@ -149,7 +153,7 @@ def _writes(
         if attempt.kind is not RequestKind.WRITE:
             continue
         at = replayed.positions.get(attempt.tag, [])
-        is_tagged = tag_of(attempt.asked) is not None
+        is_tagged = tag_of(attempt.request) is not None
         if attempt.outcome is Outcome.OK:
             entry = ledger.get(attempt.index)
             if entry is None or entry.term != attempt.term:
@@ -164,8 +168,8 @@ def _writes(
                 )
             elif is_tagged and replayed.replies[attempt.tag] != attempt.value:
                 yield "clients get the correct reply", f"{attempt.tag} got {attempt.value}"
-            elif (attempt.asked, attempt.value) not in replayed.answered[attempt.index]:
-                yield "clients get the correct reply", f"{attempt.asked} got {attempt.value}"
+            elif (attempt.request, attempt.value) not in replayed.entry_replies[attempt.index]:
+                yield "clients get the correct reply", f"{attempt.request} got {attempt.value}"
         elif attempt.outcome is Outcome.FAIL and at:
             yield "a failed write is not in the log", f"{attempt.tag} is in entry {at[0]}"
         elif len(at) > 1:
@@ -175,10 +179,10 @@ def _writes(
 def _reads(reads: Sequence[Attempt], replayed: Replayed) -> Iterator[Finding]:
     for number, read in enumerate(reads):
         is_whole = not (read.lacks_bodies or read.may_skip_tasks)
-        if is_whole and replayed.answers.get(number, read.value) != read.value:
+        if is_whole and replayed.read_results.get(number, read.value) != read.value:
             yield (
                 "a read returns the state at its index",
-                f"{read.process} at {read.index} on {read.node}: {read.asked}",
+                f"{read.process} at {read.index} on {read.node}: {read.request}",
             )
 
 

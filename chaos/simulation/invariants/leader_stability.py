@@ -21,7 +21,7 @@ SETTLED_SECONDS = 5.0  # Long enough for a node to reconnect and catch up.
 HEARD_SECONDS = 0.5
 
 
-class Calm:
+class Health:
     """Records when a fault last affected each node and each link between two nodes."""
 
     def __init__(self, world: World, network: Network) -> None:
@@ -31,7 +31,7 @@ class Calm:
         self._pairs: dict[frozenset[str], float] = {}
         self._leading_since: dict[str, float] = {}
         # For each leader, the members in its configuration, and since when they are the same.
-        self._electorates: dict[str, tuple[tuple[str, ...], float]] = {}
+        self._memberships: dict[str, tuple[tuple[str, ...], float]] = {}
 
     def disturb(self, name: str, *, until: float = 0.0) -> None:
         """Record that a fault affects the node *name* now, and until *until* if given."""
@@ -60,20 +60,20 @@ class Calm:
         has_been_heard = self._world.now - self._leading_since[leader.name] > HEARD_SECONDS
         if not has_been_heard or not self._is_healthy(leader):
             return False
-        near = [node for node in nodes if node is not leader and self.reaches(leader, node)]
-        return len(near) + 1 > len(members) // 2
+        reachable = [node for node in nodes if node is not leader and self.reaches(leader, node)]
+        return len(reachable) + 1 > len(members) // 2
 
     def seconds_alone(
         self, leader: SimulatedNode, nodes: Sequence[SimulatedNode], members: Collection[str]
     ) -> float:
         """For how many seconds *leader* has certainly been cut off from a majority, or else 0."""
         cuts = self._network.cuts
-        heard = [
+        reachable = [
             node
             for node in nodes
             if node is leader or (node.is_up and (node.name, leader.name) not in cuts)
         ]
-        if len(heard) > len(members) // 2:
+        if len(reachable) > len(members) // 2:
             return 0.0
         changes = [self._nodes.get(name, 0.0) for name in members]
         changes += [self._leading_since[leader.name], self._same_members_since(leader, members)]
@@ -82,9 +82,9 @@ class Calm:
 
     def _same_members_since(self, leader: SimulatedNode, members: Collection[str]) -> float:
         """The time at which the membership, as *leader* knows it, last changed."""
-        known = self._electorates.get(leader.name)
+        known = self._memberships.get(leader.name)
         if known is None or known[0] != tuple(members):
-            known = self._electorates[leader.name] = (tuple(members), self._world.now)
+            known = self._memberships[leader.name] = (tuple(members), self._world.now)
         return known[1]
 
     def _is_healthy(self, node: SimulatedNode) -> bool:

@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from quorate.chaos.checkers.events import ENDS_LEASE
-from quorate.chaos.simulation.invariants.entries import Answered, Finding
+from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.chaos.simulation.invariants.suspects import HALVING_FROM, Suspicions
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
@@ -56,9 +56,9 @@ class Losses:
         self._timers_run_ms = self._machine.cluster_time_ms
         self._suspicions.before()
 
-    def hear(self, answered: Answered) -> None:
+    def note_commands(self, replies: Replies) -> None:
         """Record the workers' commands in a log entry. Each one counts as a heartbeat."""
-        for command, reply in answered:
+        for command, reply in replies:
             worker = None
             if isinstance(command, Register):
                 self._slots[command.worker_id] = command.slots
@@ -74,13 +74,13 @@ class Losses:
             if worker is not None:
                 self._heard[worker] = self._machine.cluster_time_ms
 
-    def happened(self, event: Event) -> Iterator[Finding]:
+    def check_event(self, event: Event) -> Iterator[Finding]:
         """Check one event."""
         is_in_force = self._machine.version >= IN_FORCE_FROM
         worker, task = event.worker_id or "", event.task_id or ""
         if self._machine.version >= HALVING_FROM:
             self._suspects.clear()
-            yield from self._suspicions.happened(event, list(self._held[worker]))
+            yield from self._suspicions.check_event(event, list(self._held[worker]))
         if event.kind == "leased":
             if is_in_force:
                 yield from self._leased(worker, task)
@@ -104,7 +104,7 @@ class Losses:
 
     def _leased(self, worker: str, task: str) -> Iterator[Finding]:
         held = self._held[worker]
-        suspects = [each for each in (task, *held) if each in self._suspects]
+        suspects = [task_id for task_id in (task, *held) if task_id in self._suspects]
         if held and suspects:
             yield (
                 "a suspected task runs alone",

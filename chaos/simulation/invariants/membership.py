@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from itertools import pairwise
 
-from quorate.chaos.simulation.clients.cluster_admin import Order
+from quorate.chaos.simulation.clients.cluster_admin import AdminRequest
 from quorate.chaos.simulation.history import Outcome
 from quorate.cluster.raft.membership import Configuration, Stage
 
@@ -32,16 +32,16 @@ class Members:
 
     def changes(self) -> Counter[tuple[str, str]]:
         """Count how often each node was added to the cluster, and how often it was removed."""
-        found: Counter[tuple[str, str]] = Counter()
+        counts: Counter[tuple[str, str]] = Counter()
         formed = [
             names_in(configuration)
             for _, configuration in sorted(self._known.items())
             if configuration.stage is Stage.FORMED
         ]
         for before, after in pairwise(formed):
-            found.update(("add", name) for name in sorted(after - before))
-            found.update(("remove", name) for name in sorted(before - after))
-        return found
+            counts.update(("add", name) for name in sorted(after - before))
+            counts.update(("remove", name) for name in sorted(before - after))
+        return counts
 
 
 def names_in(configuration: Configuration) -> frozenset[str]:
@@ -49,18 +49,18 @@ def names_in(configuration: Configuration) -> frozenset[str]:
     return frozenset(member.id for member in configuration.members)
 
 
-def judge_orders(
-    changes: Counter[tuple[str, str]], orders: Iterable[Order]
+def judge_requests(
+    changes: Counter[tuple[str, str]], requests: Iterable[AdminRequest]
 ) -> Iterator[tuple[str, str]]:
     """Check that confirmed requests took effect and refused requests did not."""
     confirmed: Counter[tuple[str, str]] = Counter()
     possible: Counter[tuple[str, str]] = Counter()
-    for order in orders:
-        if order.what == "lead":
+    for request in requests:
+        if request.what == "lead":
             continue
-        change = order.what, order.name
-        confirmed[change] += order.outcome is Outcome.OK
-        possible[change] += order.outcome is not Outcome.FAIL
+        change = request.what, request.name
+        confirmed[change] += request.outcome is Outcome.OK
+        possible[change] += request.outcome is not Outcome.FAIL
     for change in sorted({*possible, *changes}):
         if not confirmed[change] <= changes[change] <= possible[change]:
             unknown = possible[change] - confirmed[change]

@@ -21,30 +21,30 @@ OVERRUNS_FROM = 4
 
 
 @dataclass(slots=True)
-class Going:
+class Overrun:
     """A run that has timed out and is still running."""
 
     leased: Event  # The event with which it began.
     heard_ms: int  # When it timed out, or when its worker last listed it.
 
 
-class GoingRuns:
+class Overruns:
     """The current overruns. If an entry ends one, it counts as over from that entry's start."""
 
     def __init__(self) -> None:
-        self.by_token: dict[int | None, Going] = {}
+        self.by_token: dict[int | None, Overrun] = {}
         self._leased: dict[str | None, Event] = {}  # The newest lease of each task.
         self._commands: Sequence[Command[Any]] = ()
 
     def begin_entry(self, state: State, commands: Sequence[Command[Any]]) -> None:
         """Take note of an entry's commands. *state* is the state after the entry."""
         self._commands = commands
-        for token, going in list(self.by_token.items()):
-            due_ms = max(going.heard_ms + state.lease_ms, state.grace_until_ms)
-            if due_ms <= state.now.cluster_ms or self._is_over(state, going):
+        for token, overrun in list(self.by_token.items()):
+            due_ms = max(overrun.heard_ms + state.lease_ms, state.grace_until_ms)
+            if due_ms <= state.now.cluster_ms or self._is_over(state, overrun):
                 del self.by_token[token]
 
-    def happened(self, state: State, event: Event) -> Going | None:
+    def note_event(self, state: State, event: Event) -> Overrun | None:
         """Take note of an event. Return the overrun that begins with it, if any."""
         if event.kind == "leased":
             self._leased[event.task_id] = event
@@ -52,15 +52,15 @@ class GoingRuns:
             runs = self.by_token.items()
             self.by_token = {k: v for k, v in runs if v.leased.worker_id != event.worker_id}
         elif event.error == "timeout" and state.machine_version >= OVERRUNS_FROM:
-            going = Going(self._leased.pop(event.task_id), event.time_ms)
-            if not self._is_over(state, going):
-                self.by_token[event.lease_token] = going
-                return going
+            overrun = Overrun(self._leased.pop(event.task_id), event.time_ms)
+            if not self._is_over(state, overrun):
+                self.by_token[event.lease_token] = overrun
+                return overrun
         return None
 
-    def _is_over(self, state: State, going: Going) -> bool:
+    def _is_over(self, state: State, overrun: Overrun) -> bool:
         """Whether a command of this entry says that the run has ended."""
-        leased = going.leased
+        leased = overrun.leased
         run = leased.task_id, leased.lease_token
         for command in self._commands:
             if isinstance(command, Complete | Fail | Release | Suspend | Restart):
@@ -71,7 +71,7 @@ class GoingRuns:
                     return True
             elif isinstance(command, Heartbeat) and command.worker_id == leased.worker_id:
                 if leased.lease_token in command.lease_tokens:
-                    going.heard_ms = state.now.cluster_ms
+                    overrun.heard_ms = state.now.cluster_ms
                 elif command.names_leases and (
                     leased.time_ms + state.heartbeat_ms <= state.now.cluster_ms
                 ):

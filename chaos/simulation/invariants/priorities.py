@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from quorate.chaos.simulation.hosts.clock import World
-from quorate.chaos.simulation.invariants.leader_stability import Calm
+from quorate.chaos.simulation.invariants.leader_stability import Health
 
 if TYPE_CHECKING:
     from quorate.chaos.simulation.hosts.node import SimulatedNode
@@ -23,18 +23,18 @@ RETURN_SECONDS = 20.0  # A healthy node without setbacks leads after at most thi
 class PreferredLeaders:
     """Follows each leader's transfers."""
 
-    def __init__(self, world: World, calm: Calm, leaders: Mapping[int, str]) -> None:
+    def __init__(self, world: World, health: Health, leaders: Mapping[int, str]) -> None:
         self.priorities: Counter[str] = Counter()
         self._world = world
-        self._calm = calm
+        self._health = health
         self._leaders = leaders  # By term.
-        self._heirs: dict[str, str | None] = {}  # The target of each node's current transfer.
+        self._targets: dict[str, str | None] = {}  # The target of each node's current transfer.
         # The times of the transfers, by the leader, its count of starts, and the target.
         self._transfers: dict[tuple[str, int, str], list[float]] = defaultdict(list)
         # Since when a node has been due to lead, by the leader's term and the node's name.
-        self._passed_over: dict[tuple[int, str], float] = {}
+        self._due_since: dict[tuple[int, str], float] = {}
 
-    def moved(
+    def ticked(
         self, leader: SimulatedNode, nodes: Sequence[SimulatedNode]
     ) -> Iterator[tuple[str, str]]:
         """Check *leader* after a tick."""
@@ -42,24 +42,24 @@ class PreferredLeaders:
             return
         assert leader.replica is not None
         engine, now = leader.replica.engine, self._world.now
-        before = self._heirs.get(leader.name)
-        self._heirs[leader.name] = engine.transfer_target
+        before = self._targets.get(leader.name)
+        self._targets[leader.name] = engine.transfer_target
         for node in nodes:
             if node.name == engine.transfer_target and node.name != before:
                 yield from self._check_transfer(leader, node)
             if not self._is_due(leader, node):
-                self._passed_over.pop((engine.term, node.name), None)
-            elif now - self._passed_over.setdefault((engine.term, node.name), now) > RETURN_SECONDS:
+                self._due_since.pop((engine.term, node.name), None)
+            elif now - self._due_since.setdefault((engine.term, node.name), now) > RETURN_SECONDS:
                 yield "a preferred node leads", f"{leader.name} has not given way to {node.name}"
 
     def _check_transfer(
-        self, leader: SimulatedNode, heir: SimulatedNode
+        self, leader: SimulatedNode, target: SimulatedNode
     ) -> Iterator[tuple[str, str]]:
-        now, times = self._world.now, self._transfers[leader.name, leader.starts, heir.name]
-        what = f"{leader.name} gives way to {heir.name}"
-        if self.priorities[heir.name] <= self.priorities[leader.name]:
+        now, times = self._world.now, self._transfers[leader.name, leader.starts, target.name]
+        what = f"{leader.name} gives way to {target.name}"
+        if self.priorities[target.name] <= self.priorities[leader.name]:
             yield "a leader gives way only to a higher priority", what
-        if now - heir.started_at < STEADY_SECONDS:
+        if now - target.started_at < STEADY_SECONDS:
             yield "a preferred node must have been steady", f"{what}, which has just started"
         if len(times) >= 2 and now - times[-1] < THIRD_TIME_SECONDS:
             yield "the leadership does not flap", f"{what} again after {now - times[-1]:.0f} s"
@@ -71,4 +71,8 @@ class PreferredLeaders:
             return False
         chances = sum(name == node.name for name in self._leaders.values())
         chances += sum(len(times) for (*_, to), times in self._transfers.items() if to == node.name)
-        return chances < 2 and self._calm.reaches(leader, node) and self._calm.reaches(node, leader)
+        return (
+            chances < 2
+            and self._health.reaches(leader, node)
+            and self._health.reaches(node, leader)
+        )

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from quorate.chaos.checkers.events import KEEPS_STATUS, shows_steps
 from quorate.chaos.simulation.invariants.duplicates import DuplicatePromises
-from quorate.chaos.simulation.invariants.entries import Answered, Finding, Invariant
+from quorate.chaos.simulation.invariants.entries import Finding, Invariant, Replies
 from quorate.chaos.simulation.invariants.lost_workers import Losses
 from quorate.chaos.simulation.invariants.refused_starts import RefusalPromises
 from quorate.chaos.simulation.invariants.type_options import TypePromises
@@ -71,12 +71,12 @@ class _Entry(NamedTuple):
     deleted: set[str]  # Those of them that need not be dead letters.
 
     @classmethod
-    def of(cls, answered: Answered) -> _Entry:
+    def of(cls, replies: Replies) -> _Entry:
         """Collect the changes from the commands and their replies."""
-        commands = [command for command, _ in answered]
-        removals = [(command, reply) for command, reply in answered if isinstance(reply, Removed)]
+        commands = [command for command, _ in replies]
+        removals = [(command, reply) for command, reply in replies if isinstance(reply, Removed)]
         return cls(
-            {reply.queue for _, reply in answered if isinstance(reply, PauseChanged)},
+            {reply.queue for _, reply in replies if isinstance(reply, PauseChanged)},
             {c.worker_id for c in commands if isinstance(c, Heartbeat | Register)},
             {command.node for command in commands if isinstance(command, ResumeNode)},
             {reply.task_id for _, reply in removals},
@@ -93,33 +93,33 @@ class _Begun(NamedTuple):
     def selects(self, task: _LastSeen, queue: str | None) -> bool:
         """Whether the operation selects this *task* of this *queue*."""
         command, status = self.command, task.status
-        if self.has_checked_before(task):
+        if self.excludes(task):
             return False
         if isinstance(command, ActOnTasks):
             if command.action is OperationKind.RETRY and task.spec.is_child:
                 return False
             if command.action is OperationKind.CANCEL and task.is_cancelling:
                 return False
-            wanted = command.filter
-            if wanted.is_damaged:
+            criteria = command.filter
+            if criteria.is_damaged:
                 return False  # No run that uses this filter damages a body.
-            is_wanted = wanted.queue in (None, queue) and wanted.status in (None, status)
+            matches = criteria.queue in (None, queue) and criteria.status in (None, status)
             if not task.spec.type:  # One entry added and removed the task, so its spec is unknown.
-                return is_wanted and status in _CHANGED_BY[command.action]
-            is_wanted &= set(wanted.meta) <= set(task.meta)
-            is_wanted &= all(f'"{n}": {v},'.encode() in task.payload for n, v in wanted.arguments)
-            if wanted.error_group and wanted.error_variant:
-                line = wanted.error_group.replace("…", wanted.error_variant)
-                is_wanted &= (task.error or "").startswith(f"{line}\n")
-            has_text = (wanted.text or "").encode() in task.payload  # No result has the text.
-            return is_wanted and has_text and status in _CHANGED_BY[command.action]
+                return matches and status in _CHANGED_BY[command.action]
+            matches &= set(criteria.meta) <= set(task.meta)
+            matches &= all(f'"{n}": {v},'.encode() in task.payload for n, v in criteria.arguments)
+            if criteria.error_group and criteria.error_variant:
+                line = criteria.error_group.replace("…", criteria.error_variant)
+                matches &= (task.error or "").startswith(f"{line}\n")
+            has_text = (criteria.text or "").encode() in task.payload  # No result has the text.
+            return matches and has_text and status in _CHANGED_BY[command.action]
         if command.queue not in (None, queue):
             return False
         if isinstance(command, PurgeQueue):
             return status in WAITING and not task.has_steps
         return status == TaskStatus.FAILED and not task.spec.is_child
 
-    def has_checked_before(self, task: _LastSeen) -> bool:
+    def excludes(self, task: _LastSeen) -> bool:
         """Whether *task* ended after the operation's `ended_by`, which excludes the task."""
         bound = None if isinstance(self.command, PurgeQueue) else self.command.ended_by
         return bound is not None and task.arrival > bound
@@ -159,12 +159,12 @@ class Promises:
         # Maps each worker of a suspended (silent) node to that node.
         self._silent: dict[str, str] = {}
         self._begun: dict[str, _Begun] = {}
-        self._places: dict[str, _LastSeen] = {}
+        self._tasks: dict[str, _LastSeen] = {}
         self._losses = Losses(machine)
         self._duplicates = DuplicatePromises(machine)
         self._invariants: list[Invariant] = [
             *(self._duplicates, TypePromises(machine), RefusalPromises(machine)),
-            *(kind(machine) for each in WORKLOADS for kind in each.invariants),
+            *(kind(machine) for workload in WORKLOADS for kind in workload.invariants),
         ]
         # These two know of further reasons to remove a task.
         (self._erasures,) = (x for x in self._invariants if isinstance(x, ErasurePromises))
@@ -177,24 +177,24 @@ class Promises:
         workers = self._machine.state.tables.workers.values() if nodes else ()
         self._silent = {worker.id: worker.node for worker in workers if worker.node in nodes}
 
-    def after(self, index: int, answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, index: int, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check the entry at *index*."""
-        for command, reply in answered:
+        for command, reply in replies:
             is_new = isinstance(reply, Started) and not reply.is_duplicate
             if is_new and isinstance(command, _STARTING):
                 self._begun[command.operation_id] = _Begun(command, index)
         for invariant in self._invariants:
-            yield from invariant.after(answered, events)
-        entry = _Entry.of(answered)
-        self._losses.hear(answered)
+            yield from invariant.after(replies, events)
+        entry = _Entry.of(replies)
+        self._losses.note_commands(replies)
         for event in events:
-            yield from self._happened(event, entry)
-            yield from self._retried(event, answered)
-            yield from self._losses.happened(event)
-            self._move(index, event)
+            yield from self._check_event(event, entry)
+            yield from self._check_retry(event, replies)
+            yield from self._losses.check_event(event)
+            self._note_event(index, event)
         yield from self._losses.after()
-        yield from self._finished(index)
-        for command, reply in answered:
+        yield from self._check_finished(index)
+        for command, reply in replies:
             if isinstance(reply, PauseChanged):
                 (self._paused.add if reply.is_paused else self._paused.discard)(reply.queue)
             elif isinstance(reply, Draining) and isinstance(command, Drain):
@@ -202,15 +202,15 @@ class Promises:
 
     # Leases and removals.
 
-    def _happened(self, event: Event, entry: _Entry) -> Iterator[Finding]:
+    def _check_event(self, event: Event, entry: _Entry) -> Iterator[Finding]:
         is_removal = event.kind == "removed" and event.error is None
         if event.kind == "leased":
-            yield from self._leased(event, entry)
+            yield from self._check_lease(event, entry)
         elif is_removal and not self._may_be_removed(event, entry):
-            where = self._places.get(event.task_id or "")
+            where = self._tasks.get(event.task_id or "")
             yield "only selected or expired tasks are removed", f"{event.task_id}, {where}"
 
-    def _leased(self, event: Event, entry: _Entry) -> Iterator[Finding]:
+    def _check_lease(self, event: Event, entry: _Entry) -> Iterator[Finding]:
         worker = event.worker_id or ""
         if event.queue in self._paused - entry.resumed:
             yield "tasks of a paused queue wait", f"{event.task_id} went to {worker}"
@@ -228,82 +228,82 @@ class Promises:
 
         A task may be removed by id, by a bulk operation, or when its retention time is over.
         """
-        place = self._places.get(event.task_id or "")
-        if place is None:
+        seen = self._tasks.get(event.task_id or "")
+        if seen is None:
             return False
         if self._erasures.removes(event.task_id or ""):
             return True
         if self._descendants.has_followed(event.task_id or ""):
             return True
-        if event.task_id in entry.deleted and place.status != TaskStatus.PROCESSING:
+        if event.task_id in entry.deleted and seen.status != TaskStatus.PROCESSING:
             return True
-        if event.task_id in entry.removed and place.status == TaskStatus.FAILED:
+        if event.task_id in entry.removed and seen.status == TaskStatus.FAILED:
             return True
-        age_ms = self._machine.wall_time_ms - place.moved_ms
-        if place.status not in WAITING and age_ms >= place.spec.policy.retention_ms:
+        age_ms = self._machine.wall_time_ms - seen.moved_ms
+        if seen.status not in WAITING and age_ms >= seen.spec.policy.retention_ms:
             return True
         return any(
-            begun.removes and begun.selects(place, event.queue) and place.submitted <= begun.began
+            begun.removes and begun.selects(seen, event.queue) and seen.submitted <= begun.began
             for begun in self._begun.values()
         )
 
-    def _move(self, index: int, event: Event) -> None:
+    def _note_event(self, index: int, event: Event) -> None:
         if event.task_id is None:
             return
         if event.kind == "removed":
-            self._places.pop(event.task_id, None)
+            self._tasks.pop(event.task_id, None)
         elif event.kind == "submitted":
             task = self._machine.state.task(event.task_id)
             spec = TaskSpec("", "") if task is None else task.spec.plain
             payload = self._machine.state.answer(State.read, task.payload if task else b"", {})
             meta = task.extras.meta if task and task.extras else ()
-            self._places[event.task_id] = _LastSeen(
+            self._tasks[event.task_id] = _LastSeen(
                 index, index, event.status, self._machine.wall_time_ms, spec, payload, meta
             )
-        elif event.task_id in self._places:
-            place = self._places[event.task_id]
-            is_put_back = place.status not in WAITING and event.status in WAITING
-            place.status = event.status
+        elif event.task_id in self._tasks:
+            seen = self._tasks[event.task_id]
+            is_put_back = seen.status not in WAITING and event.status in WAITING
+            seen.status = event.status
             if event.kind == "failed":
-                place.arrival, place.error = self._machine.state.newest_arrival, event.error
-            place.has_steps |= shows_steps(event)
-            place.is_cancelling |= (event.kind, event.error) == ("step", CANCEL)
+                seen.arrival, seen.error = self._machine.state.newest_arrival, event.error
+            seen.has_steps |= shows_steps(event)
+            seen.is_cancelling |= (event.kind, event.error) == ("step", CANCEL)
             if is_put_back or event.kind not in _NO_CHANGE:
-                place.moved = index
-                place.moved_ms = self._machine.wall_time_ms
+                seen.moved = index
+                seen.moved_ms = self._machine.wall_time_ms
 
     # Bulk operations.
 
-    def _retried(self, event: Event, answered: Answered) -> Iterator[Finding]:
-        place = self._places.get(event.task_id or "") if event.kind == "ready" else None
-        if place is None or place.status != TaskStatus.FAILED or place.spec.is_child:
+    def _check_retry(self, event: Event, replies: Replies) -> Iterator[Finding]:
+        seen = self._tasks.get(event.task_id or "") if event.kind == "ready" else None
+        if seen is None or seen.status != TaskStatus.FAILED or seen.spec.is_child:
             return
-        are_earlier = [each.has_checked_before(place) for each in self._begun.values()]
-        if are_earlier and all(are_earlier) and not any(isinstance(e, Retry) for e, _ in answered):
+        excluded = [begun.excludes(seen) for begun in self._begun.values()]
+        if excluded and all(excluded) and not any(isinstance(e, Retry) for e, _ in replies):
             yield "a bulk retry takes no task that has failed since its check", f"{event.task_id}"
 
-    def _finished(self, index: int) -> Iterator[Finding]:
+    def _check_finished(self, index: int) -> Iterator[Finding]:
         """Check that each finished bulk operation has changed every task that it selected."""
         operations = self._machine.state.of(Operations)
         for id_, begun in list(self._begun.items()):
-            known = operations.find(id_)
-            if known is not None and known.finished_ms is None:
+            record = operations.find(id_)
+            if record is not None and record.finished_ms is None:
                 continue
             del self._begun[id_]
-            if known is not None and known.is_cancelled:
+            if record is not None and record.is_cancelled:
                 continue
-            if known is not None and known.is_cut_short and self._machine.state.disk.quotas:
+            if record is not None and record.is_cut_short and self._machine.state.disk.quotas:
                 continue  # Archived tasks are retried only while there is disk space.
-            if known is not None and known.digest and known.skipped < self._running(begun):
-                yield SKIPS, f"{id_} has counted {known.skipped} of {self._running(begun)}"
-            spares_children = known is None or known.skipped > 0 or known.unfinished > 0
-            for task_id, place in self._places.items():
+            if record is not None and record.digest and record.skipped < self._running(begun):
+                yield SKIPS, f"{id_} has counted {record.skipped} of {self._running(begun)}"
+            spares_children = record is None or record.skipped > 0 or record.unfinished > 0
+            for task_id, seen in self._tasks.items():
                 if spares_children and self._descendants.is_child(task_id):
                     continue
-                if place.moved < begun.began and begun.selects(place, place.spec.queue):
+                if seen.moved < begun.began and begun.selects(seen, seen.spec.queue):
                     yield (
                         "a bulk operation covers every task it selects",
-                        f"{begun.command.op} {id_} ended at {index}, {task_id} is {place.status}",
+                        f"{begun.command.op} {id_} ended at {index}, {task_id} is {seen.status}",
                     )
 
     def _running(self, begun: _Begun) -> int:
@@ -312,7 +312,7 @@ class Promises:
         if not (isinstance(command, ActOnTasks) and begun.removes):
             return 0
         return sum(
-            place.moved < begun.began and command.filter == TaskFilter(queue=place.spec.queue)
-            for task_id, place in self._places.items()
-            if place.status == TaskStatus.PROCESSING and not self._descendants.is_child(task_id)
+            seen.moved < begun.began and command.filter == TaskFilter(queue=seen.spec.queue)
+            for task_id, seen in self._tasks.items()
+            if seen.status == TaskStatus.PROCESSING and not self._descendants.is_child(task_id)
         )

@@ -3,7 +3,7 @@
 `Judge` observes the nodes and ends the run at the first violation. `history.py` has the checks that
 run after the simulation has finished.
 
-`Outvoting` checks that no committed entry can be lost: a node that lacks such an entry must not be
+`CommitSafety` checks that no committed entry can be lost: a node that lacks such an entry must not be
 able to win an election (Raft, §5.4.3). The check runs only when a leader's commit index increases
 or a log loses its last entries, because nothing else can put an entry at risk. If a node is down,
 the check uses its last known log, because the node cannot restart with more entries.
@@ -21,7 +21,7 @@ from quorate.chaos.simulation.hosts.network import Network
 from quorate.chaos.simulation.hosts.node import InjectedError, SimulatedNode
 from quorate.chaos.simulation.invariants import agreement
 from quorate.chaos.simulation.invariants.cluster_time import HostClocks, Reading
-from quorate.chaos.simulation.invariants.leader_stability import Calm
+from quorate.chaos.simulation.invariants.leader_stability import Health
 from quorate.chaos.simulation.invariants.membership import Members
 from quorate.chaos.simulation.invariants.priorities import PreferredLeaders
 from quorate.chaos.simulation.invariants.slow_disks import SlowLeaders
@@ -50,7 +50,7 @@ class _Seen(NamedTuple):
     committed: int  # The leader's commit index; 0 on other nodes.
 
 
-class Outvoting:
+class CommitSafety:
     """Checks that no node can win an election without all committed entries."""
 
     def __init__(self) -> None:
@@ -58,7 +58,7 @@ class Outvoting:
         self.is_strict = True
         self._seen: dict[str, _Seen] = {}
 
-    def moved(self, name: str, engine: Engine, applied: tuple[int, int]) -> str | None:
+    def ticked(self, name: str, engine: Engine, applied: tuple[int, int]) -> str | None:
         """Check the node *name* after its engine has finished a tick.
 
         *applied* is the index and term of the newest entry that any node has applied. If a
@@ -74,17 +74,17 @@ class Outvoting:
             engine is not before.engine
             or _term_at(engine.log, before.last_index) != before.last_term
         ):
-            return self._undone(*applied)
+            return self._find_risk(*applied)
         term = _term_at(engine.log, commit)
         if commit > before.committed and term is not None:
             # Figure 8 needs rare timing to lose such an entry, so do not wait for that.
             if self.is_strict and before.committed and before.last_term == engine.term != term:
                 what = f"{name} counted replicas of entry {commit}, of the earlier term {term}"
-                return "; ".join(filter(None, (what, self._undone(commit, term))))
-            return self._undone(commit, term)
+                return "; ".join(filter(None, (what, self._find_risk(commit, term))))
+            return self._find_risk(commit, term)
         return None
 
-    def _undone(self, index: int, term: int) -> str | None:
+    def _find_risk(self, index: int, term: int) -> str | None:
         engines = {name: seen.engine for name, seen in self._seen.items()}
         for name, engine in engines.items():
             if _lacks(engine.log, index, term) and _can_win(engine, engines):
@@ -110,19 +110,19 @@ def _can_win(candidate: Engine, engines: Mapping[str, Engine]) -> bool:
     """
     if not candidate.is_member or candidate.is_recovering:
         return False
-    known = candidate.configuration
+    config = candidate.configuration
     voters = [
         name
         for name, engine in engines.items()
-        if known.counts(name, engine.incarnation) and engine.vote_threshold <= candidate.end
+        if config.counts(name, engine.incarnation) and engine.vote_threshold <= candidate.end
     ]
-    return len(voters) >= known.votes_needed
+    return len(voters) >= config.votes_needed
 
 
 # A leader that loses its majority steps down after 1 s. This limit is higher, because the leader
 # checks its majority only at intervals.
 ALONE_SECONDS_MAX = 1.5
-LOOK_SECONDS = 0.5  # How often the expensive checks run.
+CHECK_SECONDS = 0.5  # How often the expensive checks run.
 
 
 class Violation(NamedTuple):
@@ -155,20 +155,20 @@ class Judge:
         self.leaders: dict[int, str] = {}  # By term.
         self.members = Members()
         # How often each notable event, such as a leadership transfer, occurred.
-        self.happened: Counter[str] = Counter()
-        self.calm = Calm(world, network)
+        self.counters: Counter[str] = Counter()
+        self.health = Health(world, network)
         self.clocks = HostClocks(world)
         self.observer = Observer(world)
         # For each node, the injected disk fault that allows the node to fail.
         self.excuses: dict[str, str] = {}
         self.corrupted = agreement.Corrupted()
         self.nodes: list[SimulatedNode] = []
-        self.tell: Callable[[str], None] = lambda _line: None  # Writes to the run's event log.
+        self.log: Callable[[str], None] = lambda _line: None  # Writes to the run's event log.
         self._world = world
         self._newest = 0  # The highest log index in `self.ledger`.
-        self.outvoting = Outvoting()
-        self.preferred = PreferredLeaders(world, self.calm, self.leaders)
-        self._slow_leaders = SlowLeaders(world, self.calm, network.usual.latency[1])
+        self.commit_safety = CommitSafety()
+        self.preferred = PreferredLeaders(world, self.health, self.leaders)
+        self._slow_leaders = SlowLeaders(world, self.health, network.usual.latency[1])
         self._committed_in: dict[int, int] = {}  # Index -> the term in which it was first applied.
         self._leased_at: dict[int | None, int] = {}  # The log index of each lease token.
         self._applied: dict[str, int] = {}  # Last index that each node applied since its start.
@@ -179,16 +179,16 @@ class Judge:
     def broken(self, rule: str, what: str) -> None:
         """Record a violation and end the run, because later results would be meaningless."""
         self.violations.append(Violation(self._world.now, rule, what))
-        self.tell(f"BROKEN {rule}: {what}")
+        self.log(f"BROKEN {rule}: {what}")
         self._world.halt()
 
     # The methods of node.Witness.
 
     def started(self, node: SimulatedNode) -> None:
         self._applied.pop(node.name, None)
-        self.calm.disturb(node.name)
+        self.health.disturb(node.name)
         self.observer.started(node)
-        self.tell(f"{node.name} is up")
+        self.log(f"{node.name} is up")
 
     def applied(
         self, node: SimulatedNode, index: int, term: int, command: bytes | None, state_hash: bytes
@@ -243,7 +243,7 @@ class Judge:
                 f"{node.name} applied a different configuration at entry {index}",
             )
 
-    def moved(self, node: SimulatedNode) -> None:
+    def ticked(self, node: SimulatedNode) -> None:
         engine = engine_of(node)
         if engine is None:
             return
@@ -258,9 +258,9 @@ class Judge:
             )
         newest = self.ledger.get(self._newest)
         applied = (self._newest, newest.term if newest is not None else 0)
-        undone = self.outvoting.moved(node.name, engine, applied)
-        if undone is not None:
-            self.broken("committed entries are never lost", undone)
+        risk = self.commit_safety.ticked(node.name, engine, applied)
+        if risk is not None:
+            self.broken("committed entries are never lost", risk)
         leads = self._leads.get(node.name)
         if engine.is_leader:
             if leads != engine.term:
@@ -268,28 +268,28 @@ class Judge:
                 self._took_over(node, engine)
             self._detect_transfer(node, engine)
             for checks in (self._slow_leaders, self.preferred):
-                for rule, what in checks.moved(node, self.nodes):
+                for rule, what in checks.ticked(node, self.nodes):
                     self.broken(rule, what)
         elif leads is not None:
             del self._leads[node.name]
             self._stepped_down(node, engine, leads)
 
     def ended(self, node: SimulatedNode, why: str) -> None:
-        self.tell(f"{node.name} is down: {why}")
+        self.log(f"{node.name} is down: {why}")
         self.observer.ended(node)
         self._leads.pop(node.name, None)
         self._serves.pop(node.name, None)
         self._transferring.discard(node.name)
         self._applied.pop(node.name, None)
-        self.calm.disturb(node.name)
+        self.health.disturb(node.name)
 
     def failed(self, node: SimulatedNode, error: BaseException) -> None:
-        self.tell(f"{node.name} fails: {error}")
+        self.log(f"{node.name} fails: {error}")
         self.observer.ended(node)
         if node.name not in self.excuses or not isinstance(error, StorageError | OSError):
             self.broken("no node fails without a disk fault", f"{node.name}: {error}")
 
-    def went_wrong(self, node: SimulatedNode, context: dict[str, Any]) -> None:
+    def raised(self, node: SimulatedNode, context: dict[str, Any]) -> None:
         error = context.get("exception")
         self.broken(
             "all exceptions are handled", f"{node.name}: {context.get('message')}: {error!r}"
@@ -304,12 +304,12 @@ class Judge:
             self._transferring.discard(node.name)
         elif self._serves.get(node.name) == engine.term:
             self._transferring.add(node.name)
-            self.calm.disturb(node.name)
+            self.health.disturb(node.name)
 
     def _took_over(self, node: SimulatedNode, engine: Engine) -> None:
         term = engine.term
-        self.tell(f"{node.name} leads term {term}")
-        self.calm.took_over(node.name)
+        self.log(f"{node.name} leads term {term}")
+        self.health.took_over(node.name)
         self._world.record(b"leads", node.name.encode(), b"%d" % term)
         other = self.leaders.get(term)
         # Even the same node must not win a term twice: that would mean it had forgotten its vote.
@@ -343,11 +343,11 @@ class Judge:
         return None
 
     def _stepped_down(self, node: SimulatedNode, engine: Engine, term: int) -> None:
-        self.tell(f"{node.name} no longer leads term {term}")
+        self.log(f"{node.name} no longer leads term {term}")
         if node.name in self._transferring:
             self._transferring.discard(node.name)
-            self.happened["hand-overs"] += 1
-        if self.calm.is_deposed_without_need(node, *self._members(engine)):
+            self.counters["hand-overs"] += 1
+        if self.health.is_deposed_without_need(node, *self._members(engine)):
             self.broken(
                 "a healthy leader is not deposed",
                 f"{node.name} was deposed in term {term} despite a healthy disk and majority",
@@ -369,9 +369,9 @@ class Judge:
         engines = [(node, engine) for node, engine in running if engine is not None]
         for position, (node, engine) in enumerate(engines):
             for other, theirs in engines[position + 1 :]:
-                parted = parting(engine, theirs)
-                if parted is not None:
-                    self.broken("log matching", f"{node.name}, {other.name}: entry {parted}")
+                index = first_mismatch(engine, theirs)
+                if index is not None:
+                    self.broken("log matching", f"{node.name}, {other.name}: entry {index}")
             self._check_majority(node, engine)
             assert node.replica is not None
             for rule, what in self.corrupted.look(node, self._world.now):
@@ -386,7 +386,7 @@ class Judge:
         """A leader without a majority must step down in time."""
         if not engine.is_leader:
             return
-        alone = self.calm.seconds_alone(node, *self._members(engine))
+        alone = self.health.seconds_alone(node, *self._members(engine))
         if alone > ALONE_SECONDS_MAX:
             self.broken(
                 "a leader without a majority steps down",
@@ -430,7 +430,7 @@ def engine_of(node: SimulatedNode) -> Engine | None:
     return None if node.replica is None else node.replica.engine
 
 
-def parting(engine: Engine, other: Engine) -> int | None:
+def first_mismatch(engine: Engine, other: Engine) -> int | None:
     """Return the first index at which two logs differ although they must match, or None.
 
     Two logs must match up to the last index at which their entries have the same term.

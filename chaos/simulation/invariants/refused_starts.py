@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from quorate.chaos.simulation.invariants.entries import Answered, Finding
+from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.rule_versions import REFUSED_STARTS_FROM
@@ -21,9 +21,9 @@ class RefusalPromises:
         self._version = machine.version
         self._counted = self._total()
 
-    def after(self, answered: Answered, _events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Replies, _events: Sequence[Event]) -> Iterator[Finding]:
         """Check an entry that was just applied."""
-        accepted = (command for command, reply in answered if _is_new(reply))
+        accepted = (command for command, reply in replies if _is_new(reply))
         refused = sum(isinstance(command, Fail) and not command.started for command in accepted)
         before, self._counted = self._counted, self._total()
         former, self._version = self._version, self._machine.version

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from quorate.chaos.simulation.hosts.clock import World
-from quorate.chaos.simulation.invariants.leader_stability import Calm
+from quorate.chaos.simulation.invariants.leader_stability import Health
 
 if TYPE_CHECKING:
     from quorate.chaos.simulation.hosts.node import SimulatedNode
@@ -44,74 +44,74 @@ class _Leadership:
 class SlowLeaders:
     """Follows each leader's writes."""
 
-    def __init__(self, world: World, calm: Calm, latency_seconds: float) -> None:
+    def __init__(self, world: World, health: Health, latency_seconds: float) -> None:
         self._world = world
-        self._calm = calm
+        self._health = health
         self._latency_seconds = latency_seconds
         self._leaders: dict[str, _Leadership] = {}
 
-    def moved(
+    def ticked(
         self, leader: SimulatedNode, nodes: Sequence[SimulatedNode]
     ) -> Iterator[tuple[str, str]]:
         """Check *leader* after a tick."""
         assert leader.replica is not None
         engine, transfers = leader.replica.engine, leader.replica.slow_disk_transfers
-        known = self._leaders.get(leader.name)
-        if known is None or known.term != engine.term:
-            known = self._leaders[leader.name] = _Leadership(engine.term, transfers)
-        if transfers > known.transfers and not known.was_slower:
+        record = self._leaders.get(leader.name)
+        if record is None or record.term != engine.term:
+            record = self._leaders[leader.name] = _Leadership(engine.term, transfers)
+        if transfers > record.transfers and not record.was_slower:
             yield (
                 "a leader gives way only to faster disks",
                 f"{leader.name} began a transfer, but no majority has faster disks",
             )
-        known.is_transferring |= transfers > known.transfers
-        known.transfers = transfers
+        record.is_transferring |= transfers > record.transfers
+        record.transfers = transfers
         low, high = leader.host.disk.sync_seconds
         others = [n for n in nodes if n is not leader and engine.configuration.member(n.name)]
         needed = engine.configuration.votes_needed
-        known.was_slower |= sum(high > 2 * n.host.disk.sync_seconds[0] for n in others) >= needed
-        yield from self._check_transfer(leader, others, known)
-        if engine.log.durable_index == known.durable_index:
+        record.was_slower |= sum(high > 2 * n.host.disk.sync_seconds[0] for n in others) >= needed
+        yield from self._check_transfer(leader, others, record)
+        if engine.log.durable_index == record.durable_index:
             return
-        known.durable_index = engine.log.durable_index
+        record.durable_index = engine.log.durable_index
         is_outpaced = low >= SLOW_SECONDS and self._count_fast(leader, others) >= needed
-        is_still_slow = is_outpaced and low == known.sync_seconds
-        known.slow_writes = known.slow_writes + 1 if is_still_slow else 0
-        known.sync_seconds = low
-        if known.slow_writes > max(WRITES_MAX, SECONDS_MAX / low):
+        is_still_slow = is_outpaced and low == record.sync_seconds
+        record.slow_writes = record.slow_writes + 1 if is_still_slow else 0
+        record.sync_seconds = low
+        if record.slow_writes > max(WRITES_MAX, SECONDS_MAX / low):
             yield (
                 "a leader with a slow disk gives way",
-                f"{leader.name} still leads after {known.slow_writes} writes of {low:g} s or more",
+                f"{leader.name} still leads after {record.slow_writes} writes of {low:g} s or more",
             )
 
     def _check_transfer(
-        self, leader: SimulatedNode, others: Sequence[SimulatedNode], known: _Leadership
+        self, leader: SimulatedNode, others: Sequence[SimulatedNode], record: _Leadership
     ) -> Iterator[tuple[str, str]]:
         """Check that a transfer ends sooner than a write of the *leader* could."""
         assert leader.replica is not None
         engine, low = leader.replica.engine, leader.host.disk.sync_seconds[0]
         now = self._world.now
-        seconds = min(now - known.ticked_at, TICK_SECONDS_MAX)
-        known.ticked_at = now
-        known.is_transferring &= not engine.is_serving
+        seconds = min(now - record.ticked_at, TICK_SECONDS_MAX)
+        record.ticked_at = now
+        record.is_transferring &= not engine.is_serving
         is_unhindered = (
-            known.is_transferring
+            record.is_transferring
             and low >= TIMED_WRITE_SECONDS
             and self._count_fast(leader, others) == len(engine.configuration.members) - 1
             and all(engine.match_index(node.name) == engine.log.last_index for node in others)
         )
-        known.waited_seconds = known.waited_seconds + seconds if is_unhindered else 0.0
-        if known.waited_seconds > TRANSFER_SHARE_MAX * low:
+        record.waited_seconds = record.waited_seconds + seconds if is_unhindered else 0.0
+        if record.waited_seconds > TRANSFER_SHARE_MAX * low:
             yield (
                 "a transfer does not wait for the slow disk",
-                f"{leader.name} still leads after {known.waited_seconds:.2f} s of its transfer",
+                f"{leader.name} still leads after {record.waited_seconds:.2f} s of its transfer",
             )
 
     def _count_fast(self, leader: SimulatedNode, others: Sequence[SimulatedNode]) -> int:
         """How many healthy members acknowledge an entry much sooner than *leader* writes it."""
         limit = leader.host.disk.sync_seconds[0] / SLOWER_FACTOR
         return sum(
-            self._calm.reaches(leader, node)
+            self._health.reaches(leader, node)
             and node.host.disk.sync_seconds[1] + self._latency_seconds <= limit
             for node in others
         )

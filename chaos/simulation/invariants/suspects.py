@@ -93,7 +93,7 @@ class Suspicions:
             else:
                 self._losses.pop(task.id, None)
 
-    def happened(self, event: Event, held: list[str]) -> Iterator[Finding]:
+    def check_event(self, event: Event, held: list[str]) -> Iterator[Finding]:
         """Check one event. *held* are the tasks that its worker had before, the oldest first."""
         worker, task = event.worker_id or "", event.task_id or ""
         if event.kind == "leased":
@@ -134,16 +134,16 @@ class Suspicions:
 
     def _trials(self) -> Iterator[tuple[str, str, int]]:
         """Yield the worker, the task and the start time of each trial that is running."""
-        space = self._machine.state.tables
+        tables = self._machine.state.tables
         for session in self._machine.state.sessions.values():
             for task in session.leases.values():
-                run = space.tasks[task].run or TaskRun()
+                run = tables.tasks[task].run or TaskRun()
                 if run.is_suspect and not run.suspects_max:
                     yield session.id, task, run.leased_at_ms or 0
 
     def _leased(self, worker: str, task: str, held: list[str]) -> Iterator[Finding]:
         now_ms = self._machine.cluster_time_ms
-        limits = [self._losses[each].suspects_max for each in (task, *held) if each in self._losses]
+        limits = [self._losses[id_].suspects_max for id_ in (task, *held) if id_ in self._losses]
         limits = [limit for limit in limits if limit < inf]
         if limits and len(limits) > min(limits):
             yield (
@@ -151,7 +151,7 @@ class Suspicions:
                 f"{worker} got {task} while it also had {', '.join(held)}",
             )
         tried = self._on_trial.intersection(held)
-        if any(now_ms < self._losses[each].alone_until_ms for each in tried):
+        if any(now_ms < self._losses[id_].alone_until_ms for id_ in tried):
             yield (
                 "a task on trial runs alone at first",
                 f"{worker} got {task} while it also had {', '.join(held)}",
@@ -185,7 +185,7 @@ class Suspicions:
                 losses.suspects_max = ceil(min(losses.suspects_max, len(running)) / 2)
             if task in self._on_trial and len(held) > 1:
                 losses.unexplained += 1
-                for other in (each for each in held if each != task):
+                for other in (id_ for id_ in held if id_ != task):
                     self._losses[other].beside = task
                     self._losses[other].is_suspected = True
 

@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from quorate.chaos.simulation.invariants.entries import Answered, Finding
+from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
@@ -36,11 +36,11 @@ class TypePromises:
         self._unstarted: Counter[str] = Counter()
         self._version = 0  # The version of the rules before the entry that is being checked.
 
-    def after(self, answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
         queues = {event.task_id: event.queue for event in events if event.kind == "submitted"}
         changes = (event for event in events if event.kind == "schedule_changed")
-        for command, reply in answered:
+        for command, reply in replies:
             if isinstance(command, SetTypeOptions) and self._machine.version >= 3:
                 self._queues |= dict.fromkeys(command.types)
                 self._queues |= {options.type: options.queue for options in command.options}

@@ -6,10 +6,10 @@ from quorate.chaos.simulation.profiles import core
 from quorate.chaos.simulation.workloads.catalogue import WORKLOADS
 
 PROFILES = core.PROFILES | {
-    name: profile for each in WORKLOADS for name, profile in each.profiles.items()
+    name: profile for workload in WORKLOADS for name, profile in workload.profiles.items()
 }
 # Seeds below `plan.ALL_FEATURES_FROM` draw from these profiles. Adding one changes their runs.
-DRAWN = (
+ORIGINAL_PROFILES = (
     "alone", "begun-anew", "bit-rot", "corrected-clocks", "deadly-tasks", "distant-follower",
     "estranged", "estranged-heirs", "figure-eight", "late-damage", "late-words", "late-workers",
     "limited", "long-tails", "long-tasks", "older-copies", "outrun", "page-cache", "reborn-voters",

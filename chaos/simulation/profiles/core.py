@@ -13,7 +13,7 @@ from quorate.chaos.simulation.workloads.workload import SMALL_TASKS, WorkloadPro
 PROFILES: dict[str, WorkloadProfile] = {
     "late-words": WorkloadProfile(
         "messages of one term arrive in a later term",
-        (sequences.late_echo, sequences.late_vote),
+        (sequences.late_replies, sequences.late_vote),
         (1.5, 3.0),
         {
             "nodes": (3, 5),
@@ -44,7 +44,7 @@ PROFILES: dict[str, WorkloadProfile] = {
     ),
     "short-logs": WorkloadProfile(
         "a node installs a snapshot although its log has entries after that snapshot",
-        (sequences.fall_behind, sequences.strand),
+        (sequences.fall_behind, sequences.strand_leader),
         (1.5, 2.0),
         {
             "nodes": (3,),
@@ -100,7 +100,7 @@ PROFILES: dict[str, WorkloadProfile] = {
     ),
     "outrun": WorkloadProfile(
         "a new member receives entries before the only voter has synced them",
-        (sequences.outrun,),
+        (sequences.crash_while_adding,),
         (1.5, 2.5),
         {
             "nodes": (1,),
@@ -131,7 +131,7 @@ PROFILES: dict[str, WorkloadProfile] = {
     ),
     "begun-anew": WorkloadProfile(
         "a leader restarts and forgets which proposals it accepted, and a follower resends them",
-        (sequences.begin_anew,),
+        (sequences.restart_unnoticed,),
         (2.0, 3.0),
         {
             "nodes": (3,),
@@ -147,7 +147,7 @@ PROFILES: dict[str, WorkloadProfile] = {
     ),
     "estranged-heirs": WorkloadProfile(
         "one node has a higher term than all other nodes, but is not the leader",
-        (sequences.stand_in_vain,),
+        (sequences.crash_successor,),
         (2.0, 3.0),
         {
             "nodes": (3,),
@@ -163,7 +163,7 @@ PROFILES: dict[str, WorkloadProfile] = {
     ),
     "bit-rot": WorkloadProfile(
         "a disk corrupts entries that a majority depends on",
-        (sequences.rot,),
+        (sequences.corrupt_acknowledged,),
         (2.0, 3.0),
         {
             "nodes": (3,),
@@ -175,7 +175,7 @@ PROFILES: dict[str, WorkloadProfile] = {
     ),
     "estranged": WorkloadProfile(
         "only one node loses contact with the leader",
-        (sequences.estrange,),
+        (sequences.cut_one_follower,),
         (4.0, 6.0),
         {
             "nodes": (3, 5),
@@ -189,7 +189,7 @@ PROFILES: dict[str, WorkloadProfile] = {
     ),
     "usurped": WorkloadProfile(
         "clients send requests to a deposed leader",
-        (sequences.usurp,),
+        (sequences.depose_unnoticed,),
         (2.0, 3.0),
         {
             "nodes": (3, 5),
@@ -204,7 +204,7 @@ PROFILES: dict[str, WorkloadProfile] = {
     ),
     "wrong-clocks": WorkloadProfile(
         "the leader's clock is minutes or days wrong, or all nodes are down",
-        (sequences.mislead, sequences.mislead, sequences.mislead_all),
+        (sequences.skew_leader, sequences.skew_leader, sequences.skew_all_clocks),
         (4.0, 6.0),
         {
             "nodes": (3, 5),
@@ -259,7 +259,7 @@ PROFILES: dict[str, WorkloadProfile] = {
     ),
     "preferred-leader": WorkloadProfile(
         "nodes have priorities as leaders, and fail again and again",
-        (generators.relapse, generators.kill, generators.isolate, generators.pause),
+        (generators.kill_repeatedly, generators.kill, generators.isolate, generators.pause),
         (20.0, 30.0),
         {
             "nodes": (3, 3, 5),

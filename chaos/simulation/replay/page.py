@@ -71,7 +71,7 @@ def _content(recording: Recording, report: Report) -> dict[str, Any]:
         "nodes": list(recording.views),
         "marked": marked,
         "steps": [_step(step, marked) for step in recording.steps],
-        "messages": [asdict(each) | {"at": round(each.at, 4)} for each in recording.messages],
+        "messages": [asdict(sent) | {"at": round(sent.at, 4)} for sent in recording.messages],
     }
 
 

@@ -71,8 +71,8 @@ class Recording:
         self._packed: tuple[bytes, list[Message]] | None = None  # The latest unsent Raft frame.
         self._under_way: defaultdict[End, list[int]] = defaultdict(list)  # By the receiving end.
         self._is_over = False
-        self._told = simulation.judge.tell
-        simulation.judge.tell = self._tell
+        self._previous_log = simulation.judge.log
+        simulation.judge.log = self._log
 
     def run(self) -> Report:
         """Run the simulation. The last step is its first violation, or else its end."""
@@ -93,8 +93,8 @@ class Recording:
             self._open.notes.append(text)
         return self._open
 
-    def _tell(self, sentence: str) -> None:
-        self._told(sentence)
+    def _log(self, sentence: str) -> None:
+        self._previous_log(sentence)
         self._as_step(self._add_line, sentence)
 
     def _add_line(self, sentence: str) -> None:
@@ -102,21 +102,21 @@ class Recording:
             self._open.lines.append(sentence)
             self._open.detail = Detail.MAIN
 
-    def _as_step(self, call: Any, *given: Any, message: int | None = None) -> None:
+    def _as_step(self, call: Any, *args: Any, message: int | None = None) -> None:
         """Record all that happens during *call* as one step, or as part of the one in progress."""
         if self._open is not None or self._is_over:
-            call(*given)
+            call(*args)
             return
         self._open = step = Step(self._simulation.world.now, message=message)
         try:
-            call(*given)
+            call(*args)
         finally:
             self._open = None
             self._close(step)
 
     def _close(self, step: Step) -> None:
         cluster = self._simulation.cluster
-        views = {each.name: view_of(each, self._last_view(each.name)) for each in cluster.nodes}
+        views = {node.name: view_of(node, self._last_view(node.name)) for node in cluster.nodes}
         views |= {name: self._last_view(name)._replace(role=DOWN) for name in cluster.retired}
         step.views = {name: new for name, new in views.items() if new != self.views.get(name)}
         for name, view in step.views.items():
@@ -152,11 +152,11 @@ class Recording:
         if self._packed is not None and self._packed[0] is frame and isinstance(end, End):
             (_, content), self._packed = self._packed, None
             stream, now = end.outgoing, self._simulation.world.now
-            is_election = any("vote" in each["type"] for each in content)
+            is_election = any("vote" in message["type"] for message in content)
             self._under_way[stream.receiver].append(len(self.messages))
-            said = _said(content)
+            summary = _summarize(content)
             self.messages.append(
-                Sent(stream.source, stream.target, *said, is_election, now, len(self.steps))
+                Sent(stream.source, stream.target, *summary, is_election, now, len(self.steps))
             )
         original(connection, frame)
 
@@ -171,14 +171,14 @@ class Recording:
         number, end = None, connection._transport
         # A node that is starting keeps the frame, and passes it to this method again later.
         if channel is Channel.RAFT and not receiver.disks.is_waiting and isinstance(end, End):
-            number = self._arrived(self._under_way[end], _said(content))
+            number = self._arrived(self._under_way[end], _summarize(content))
         self._as_step(original, receiver, connection, channel, content, message=number)
 
-    def _arrived(self, under_way: list[int], said: tuple[int, str]) -> int | None:
+    def _arrived(self, under_way: list[int], summary: tuple[int, str]) -> int | None:
         """Find the frame that has arrived. An urgent one may have overtaken others."""
         for number in under_way:
             sent = self.messages[number]
-            if (sent.term, sent.text) == said:
+            if (sent.term, sent.text) == summary:
                 sent.until = len(self.steps)
                 under_way.remove(number)
                 return number
@@ -190,6 +190,6 @@ class Recording:
                 self.messages[number].until = len(self.steps)
 
 
-def _said(content: list[Message]) -> tuple[int, str]:
+def _summarize(content: list[Message]) -> tuple[int, str]:
     """The sender's term, and the messages of a frame in words."""
     return content[-1]["from_term"], " ".join(dict.fromkeys(map(message_in_words, content)))

@@ -102,8 +102,8 @@ def _election_changes(before: View, after: View) -> Iterator[str]:
     if after.term != before.term and after.role == "candidate":
         yield f"becomes a candidate in term {after.term}, and votes for itself"
     elif after.voted_for and (after.term, after.voted_for) != (before.term, before.voted_for):
-        own = f"Its own log ends with {after.last_entry}"
-        yield f"votes for {after.voted_for} in term {after.term}. {own}"
+        log_end = f"Its own log ends with {after.last_entry}"
+        yield f"votes for {after.voted_for} in term {after.term}. {log_end}"
     elif after.term != before.term:
         yield term_change(before.term, after.term)
     if after.role == "leader" and before.role != "leader":

@@ -163,7 +163,7 @@ class Stage:
         for one, other in combinations(nodes, 2):
             pair = (one.name, other.name)
             self.cluster.network.refusals.difference_update((pair, pair[::-1]))
-            self.judge.calm.disturb_pairs([pair])
+            self.judge.health.disturb_pairs([pair])
 
     def cut_off(self, node: SimulatedNode) -> None:
         """Break all connections of *node*."""
@@ -330,8 +330,8 @@ class Stage:
     def configured(self, node: SimulatedNode, index: int, configuration: Configuration) -> None:
         self.judge.configured(node, index, configuration)
 
-    def moved(self, node: SimulatedNode) -> None:
-        self.judge.moved(node)
+    def ticked(self, node: SimulatedNode) -> None:
+        self.judge.ticked(node)
         if self.on_turn is not None:
             self.on_turn(node)
 
@@ -346,10 +346,10 @@ class Stage:
         if node.name not in self.may_fail:
             self.judge.failed(node, error)
 
-    def went_wrong(self, node: SimulatedNode, context: dict[str, Any]) -> None:
+    def raised(self, node: SimulatedNode, context: dict[str, Any]) -> None:
         self.went_wrong_with.append(context.get("exception"))
         if not self.may_go_wrong:
-            self.judge.went_wrong(node, context)
+            self.judge.raised(node, context)
 
     def _serving(self, candidates: list[SimulatedNode]) -> list[SimulatedNode]:
         return [node for node in candidates if node.replica and engine(node).is_serving]

@@ -255,7 +255,7 @@ class StockNode:
 
         def tick() -> None:
             engine.doTick(0)
-            self.judge.moved(self)  # type: ignore[arg-type]
+            self.judge.ticked(self)  # type: ignore[arg-type]
 
         def tick_on() -> None:
             tick()
@@ -291,7 +291,7 @@ class StockCluster:
         self.world = World()
         self.network = Network(self.world, seeded_rng(seed, "network"), Link(latency))
         self.judge = Judge(self.world, self.network)
-        self.judge._slow_leaders.moved = lambda *_nodes: ()  # pysyncobj does not time its disk.
+        self.judge._slow_leaders.ticked = lambda *_nodes: ()  # pysyncobj does not time its disk.
         self.names = ["node1", "node2", "node3"]
         self.acknowledged: list[bytes] = []
         self._dumps = dumps

@@ -7,16 +7,16 @@ import multiprocessing
 import pytest
 
 from quorate.chaos.simulation import campaign
-from quorate.chaos.simulation.campaign import Terms, reports
+from quorate.chaos.simulation.campaign import RunSettings, reports
 
 
 @pytest.mark.search
 def test_a_process_is_replaced_after_so_many_seeds(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(campaign, "SEEDS_A_PROCESS", 1)
+    monkeypatch.setattr(campaign, "SEEDS_PER_PROCESS", 1)
 
     seen = set()
     run = []
-    for report in reports(0, 3, Terms(nodes=1), jobs=1, is_time_up=lambda: False):
+    for report in reports(0, 3, RunSettings(nodes=1), jobs=1, is_time_up=lambda: False):
         run.append(report.plan.seed)
         seen |= {child.pid for child in multiprocessing.active_children()}
 

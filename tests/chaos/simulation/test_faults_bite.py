@@ -8,12 +8,12 @@ from typing import Any
 
 import pytest
 
-from quorate.chaos.simulation.clients.cluster_admin import Order
+from quorate.chaos.simulation.clients.cluster_admin import AdminRequest
 from quorate.chaos.simulation.faults.crash_points import points
 from quorate.chaos.simulation.faults.fault import LEADER, Fault
 from quorate.chaos.simulation.history import Outcome
 from quorate.chaos.simulation.invariants.history import replay
-from quorate.chaos.simulation.invariants.membership import judge_orders
+from quorate.chaos.simulation.invariants.membership import judge_requests
 from quorate.chaos.simulation.plan import draw
 from quorate.chaos.simulation.runner import Report, Simulation, Verdict
 from quorate.cluster.state_machine.operations.commands import Started
@@ -47,7 +47,7 @@ def test_a_node_dies_at_its_crash_point_and_comes_back(how: str) -> None:
         Fault(3.0, "crash", ("node2", "log.after_sync", 3, 0.5, how)),
     )
 
-    assert report.happened["crash at log.after_sync"] == 1
+    assert report.counters["crash at log.after_sync"] == 1
     assert [node.starts for node in simulation.cluster.nodes] == [1, 2, 1]
 
 
@@ -56,7 +56,7 @@ def test_a_node_dies_while_its_cluster_forms() -> None:
         Fault(0.0, "crash", ("node1", "identity.after_written", 1, 0.1, "kill"))
     )
 
-    assert report.happened["crash at identity.after_written"] == 1
+    assert report.counters["crash at identity.after_written"] == 1
 
 
 def test_nobody_dies_once_all_is_healed() -> None:
@@ -64,7 +64,7 @@ def test_nobody_dies_once_all_is_healed() -> None:
         Fault(3.0, "crash", ("node2", "driver.before_tick", 1_000_000, 0.5, "kill")),
     )
 
-    assert not [name for name in report.happened if name.startswith("crash")]
+    assert not [name for name in report.counters if name.startswith("crash")]
     assert [node.starts for node in simulation.cluster.nodes] == [1, 1, 1]
 
 
@@ -76,7 +76,7 @@ def test_the_points_that_are_drawn_are_read_from_the_source() -> None:
 def test_a_fresh_machine_becomes_a_member() -> None:
     simulation, report = carried_out(Fault(3.0, "add_member"))
 
-    assert report.happened["members added"] == 1
+    assert report.counters["members added"] == 1
     assert simulation.cluster.members == {"node1", "node2", "node3", "node4"}
     assert simulation.cluster.nodes[-1].replica is not None
 
@@ -86,7 +86,7 @@ def test_a_fresh_machine_becomes_a_member() -> None:
 def test_a_member_leaves_for_good(whom: str) -> None:
     simulation, report = carried_out(Fault(3.0, "remove_member", (whom,)))
 
-    assert report.happened["members removed"] == 1
+    assert report.counters["members removed"] == 1
     assert len(simulation.cluster.members) == 2
     assert simulation.cluster.members.isdisjoint(simulation.cluster.retired)
 
@@ -94,7 +94,7 @@ def test_a_member_leaves_for_good(whom: str) -> None:
 def test_a_lost_machine_is_replaced() -> None:
     simulation, report = carried_out(Fault(3.0, "replace_member", (LEADER,)))
 
-    assert report.happened["members added"] == report.happened["members removed"] == 1
+    assert report.counters["members added"] == report.counters["members removed"] == 1
     assert "node4" in simulation.cluster.members
     assert len(simulation.cluster.members) == 3
 
@@ -104,7 +104,7 @@ def test_leadership_goes_where_it_is_asked_to() -> None:
     faults = [Fault(3.0 + 2.0 * n, "change_leader", (name,)) for n, name in enumerate(names)]
     simulation, report = carried_out(*faults)
 
-    assert report.happened["hand-overs"] >= 2
+    assert report.counters["hand-overs"] >= 2
     assert simulation.cluster.leader.name == "node3"
 
 
@@ -117,8 +117,8 @@ def test_who_lacks_much_is_sent_a_snapshot() -> None:
         tail_entries=5,
     )
 
-    assert report.happened["snapshots taken"] > 0
-    assert report.happened["snapshots installed"] > 0
+    assert report.counters["snapshots taken"] > 0
+    assert report.counters["snapshots installed"] > 0
 
 
 @pytest.mark.parametrize(
@@ -139,7 +139,7 @@ def test_a_change_is_what_the_operator_was_told(
 ) -> None:
     changes = Counter({("add", "node4"): times})
 
-    found = list(judge_orders(changes, [Order("add", "node4", outcome)]))
+    found = list(judge_requests(changes, [AdminRequest("add", "node4", outcome)]))
 
     assert bool(found) is is_broken
 
@@ -169,7 +169,7 @@ def test_a_hand_over_to_a_frozen_node_costs_a_moment_and_no_write() -> None:
 
     begun = [
         (simulation.judge.ledger[index].term, command.node)
-        for index, answered in replay(simulation.judge.ledger, []).answered.items()
+        for index, answered in replay(simulation.judge.ledger, []).entry_replies.items()
         for command, _ in answered
         if isinstance(command, BeginTerm)
     ]

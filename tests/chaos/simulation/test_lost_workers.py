@@ -37,7 +37,7 @@ class Told:
         """Pass one event about `worker` and *task* to the checker. Return its violations."""
         now_ms = self.machine.cluster_time_ms
         event = Event(1, 1, 1, now_ms, kind, task_id=task, worker_id="worker", error=error)
-        return [rule for rule, _ in self.losses.happened(event)]
+        return [rule for rule, _ in self.losses.check_event(event)]
 
     def lose(self, *tasks: str) -> None:
         """Lease *tasks* to the worker, let the lease time pass, and declare the worker lost."""
@@ -47,7 +47,7 @@ class Told:
         assert self.tell("worker_lost") == []
         for task in tasks:
             self.tell("released", task, "worker lost")
-        self.losses.hear([(Register("worker", "", (), (), (), 1, "node1"), None)])
+        self.losses.note_commands([(Register("worker", "", (), (), (), 1, "node1"), None)])
 
 
 @pytest.fixture
@@ -80,7 +80,7 @@ def test_a_task_for_a_silent_worker_is_seen(told: Told) -> None:
 def test_a_task_for_a_worker_that_was_heard_is_right(told: Told, command: Heartbeat) -> None:
     told.tell("leased", "a")
     told.pass_to(LEASE_MS - 1)
-    told.losses.hear([(command, None)])
+    told.losses.note_commands([(command, None)])
     told.pass_to(LEASE_MS)
 
     assert told.tell("leased", "b") == []

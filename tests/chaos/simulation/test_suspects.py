@@ -25,8 +25,8 @@ class JudgedFleet(Fleet):
         self.losses = self.losses or Losses(self.machine)
         self.losses.before()
         applied = super().entry(*commands)
-        self.losses.hear(list(zip(commands, applied.replies, strict=True)))
-        findings = [each for event in applied.events for each in self.losses.happened(event)]
+        self.losses.note_commands(list(zip(commands, applied.replies, strict=True)))
+        findings = [each for event in applied.events for each in self.losses.check_event(event)]
         self.violated |= {rule for rule, _ in (*findings, *self.losses.after())}
         return applied
 

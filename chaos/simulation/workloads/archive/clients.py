@@ -50,7 +50,7 @@ class Historian(Submitter):
         self._operations = count(1)
 
     async def run(self) -> None:
-        while not self.knows(ARCHIVE_FROM):
+        while not self.has_version(ARCHIVE_FROM):
             await self.rest(0.2)
         await self._add()
         pauses = {

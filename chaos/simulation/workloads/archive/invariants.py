@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
 from quorate.chaos.simulation.history import Attempt
-from quorate.chaos.simulation.invariants.entries import Answered, Finding
+from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.commands import Command, Refusal, Refused
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
@@ -61,7 +61,7 @@ class ArchivePromises:
         self._tasks: dict[str, _Task] = {}  # In the order in which they got their statuses.
         self._removed: set[str] = set()
 
-    def after(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
         # The order of events and commands within the entry is not known.
         unsure = {event.task_id for event in events if event.kind in ("submitted", "removed")}
@@ -75,9 +75,9 @@ class ArchivePromises:
 
     def read(self, read: Attempt) -> Iterator[Finding]:
         """Check a query result that a client got after the newest entry."""
-        if not (read.may_skip_tasks or self._agrees(read.asked, read.value)):
-            rule = EXISTS if isinstance(read.asked, GetTask) else SEARCH
-            yield rule, f"{read.process} at {read.index} on {read.node}: {read.asked}"
+        if not (read.may_skip_tasks or self._agrees(read.request, read.value)):
+            rule = EXISTS if isinstance(read.request, GetTask) else SEARCH
+            yield rule, f"{read.process} at {read.index} on {read.node}: {read.request}"
 
     def finished(self) -> Iterator[Finding]:
         """After the last entry, check the status of every task that has ever existed."""

@@ -27,10 +27,10 @@ class Auditor(Client):
     async def run(self) -> None:
         while True:
             await self.rest(self.plan.pause_seconds)
-            if self.knows(AUDIT_FROM):
+            if self.has_version(AUDIT_FROM):
                 await self.propose(self._draw())
                 await self.read(ReadTrail(5))
-            if self.knows(MESSAGES_FROM) and self.rng.random() < 0.2:
+            if self.has_version(MESSAGES_FROM) and self.rng.random() < 0.2:
                 await self.write(_message)
 
     def _draw(self) -> Command[Any]:

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from quorate.chaos.simulation.invariants.entries import Answered, Finding
+from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine import event_dates
 from quorate.cluster.state_machine.audit.recording import Audited, SetAuditRetention
 from quorate.cluster.state_machine.audit.trail import ACTION_BYTES_MAX, RETENTION_MS, Record, Trail
@@ -38,7 +38,7 @@ class AuditPromises:
         self._kept: dict[int, Record] = {}
         self._first_events: dict[int, tuple[Event, int]] = {}  # By term, with their wall times.
 
-    def after(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
         if events and self._machine.version >= AUDIT_FROM:
             yield from self._check_dates(events[-1])

@@ -26,7 +26,7 @@ class ItemSubmitter(Submitter):
 
     def _new_task(self) -> NewTask:
         new = super()._new_task()
-        if not self.knows(BATCH_HANDLERS_FROM):
+        if not self.has_version(BATCH_HANDLERS_FROM):
             return new
         return new._replace(spec=new.spec._replace(tenant=self.rng.choice(TENANTS)))
 
@@ -36,7 +36,7 @@ class BatchWorker(Worker):
 
     def _offer(self, worker_id: str, epoch: int, _tag: str) -> Offer:
         offer = super()._offer(worker_id, epoch, _tag)
-        return replace(offer, batching=BATCHING) if self.knows(BATCH_HANDLERS_FROM) else offer
+        return replace(offer, batching=BATCHING) if self.has_version(BATCH_HANDLERS_FROM) else offer
 
     async def _work(self, leases: tuple[Lease, ...]) -> bool:
         for _, group in groupby(leases, lambda item: item.batch[0] if item.batch else item.token):

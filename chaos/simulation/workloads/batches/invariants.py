@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from math import ceil, inf
 
-from quorate.chaos.simulation.invariants.entries import Answered, Finding
+from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import PENDING
@@ -38,7 +38,7 @@ class BatchPromises:
         self._attempts: dict[str, int | None] = {}  # Of the tasks whose batch has just failed.
         self._gathering_ms: dict[str, int] = {}  # When each task began to wait for a batch.
 
-    def after(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
         for command, _ in replies:
             if isinstance(command, Offer) and command.batching:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 
-from quorate.chaos.simulation.clients.caller import Broken, NotServed
+from quorate.chaos.simulation.clients.caller import ConnectionBroken, NotServed
 from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.history import RequestKind
 from quorate.chaos.simulation.hosts.node import SimulatedNode
@@ -30,7 +30,7 @@ class Archivist(Client):
     async def _read_tasks(self) -> None:
         while True:
             await self.rest(READ_SECONDS)
-            requests = (attempt.asked for attempt in self.history.attempts)
+            requests = (attempt.request for attempt in self.history.attempts)
             submits = [request for request in requests if isinstance(request, Submit)]
             if submits:
                 task = self.rng.choice(self.rng.choice(submits).tasks)
@@ -39,7 +39,7 @@ class Archivist(Client):
     async def _take_backups(self) -> None:
         while True:
             await self.rest(BACKUP_SECONDS)
-            with suppress(QuorateError, NotServed, Broken, TimeoutError):
+            with suppress(QuorateError, NotServed, ConnectionBroken, TimeoutError):
                 await self.back_up(self.pick(), stall_seconds=self.rng.choice(STALLS_SECONDS))
 
     async def back_up(self, node: SimulatedNode, *, stall_seconds: float = 0.0) -> None:
@@ -55,5 +55,5 @@ class Archivist(Client):
                     raise
 
         self.cluster.bodies.backed_up(
-            node, await self.ask(node, copy_of, patience_seconds=PATIENCE_SECONDS)
+            node, await self.ask(node, copy_of, timeout_seconds=PATIENCE_SECONDS)
         )

@@ -122,7 +122,7 @@ class BodyPromises:
                 self._judge.broken(BACKED_UP, f"{node.name} has an intact disk, but: {backup}")
             return
         self._catch_up()
-        self._judge.happened["backups"] += 1
+        self._judge.counters["backups"] += 1
         reader, bodies = FrameReader(), Bodies()
         frames = list(reader.feed(backup))[1:]
         for frame in filter(body_frames.is_bodies, frames):
@@ -211,7 +211,7 @@ class BodyPromises:
     def _note_blocks(self) -> None:
         for block in self._machine.state.of(Archive).blocks.values():
             if block.body not in self._blocks:
-                self._judge.happened["blocks written"] += 1
+                self._judge.counters["blocks written"] += 1
                 self._blocks[block.body] = _references(filter(None, self._rows(block.body)))
                 if block.manifest is not None:
                     self._manifests[block.manifest.body] = self._blocks[block.body]
@@ -265,7 +265,7 @@ def judge_reads(attempts: Sequence[Attempt], *, intact: Container[str]) -> Itera
     `output/`, `workflows/`, `debounce/` and `uploads/` do the same for their bodies. *intact* names
     the nodes whose disks no fault has damaged.
     """
-    requests = [attempt.asked for attempt in attempts]
+    requests = [attempt.request for attempt in attempts]
     new_tasks = [new for sent in requests if isinstance(sent, Submit) for new in sent.tasks]
     undebounced = (new for new in new_tasks if not (new.extras and new.extras.debounce))
     payloads = {new.id: new.payload for new in undebounced}
@@ -277,7 +277,7 @@ def judge_reads(attempts: Sequence[Attempt], *, intact: Container[str]) -> Itera
     }
     for attempt in attempts:
         if attempt.lacks_bodies and attempt.node in intact:
-            yield READ, f"{attempt.node} lacked a body for {attempt.asked}"
+            yield READ, f"{attempt.node} lacked a body for {attempt.request}"
             return
         for view in attempt.value if type(attempt.value) is tuple else (attempt.value,):
             if isinstance(view, Lease):

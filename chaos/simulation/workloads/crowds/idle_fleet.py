@@ -10,7 +10,7 @@ from contextlib import suppress
 from functools import partial
 from itertools import count
 
-from quorate.chaos.simulation.clients.caller import Broken, NotServed
+from quorate.chaos.simulation.clients.caller import ConnectionBroken, NotServed
 from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.hosts.node import SimulatedNode
 from quorate.cluster.errors import QuorateError
@@ -52,7 +52,7 @@ class IdleFleet(Client):
             await asyncio.sleep(pause * self._interval_seconds)
             home = self.pick() if self.rng.random() < 0.1 else home
             sent_at = self.world.now
-            with suppress(NotServed, Broken, TimeoutError, QuorateError):
+            with suppress(NotServed, ConnectionBroken, TimeoutError, QuorateError):
                 if not await self.ask(home, partial(self._beat, worker_id)):
                     break
                 promised_until = sent_at + self.plan.lease_seconds

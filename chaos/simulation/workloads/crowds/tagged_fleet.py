@@ -29,7 +29,7 @@ class TaggedFleet(Client):
     """
 
     async def run(self) -> None:
-        while not self.knows(TENANT_TURNS_FROM):
+        while not self.has_version(TENANT_TURNS_FROM):
             await self.rest(1.0)
         await self.write_until_known(lambda _: SetQueue(QUEUE, QueueSettings(max_concurrency=1)))
         await asyncio.gather(self._submit(TAGS), *map(self._keep_worker, TAGS))
@@ -73,7 +73,7 @@ class RoundRobinFleet(TaggedFleet):
     """Submits a burst to one queue at a time, and has one worker whose queues take turns."""
 
     async def run(self) -> None:
-        while not self.knows(ROUND_ROBIN_FROM):
+        while not self.has_version(ROUND_ROBIN_FROM):
             await self.rest(1.0)
         await asyncio.gather(self._submit(ROUND_ROBIN_QUEUES), self._keep_worker("turns"))
 

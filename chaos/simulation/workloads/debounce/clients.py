@@ -24,7 +24,7 @@ class Editor(Client):
         tasks: list[str] = []
         for number in count(1):
             await self.rest(0.05)
-            if not self.knows(DEBOUNCE_FROM):
+            if not self.has_version(DEBOUNCE_FROM):
                 continue
             is_late = self.rng.random() < 0.3
             edit = max(1, number - self.rng.randrange(RECENT)) if is_late else number

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from quorate.chaos.checkers.events import ENDS_LEASE
-from quorate.chaos.simulation.invariants.entries import Answered, Finding
+from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
@@ -52,7 +52,7 @@ class DebouncePromises:
         self._waiting: dict[str, str] = {}  # The task that has not started yet.
         self._running: dict[str, str] = {}  # The task that is leased.
 
-    def after(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
         task_ids = []
         for command, reply in replies:

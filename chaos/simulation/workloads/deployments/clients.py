@@ -36,7 +36,7 @@ class DeployedWorker(Client):
         register = partial(Register, worker_id, queues=(self.name,), types=(), tags=(), slots=1)
         await self.write_until_known(partial(register, node=home.name), node=home)
         await self.write(lambda _tag: Offer(worker_id, 1, 1, is_standing=True))
-        is_stopping = self.rng.random() < 0.5 and self.knows(STOPPING_FROM)
+        is_stopping = self.rng.random() < 0.5 and self.has_version(STOPPING_FROM)
         await self.write(lambda _tag: Drain(worker_id, is_stopping=is_stopping))
 
 
@@ -46,7 +46,7 @@ class Repeater(Client):
     async def run(self) -> None:
         for number in count():
             await self.rest(self.plan.pause_seconds)
-            if self.knows(IMPLICIT_OPTIONS_FROM):
+            if self.has_version(IMPLICIT_OPTIONS_FROM):
                 await self._repeat(f"{self.name}-{number}")
 
     async def _repeat(self, task_id: str) -> None:

@@ -33,10 +33,10 @@ class Pruner(Client):
         seen = 0
         while True:
             await self.rest(0.05)
-            requests = [attempt.asked for attempt in self.history.attempts[seen:]]
+            requests = [attempt.request for attempt in self.history.attempts[seen:]]
             seen = len(self.history.attempts)
             for request in requests:
-                if isinstance(request, AddSteps) and request.tasks and self.knows(TREES_FROM):
+                if isinstance(request, AddSteps) and request.tasks and self.has_version(TREES_FROM):
                     await self._interfere(request)
 
     async def _interfere(self, added: AddSteps) -> None:
@@ -57,7 +57,9 @@ class Pruner(Client):
         while True:
             await self.rest(0.8)
             count += 1
-            if self.knows(TREES_FROM) and (command := await self._choose(f"{self.name}-{count}")):
+            if self.has_version(TREES_FROM) and (
+                command := await self._choose(f"{self.name}-{count}")
+            ):
                 await self.propose(command)
 
     async def _choose(self, name: str) -> Command[Any] | None:

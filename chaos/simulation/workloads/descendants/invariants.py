@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, cast
 
-from quorate.chaos.simulation.invariants.entries import Answered, Finding
+from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.erasing.erasures import EraseTenant
 from quorate.cluster.state_machine.events import Event
@@ -87,7 +87,7 @@ class DescendantPromises:
         record = self._tasks.get(task_id)
         return self._machine.version >= TREES_FROM and bool(record and record.parent)
 
-    def after(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
         state = self._machine.state
         self._deleted_by_id, self._following = {}, set()
@@ -109,7 +109,7 @@ class DescendantPromises:
         if state.machine_version >= TREES_FROM and events and not state.of(KeptChildren).released:
             yield from self._check_retentions()
 
-    def _check_hidden(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def _check_hidden(self, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Judge a deletion by id, if nothing else in its entry may have cancelled a child."""
         state, was_quiet = self._machine.state, self._was_quiet
         self._was_quiet = not (state.of(Workflows).cancellations or state.of(Operations).open)
@@ -272,7 +272,7 @@ class SparedPromises:
         self._machine = machine
         self._must_warn = False  # A warning needs `SPARED_FROM`, and free space in the quota.
 
-    def after(self, _replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, _replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
         state, before = self._machine.state, self._must_warn
         has_space = quota.left_for_details(state) > 1 << 20

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
-from quorate.chaos.simulation.invariants.entries import Answered, Finding
+from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.archive.rows import task_class
@@ -104,7 +104,7 @@ class DiskPromises:
         # The nearly full states since the last eviction. The leader decides based on one of them.
         self._full_scans: list[_Scan] = []
 
-    def after(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
         before, capacity = self._scan, self._capacity
         for command, reply in replies:
@@ -136,7 +136,7 @@ class DiskPromises:
             if len(replies) == 1 and state.machine_version >= NOTIFICATION_SPACE_FROM:
                 yield from _check_notifying_starts(before, after, max(capacity, self._capacity))
 
-    def _check_archive_evictions(self, replies: Answered) -> Iterator[Finding]:
+    def _check_archive_evictions(self, replies: Replies) -> Iterator[Finding]:
         for command, reply in replies:
             if not (isinstance(command, RemoveArchived) and command.why and reply.is_news):
                 continue

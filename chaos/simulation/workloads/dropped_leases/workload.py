@@ -12,7 +12,7 @@ from quorate.chaos.checkers.events import ENDS_LEASE
 from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.faults import generators
 from quorate.chaos.simulation.history import Attempt, Outcome
-from quorate.chaos.simulation.invariants.entries import Answered, Finding
+from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.chaos.simulation.workloads.workload import NO_COMMON_CLIENTS, Workload, WorkloadProfile
 from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.events import Event
@@ -30,7 +30,7 @@ class Dropper(Client):
     """Serves one task, and names no lease in its heartbeats."""
 
     async def run(self) -> None:
-        while not self.knows(DROPPED_LEASES_FROM):
+        while not self.has_version(DROPPED_LEASES_FROM):
             await self.rest(self.plan.pause_seconds)
         new = partial(NewTask.of, self.name, "dropped", b"", "text/plain", queue=self.name)
         await self.write_until_known(lambda tag: Submit((new(submitted_by=tag),)))
@@ -68,7 +68,7 @@ class DropPromises:
     def __init__(self, _machine: StateMachine) -> None:
         self._drops: Counter[str] = Counter()
 
-    def after(self, _replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, _replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check the events of one log entry."""
         for event in events:
             task, error = event.task_id or "", event.error or ""

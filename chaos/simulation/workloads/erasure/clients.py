@@ -38,7 +38,7 @@ class Customer(Client):
         number = 0
         while self.world.now < self.plan.seconds:
             await self.rest(0.3)
-            if self.knows(ERASING_FROM):
+            if self.has_version(ERASING_FROM):
                 number += 1
                 await self._round(f"{self.name}-{number}")
         self.is_done = True
@@ -76,7 +76,7 @@ class Customer(Client):
             options: dict[str, Any] = {"tenant": tenant, "unique": unique}
             if number % 2:
                 options = {"origin": f"{name}/{number - 1}"}
-            if number % TASKS == TASKS - 1 and self.knows(ORIGIN_TENANTS_FROM):
+            if number % TASKS == TASKS - 1 and self.has_version(ORIGIN_TENANTS_FROM):
                 options = {"origin": f"{name}/gone"}
             options["policy"] = Policy(1, retention_ms=1 if number % 4 == 2 else 3_600_000)
             data = self.body(marker_of(tenant) + task_id)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from quorate.chaos.simulation.invariants.entries import Answered, Finding
+from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster import codec
 from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.erasing.erasures import EraseTenant
@@ -52,7 +52,7 @@ class ErasurePromises:
         """Whether an unfinished erasure selects this task."""
         return tenant_in(task_id) in self._open or task_id in self._erased
 
-    def after(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
         ended = {tenant_in(event.error or "") for event in events if event.kind == "tenant_erased"}
         self._open -= ended

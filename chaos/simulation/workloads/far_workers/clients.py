@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import partial
 from itertools import count
 
-from quorate.chaos.simulation.clients.caller import Broken, NotServed
+from quorate.chaos.simulation.clients.caller import ConnectionBroken, NotServed
 from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.hosts.node import SimulatedNode
 from quorate.cluster.errors import QuorateError
@@ -96,7 +96,7 @@ class FarWorker(Client):
         starts = home.starts
         if home.serve(link.serve, lambda *_: None, lambda: None):
             await self.write(lambda _tag: Offer(worker_id, 2, TASKS, is_standing=True), node=home)
-            with suppress(NotServed, Broken, TimeoutError, QuorateError):
+            with suppress(NotServed, ConnectionBroken, TimeoutError, QuorateError):
                 for _ in range(BEATS):
                     await asyncio.sleep(self._interval_seconds)
                     if home.starts == starts:
@@ -127,7 +127,7 @@ class FarWorker(Client):
         held = {lease.token for lease in replica.machine.answer(HeldLeases(session.worker_id))}
         missing = held.difference(session.tokens)
         if missing and now - link.part_at < self._interval_seconds / 4:
-            self.judge.happened["heartbeats during a delivery"] += 1
+            self.judge.counters["heartbeats during a delivery"] += 1
             if left_out := missing.difference(named):
                 self.judge.broken(KEPT, f"{session.worker_id} gave up {sorted(left_out)}")
         elif now > link.dies_at + self._interval_seconds and missing.intersection(named):

@@ -12,8 +12,8 @@ from itertools import takewhile
 from typing import Any, NamedTuple
 
 from quorate.chaos.checkers.events import KEEPS_STATUS, shows_steps
-from quorate.chaos.simulation.invariants.entries import Answered, Finding
-from quorate.chaos.simulation.invariants.overruns import GoingRuns
+from quorate.chaos.simulation.invariants.entries import Finding, Replies
+from quorate.chaos.simulation.invariants.overruns import Overruns
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.flow_control.commands import (
@@ -74,7 +74,7 @@ class FlowPromises:
         # For each queue and key, the tasks that are due and unfinished, in order.
         self._lines: defaultdict[tuple[str, str], list[str]] = defaultdict(list)
         self._running: dict[str, _Submitted] = {}
-        self._going = GoingRuns()
+        self._late_runs = Overruns()
         self._timed_out: dict[int | None, _Submitted] = {}  # The task of each overrun, by token.
         # The ids of unfinished unique tasks, by identity.
         self._unfinished: defaultdict[object, list[str]] = defaultdict(list)
@@ -95,7 +95,7 @@ class FlowPromises:
         """Switch to *machine*, which is a copy of the state machine that was checked so far."""
         self._machine = machine
 
-    def after(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
         changes = [
             command
@@ -107,9 +107,9 @@ class FlowPromises:
         # If an entry changes settings and also has other commands, it is not certain which settings
         # applied to a task.
         is_certain = not changes or len(replies) == 1
-        self._going.begin_entry(self._machine.state, [command for command, _ in replies])
+        self._late_runs.begin_entry(self._machine.state, [command for command, _ in replies])
         for event in events:
-            is_overrun = self._going.happened(self._machine.state, event) is not None
+            is_overrun = self._late_runs.note_event(self._machine.state, event) is not None
             if is_overrun and event.task_id in self._tasks:
                 self._timed_out[event.lease_token] = self._tasks[event.task_id]
             yield from self._check_event(event, is_certain=is_certain)
@@ -286,7 +286,7 @@ class FlowPromises:
     def _overruns(self) -> list[_Submitted]:
         """The task of each run that has timed out and goes on."""
         return [
-            self._timed_out[token] for token in self._going.by_token if token in self._timed_out
+            self._timed_out[token] for token in self._late_runs.by_token if token in self._timed_out
         ]
 
     def _is_key_kept(self, task: _Submitted) -> bool:

@@ -14,7 +14,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from quorate.chaos.checkers.events import KEEPS_STATUS, shows_steps
-from quorate.chaos.simulation.invariants.entries import Answered, Finding
+from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.chaos.simulation.workloads.crowds import tagged_fleet
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
@@ -40,7 +40,7 @@ class TenantTurns:
         self._notifying: set[tuple[str, str | None]] = set()
         self._has_batches = False
 
-    def after(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
         self._has_batches |= any(isinstance(sent, Offer) and sent.batching for sent, _ in replies)
         if self._has_batches:
@@ -141,7 +141,7 @@ class TaggedTurns(TenantTurns):
 
     _was_staffed = _is_checked = False
 
-    def after(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry. With several commands, a worker may have been missing in between."""
         groups = self._machine.state.groups.by_queue.get(tagged_fleet.QUEUE, ())
         free = [group for group in groups if group.available.first and not group.node.is_suspended]

@@ -7,7 +7,7 @@ from functools import partial
 from itertools import count
 
 from quorate.chaos.simulation.clients.clients import Client
-from quorate.chaos.simulation.clients.worker import FAILING
+from quorate.chaos.simulation.clients.worker import ERROR_FIELD
 from quorate.cluster.state_machine.model import FAILED, RETRYING
 from quorate.cluster.state_machine.new_task import Backoff, NewTask, Policy
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
@@ -29,13 +29,17 @@ class Responder(Client):
     async def run(self) -> None:
         for number in count(1):
             await self.rest(0.05)
-            if self.knows(INCIDENTS_FROM):
+            if self.has_version(INCIDENTS_FROM):
                 await self.rng.choice((*[self._submit] * 4, self._act, self._run_now))(number)
 
     async def _submit(self, number: int) -> None:
         rng = self.rng
         error = f"{rng.choice(_SERVICES)} answered HTTP {rng.choice(_CODES)}"
-        data = {FAILING: error, "order": rng.choice(_ORDERS), "note": "x" * rng.choice((0, 600))}
+        data = {
+            ERROR_FIELD: error,
+            "order": rng.choice(_ORDERS),
+            "note": "x" * rng.choice((0, 600)),
+        }
         policy = Policy(rng.choice((1, 2)), Backoff(initial_ms=BACKOFF_MS))
         payload = json.dumps(data).encode()
         new = partial(NewTask.of, f"{self.name}-{number}", "echo", payload, JSON, policy=policy)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
-from quorate.chaos.simulation.invariants.entries import Answered, Finding
+from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.searches.causes import ListCauses
@@ -19,7 +19,7 @@ class IncidentPromises:
         self._machine = machine
         self._errors: dict[str | None, str] = {}  # Of the dead letters.
 
-    def after(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
         for command, reply in replies:
             is_run_now = isinstance(command, RunNow) and isinstance(reply, Accepted)

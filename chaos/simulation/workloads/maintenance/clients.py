@@ -35,10 +35,10 @@ class Maintainer(Client):
     async def run(self) -> None:
         while self.world.now < self.plan.seconds:
             await self.rest(HELD_SECONDS)
-            if self.knows(MAINTENANCE_FROM):
+            if self.has_version(MAINTENANCE_FROM):
                 await self.rng.choice((self._hold, self._hold, self._refuse))()
                 await self._lift()
-        while self.knows(MAINTENANCE_FROM) and not self.is_done:
+        while self.has_version(MAINTENANCE_FROM) and not self.is_done:
             await self.rest(0.2)
             self.is_done = await self._lift()
         self.is_done = True

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from itertools import dropwhile
 from typing import Any
 
-from quorate.chaos.simulation.invariants.entries import Answered, Finding
+from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.archiving.awaited import EndAwaited
 from quorate.cluster.state_machine.archiving.removals import RemoveArchived
 from quorate.cluster.state_machine.commands import Command, Refusal, Refused, Tick
@@ -53,7 +53,7 @@ class MaintenancePromises:
         self._stopped: dict[str, int] = {}  # How many tasks each held operation had changed.
         self._was_operating = False
 
-    def after(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry. What its commands change counts from the next entry on."""
         was_on, was_refused, began = self._is_on, set(self._refused), False
         for command, reply in replies:
@@ -95,7 +95,7 @@ class MaintenancePromises:
                 yield NO_PLANS, f"it has proposed {command.op} twice"
             self._plans.append(type(command))
 
-    def _check_held(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def _check_held(self, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         is_passive = all(isinstance(command, (Tick, *_PLANS)) for command, _ in replies)
         for event in events:
             if event.kind == "leased":
@@ -120,7 +120,7 @@ class MaintenancePromises:
         if task is not None and is_timeout and since_ms < (task.spec.policy.timeout_ms or 0):
             yield RUNS_KEPT, f"{task.id} timed out after {since_ms} ms"
 
-    def _check_operations(self, replies: Answered, *, began: bool) -> Iterator[Finding]:
+    def _check_operations(self, replies: Replies, *, began: bool) -> Iterator[Finding]:
         operations = self._machine.state.of(Operations)
         for name, done in self._stopped.items():
             operation = operations.find(name)

@@ -28,7 +28,7 @@ class Sender(Client):
         tasks: list[str] = []
         for number in count(1):
             await self.rest(0.08)
-            if not self.knows(MESSAGES_FROM):
+            if not self.has_version(MESSAGES_FROM):
                 continue
             is_repeated = self.rng.random() < 0.2
             message = max(1, number - self.rng.randrange(RECENT)) if is_repeated else number

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from math import inf
 
-from quorate.chaos.simulation.invariants.entries import Answered, Finding
+from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.messages.sending import Send, Sent
@@ -56,7 +56,7 @@ class MessagePromises:
         self._remembered_ms = inf  # The shortest time for which keys have been kept.
         self._replays: dict[str | None, int] = {}  # The newest version that each worker has stated.
 
-    def after(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one log entry: its commands with their replies, and its events."""
         for command, reply in replies:
             if isinstance(command, Send) and isinstance(reply, Sent):

@@ -23,7 +23,7 @@ class Emitter(Worker):
     async def _finish(self, lease: Lease) -> None:
         offsets = {Emit: 0, KeepLogs: 0}
         # The check of a workflow's output assumes that no batch is dropped.
-        emits = self.knows(OUTPUT_FROM) and lease.type != WORKFLOW
+        emits = self.has_version(OUTPUT_FROM) and lease.type != WORKFLOW
         for _ in range(self.rng.randint(0, 4) if emits else 0):
             kind = self.rng.choice((Emit, Emit, KeepLogs))
             first = offsets[kind]
@@ -51,7 +51,7 @@ class Follower(Client):
     async def run(self) -> None:
         while True:
             await self.rest(self.plan.pause_seconds)
-            requests = (attempt.asked for attempt in reversed(self.history.attempts))
+            requests = (attempt.request for attempt in reversed(self.history.attempts))
             newest = next((sent for sent in requests if isinstance(sent, Emit | KeepLogs)), None)
             if newest is not None:
                 await self._follow(newest.task_id)

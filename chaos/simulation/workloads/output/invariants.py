@@ -15,7 +15,7 @@ from typing import Any
 
 from quorate.chaos.checkers.accounting import FINAL
 from quorate.chaos.simulation.history import Attempt
-from quorate.chaos.simulation.invariants.entries import Answered, Finding
+from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.disk.part import SetDiskQuota
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.output.commands import LOGS_BYTES_MAX, Appended, Emit, KeepLogs
@@ -35,7 +35,7 @@ class _Task:
 
 
 def judge_output(
-    replies: Mapping[int, Answered], events: Sequence[Event], reads: Sequence[Attempt]
+    replies: Mapping[int, Replies], events: Sequence[Event], reads: Sequence[Attempt]
 ) -> Iterator[Finding]:
     """Check the entries of a log with their *events*, and the *reads* that succeeded."""
     events_at: dict[int, list[Event]] = defaultdict(list)
@@ -111,7 +111,7 @@ class _Model:
             task.token, task.output = event.lease_token or 0, []
 
     def read(self, read: Attempt) -> Iterator[Finding]:
-        query, found = read.asked, read.value
+        query, found = read.request, read.value
         where = f"{read.process} at index {read.index} on {read.node}: {query}"
         if isinstance(query, GetLogs) and isinstance(found, Logs):
             if list(found.lines) != self._tasks[query.task_id].logs:

@@ -27,7 +27,7 @@ class Deployer(Client):
     """Makes random changes in the name of random modules."""
 
     async def run(self) -> None:
-        while not self.knows(OWNERS_FROM):
+        while not self.has_version(OWNERS_FROM):
             await self.rest(self.plan.pause_seconds)
         while True:
             await self.rest(self.plan.pause_seconds)

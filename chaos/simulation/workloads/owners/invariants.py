@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
-from quorate.chaos.simulation.invariants.entries import Answered, Finding
+from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.chaos.simulation.workloads.owners.clients import NAME
 from quorate.cluster.state_machine.commands import Command, Refusal, Refused
 from quorate.cluster.state_machine.events import Event
@@ -38,7 +38,7 @@ class OwnerPromises:
         self._machine = machine
         self._items = dict.fromkeys(Kind, _Item())
 
-    def after(self, replies: Answered, _events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Replies, _events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
         rules: dict[Kind, str] = {}
         for command, reply in replies:

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from quorate.chaos.checkers.events import ENDS_LEASE
-from quorate.chaos.simulation.invariants.entries import Answered, Finding
+from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat
@@ -34,7 +34,7 @@ class TimeoutPromises:
         self._timeouts_ms: dict[str, int] = {}
         self._leases: dict[str, _Lease] = {}
 
-    def after(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one log entry."""
         for command, _reply in replies:
             if isinstance(command, Submit):

@@ -27,7 +27,7 @@ class Prefetcher(Client):
     async def run(self) -> None:
         for number in count():
             await self.rest(self.plan.pause_seconds)
-            if self.knows(TIMEOUTS_PREFETCHED_FROM):
+            if self.has_version(TIMEOUTS_PREFETCHED_FROM):
                 await self._session(f"{self.name}-{number}")
 
     def _submission(self, worker_id: str, tag: str) -> Submit:

@@ -11,7 +11,7 @@ from functools import partial
 from itertools import count, permutations
 from typing import TYPE_CHECKING, Any
 
-from quorate.chaos.simulation.clients.caller import Broken, Caller, NotServed
+from quorate.chaos.simulation.clients.caller import Caller, ConnectionBroken, NotServed
 from quorate.chaos.simulation.hosts.clock import World, seeded_rng
 from quorate.chaos.simulation.hosts.disk import Disk, SimulatedStorage
 from quorate.chaos.simulation.hosts.network import Link, Network
@@ -49,7 +49,7 @@ def aftermath(run: Simulation) -> list[Finding]:
         site.play(run.plan.knobs["reboots"])
     finally:
         site.world.end()
-    run.judge.happened["nodes retired"] += len(site.retired)
+    run.judge.counters["nodes retired"] += len(site.retired)
     return site.findings[:1]
 
 
@@ -62,8 +62,8 @@ class _Writer(Caller):
     async def run(self) -> None:
         for number in count():
             await self.rest(0.2)
-            with suppress(NotServed, Broken, TimeoutError, QuorateError):
-                await self.ask(self.pick(), partial(self._write, number), patience_seconds=1)
+            with suppress(NotServed, ConnectionBroken, TimeoutError, QuorateError):
+                await self.ask(self.pick(), partial(self._write, number), timeout_seconds=1)
 
     async def _write(self, number: int, replica: Replica) -> None:
         with suppress(OtherCluster):
@@ -193,10 +193,10 @@ class _Site:
         else:
             self.findings.append((SPARED, f"{node.name} has stopped: {error!r}"))
 
-    def went_wrong(self, node: SimulatedNode, context: dict[str, Any]) -> None:
+    def raised(self, node: SimulatedNode, context: dict[str, Any]) -> None:
         self.findings.append((SPARED, f"{node.name} has raised {context.get('exception')!r}"))
 
     def _ignore(self, *_args: Any, **_kwargs: Any) -> None:
         """Ignore the notifications that the main run has already checked."""
 
-    applied = configured = moved = ended = _ignore
+    applied = configured = ticked = ended = _ignore

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from quorate.chaos.simulation.invariants.entries import Answered, Finding
+from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Command, RaiseVersion, Refused, Tick
 from quorate.cluster.state_machine.events import Event
@@ -36,7 +36,7 @@ class ResubmitPromises:
         self._machine = machine
         self._next_index = 0
 
-    def after(self, _replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, _replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
         for event in events:
             task = self._machine.state.task(event.task_id or "")

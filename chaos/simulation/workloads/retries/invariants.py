@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from quorate.chaos.simulation.invariants.entries import Answered, Finding
+from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.flow_control import saver_search, usage
@@ -45,7 +45,7 @@ class RetryPromises:
         ends = [self._pauses.get(name, {}).get(self._owner(name, spec)) for name, _ in spec.limits]
         return any(end is not None and end > self._machine.wall_time_ms for end in ends)
 
-    def after(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
         changes = [
             command

@@ -31,7 +31,7 @@ class ScheduleAdmin(Client):
 
     async def run(self) -> None:
         makes = (*(self._put, self._run) * 2, PauseSchedule, DeleteSchedule)
-        while not self.knows(SCHEDULES_FROM):
+        while not self.has_version(SCHEDULES_FROM):
             await self.rest(self.plan.pause_seconds)
         for name in NAMES:
             await self.propose(self._put(name))

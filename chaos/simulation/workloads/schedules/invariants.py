@@ -11,8 +11,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from quorate.chaos.simulation.invariants.entries import Answered, Finding
-from quorate.chaos.simulation.invariants.overruns import GoingRuns
+from quorate.chaos.simulation.invariants.entries import Finding, Replies
+from quorate.chaos.simulation.invariants.overruns import Overruns
 from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.calendar import set_backs
 from quorate.cluster.state_machine.commands import Command, SetCalendar
@@ -109,10 +109,10 @@ class SchedulePromises:
         self._followed: dict[str, _Followed] = {}  # By name.
         # The ids of the unfinished tasks of each schedule.
         self._open: defaultdict[str, set[str]] = defaultdict(set)
-        self._going = GoingRuns()
+        self._late_runs = Overruns()
         self._missable = _MissableTime(machine)
 
-    def after(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
         put = deque(
             command.definition
@@ -129,9 +129,9 @@ class SchedulePromises:
         self._note_commands(command for command, _ in replies)
         self._missable.advance(self._version)
         skips: Counter[str] = Counter()
-        self._going.begin_entry(self._machine.state, [command for command, _ in replies])
+        self._late_runs.begin_entry(self._machine.state, [command for command, _ in replies])
         for event in events:
-            self._going.happened(self._machine.state, event)
+            self._late_runs.note_event(self._machine.state, event)
             if event.schedule is None:
                 continue
             if event.kind == "schedule_changed":
@@ -247,7 +247,7 @@ class SchedulePromises:
 
     def _unended(self, name: str) -> list[str | None]:
         """The schedule's tasks that are unfinished, or have timed out in a run that goes on."""
-        leases = [going.leased for going in self._going.by_token.values()]
+        leases = [run.leased for run in self._late_runs.by_token.values()]
         overruns = [lease.task_id for lease in leases if lease.schedule == name]
         return [*sorted(self._open[name]), *overruns]
 

@@ -76,7 +76,7 @@ class Maximizer(Submitter):
         self._tiny: list[str] = []
 
     async def run(self) -> None:
-        while not self.knows(ARCHIVE_FROM):
+        while not self.has_version(ARCHIVE_FROM):
             await self.rest(0.2)
         await self._set_options()
         await self._submit_tiny()
@@ -131,7 +131,7 @@ class Maximizer(Submitter):
 
     async def _delete_damaged(self) -> None:
         """No fault damages a body on all nodes, so this must delete nothing."""
-        if self.knows(DAMAGED_FROM):
+        if self.has_version(DAMAGED_FROM):
             task_filter = TaskFilter(is_damaged=True)
             await self.propose(ActOnTasks(self._name(), OperationKind.DELETE, task_filter))
 

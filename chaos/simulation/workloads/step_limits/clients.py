@@ -44,7 +44,7 @@ class AgentUser(Client):
     """Sets the limits, and submits more agents than they admit."""
 
     async def run(self) -> None:
-        while not self.knows(STEP_LIMITS_FROM):
+        while not self.has_version(STEP_LIMITS_FROM):
             await self.rest(0.1)
         for name in RATES:
             await self.propose(self._setting(name))

@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from quorate.chaos.simulation.invariants.entries import Answered, Finding
+from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, ResumeLimit, SetLimit
@@ -43,7 +43,7 @@ class StepLimitPromises:
         self._pauses: dict[Budget, int] = {}  # The wall time at which each pause ends.
         self._unsure_until_ms = 0  # Until then, the cluster may count starts that `_starts` lacks.
 
-    def after(self, replies: Answered, _events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Replies, _events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
         for command, reply in replies:
             if isinstance(reply, Refused):

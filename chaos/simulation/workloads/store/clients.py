@@ -24,7 +24,7 @@ class StoreUser(Client):
             await self.rest(PAUSE_SECONDS)
             bucket = self.rng.choice(BUCKETS)
             draw = self.rng.random()
-            if draw < 0.35 or not self.knows(STORE_FROM):
+            if draw < 0.35 or not self.has_version(STORE_FROM):
                 await self._read(bucket)
             elif draw < 0.45 and sent:
                 await self._send(self.rng.choice(sent))

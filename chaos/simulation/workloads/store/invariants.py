@@ -13,7 +13,7 @@ from math import inf
 from typing import Any, NamedTuple
 
 from quorate.chaos.simulation.history import Attempt, Outcome
-from quorate.chaos.simulation.invariants.entries import Done, Finding, apply_entry
+from quorate.chaos.simulation.invariants.entries import EntryResult, Finding, apply_entry
 from quorate.chaos.simulation.invariants.raft import Applied
 from quorate.cluster.state_machine import new_cluster, payloads
 from quorate.cluster.state_machine.commands import Refusal, Refused, Tick
@@ -54,7 +54,7 @@ def judge_store(ledger: Mapping[int, Applied], attempts: Sequence[Attempt]) -> I
 def _findings(ledger: Mapping[int, Applied], attempts: Sequence[Attempt]) -> Iterator[Finding]:
     reads = defaultdict(list)
     for attempt in attempts:
-        if isinstance(attempt.asked, ReadKeys | ListKeys) and attempt.outcome is Outcome.OK:
+        if isinstance(attempt.request, ReadKeys | ListKeys) and attempt.outcome is Outcome.OK:
             reads[attempt.index].append(attempt)
     machine, backup = StateMachine(), StateMachine()
     model = _Model(machine)
@@ -64,8 +64,8 @@ def _findings(ledger: Mapping[int, Applied], attempts: Sequence[Attempt]) -> Ite
                 apply_entry(backup, index, applied)
             yield from model.after(apply_entry(machine, index, applied))
         for read in reads[index]:
-            if not model.agrees(read.asked, read.value):
-                yield READS, f"{read.process} at {index} on {read.node}: {read.asked}"
+            if not model.agrees(read.request, read.value):
+                yield READS, f"{read.process} at {index} on {read.node}: {read.request}"
     if model.newest and (version := _first_version(backup, machine.wall_time_ms)) <= model.newest:
         yield RESTORED, f"{version} follows {model.newest}"
 
@@ -91,7 +91,7 @@ class _Model:
         self._changes: list[tuple[str, str, str]] = []  # Those of the current entry.
         self._capacity = machine.state.disk.capacity  # Before the current entry.
 
-    def after(self, done: Done) -> Iterator[Finding]:
+    def after(self, done: EntryResult) -> Iterator[Finding]:
         """Follow one entry."""
         self._changes.clear()
         reported = []

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
-from quorate.chaos.simulation.invariants.entries import Answered, Finding
+from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
@@ -32,7 +32,7 @@ class SymptomPromises:
         self._has_older_blocks = False  # Earlier rules may have misplaced their failed children.
         self._begin()
 
-    def after(self, _replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, _replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check an entry that was just applied."""
         if self._version < SYMPTOMS_FROM:
             self._begin()

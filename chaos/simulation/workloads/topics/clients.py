@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import partial
 from itertools import count
 
-from quorate.chaos.simulation.clients.caller import Broken, NotServed
+from quorate.chaos.simulation.clients.caller import ConnectionBroken, NotServed
 from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.hosts.node import SimulatedNode
 from quorate.cluster.replica import Replica
@@ -41,14 +41,14 @@ class Broadcaster(Client):
         numbers = count()
         while True:
             await self.rest(0.3)
-            with suppress(NotServed, Broken, TimeoutError):
+            with suppress(NotServed, ConnectionBroken, TimeoutError):
                 await self.ask(node, partial(self._publish, numbers))
 
     async def _keep_reading(self, node: SimulatedNode) -> None:
         while True:
             await self.rest(0.3)
-            with suppress(NotServed, Broken, TimeoutError):
-                await self.ask(node, self._read, patience_seconds=60)
+            with suppress(NotServed, ConnectionBroken, TimeoutError):
+                await self.ask(node, self._read, timeout_seconds=60)
 
     async def _publish(self, numbers: Iterator[int], replica: Replica) -> None:
         if replica.settings.newest_version < TOPICS_FROM:

@@ -48,7 +48,7 @@ class Uploading(Client):
         return self.rng.random() < MISTAKES
 
     async def wait_for_rules(self) -> None:
-        while not self.knows(LARGE_FROM):
+        while not self.has_version(LARGE_FROM):
             await self.rest(0.1)
 
 

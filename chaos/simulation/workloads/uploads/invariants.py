@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
-from quorate.chaos.simulation.invariants.entries import Answered, Finding
+from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.commands import Command, Refusal, Refused, Tick
 from quorate.cluster.state_machine.events import Event
@@ -47,7 +47,7 @@ class UploadPromises:
         self._running: set[str | None] = set()  # The tasks that ran during the whole entry.
         self._results: Counter[str | None] = Counter()  # How many were begun for each task.
 
-    def after(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
         self._running -= {event.task_id for event in events}
         for command, reply in replies:

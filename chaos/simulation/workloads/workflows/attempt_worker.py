@@ -184,7 +184,7 @@ class _TreeRun(_AttemptRun):
         return await super()._wait(label, wait)
 
     def _proposed_ids(self, new_steps: list[NewStep]) -> tuple[str, ...]:
-        if not self._worker.knows(CHILD_IDS_FROM):
+        if not self._worker.has_version(CHILD_IDS_FROM):
             return ()
         keys = [self._key_of(new.name) for new in new_steps if new.task is not None]
         return tuple(f"child-{seeded_rng(0, key).getrandbits(48):x}" for key in keys)

@@ -57,7 +57,7 @@ class WorkflowUser(Client):
         self._signals: deque[Signal] = deque(maxlen=5)
 
     async def run(self) -> None:
-        while not self.knows(STEPS_FROM):
+        while not self.has_version(STEPS_FROM):
             await self.rest(0.2)
         # The cluster must ignore this option for the delivery tasks that it submits itself.
         options = TypeOptions(DELIVERY, notify=Notify(DELIVERY))
@@ -109,7 +109,7 @@ class WorkflowUser(Client):
             await self.read(kind(task_id), kind=RequestKind.STALE)
 
     async def _wake(self) -> None:
-        if not self.knows(WAKING_FROM):
+        if not self.has_version(WAKING_FROM):
             return
         if self.rng.random() < 0.2:
             selection = TaskFilter(TaskStatus.BLOCKED, self.rng.choice(QUEUES))
@@ -120,7 +120,7 @@ class WorkflowUser(Client):
 
     async def _cancel(self) -> None:
         # The children of steps that were just discarded may still be undoing their work.
-        recent = [attempt.asked for attempt in self.history.attempts[-100:]]
+        recent = [attempt.request for attempt in self.history.attempts[-100:]]
         discarding = [sent for sent in recent if isinstance(sent, Restart | Retry)]
         if discarding and self.rng.random() < 0.3:
             await self.propose(Cancel(self.rng.choice(discarding).task_id, force=True))
@@ -136,14 +136,16 @@ class WorkflowUser(Client):
             share = 0.15 if has_trees else 0.4
             has_start = page is not None and page.steps and self.rng.random() < share
             start = self.rng.choice(page.steps).name if has_start else None
-            discards = bool(start) and self.knows(DISCARDED_SIGNALS_FROM) and self._count % 3 > 0
+            discards = (
+                bool(start) and self.has_version(DISCARDED_SIGNALS_FROM) and self._count % 3 > 0
+            )
             retry = Retry(task_id, from_step=start, discards_signals=discards)
-            if self.plan.newest_replay >= THIRD_REPLAY and self.knows(THIRD_REPLAY_FROM):
+            if self.plan.newest_replay >= THIRD_REPLAY and self.has_version(THIRD_REPLAY_FROM):
                 retry = await self._with_choices(retry)
             await self.propose(retry)
 
     async def _resume_forward(self) -> None:
-        if not self.knows(FORWARD_RESUME_FROM):
+        if not self.has_version(FORWARD_RESUME_FROM):
             return
         for task_id in await self._some_root():
             page = (await self.read(GetSteps(task_id))).value
@@ -157,13 +159,13 @@ class WorkflowUser(Client):
         error = task.error if task is not None and self.rng.random() < 0.7 else None
         anew = AnewOptions.from_error(error).task_ids
         keeps_keys = retry.from_step is None and self.rng.random() < 0.4
-        if self.plan.knobs["has_mending"] and self.knows(CHILD_RETRIES_FROM):
+        if self.plan.knobs["has_mending"] and self.has_version(CHILD_RETRIES_FROM):
             retry = replace(retry, visible=self.rng.choice((None, None, QUEUES[:1])))
         return replace(retry, anew=tuple(anew), keeps_keys=keeps_keys)
 
     async def _retry_children(self) -> None:
         """Retry a task that is usually a child, or many failed tasks."""
-        if not self.knows(CHILD_RETRIES_FROM):
+        if not self.has_version(CHILD_RETRIES_FROM):
             return
         is_alone = self.rng.random() < 0.2
         if self.rng.random() < 0.2:
@@ -174,7 +176,7 @@ class WorkflowUser(Client):
             await self.propose(await self._with_choices(Retry(task_id, may_be_alone=is_alone)))
 
     def _bulk_retry(self) -> ActOnTasks | RetryDead:
-        keeps_keys = self.knows(BULK_KEYS_FROM) and self.rng.random() < 0.6
+        keeps_keys = self.has_version(BULK_KEYS_FROM) and self.rng.random() < 0.6
         kind = self.rng.choice(_BULK_RETRIES)
         if kind is OperationKind.RETRY_DEAD:
             return RetryDead(self._new_name(), keeps_keys=keeps_keys)
@@ -182,7 +184,7 @@ class WorkflowUser(Client):
         return ActOnTasks(self._new_name(), kind, selection, keeps_keys=keeps_keys)
 
     async def _erase(self) -> None:
-        if self.knows(CHILD_RETRIES_FROM) and (tenant := self.rng.choice(TENANTS)):
+        if self.has_version(CHILD_RETRIES_FROM) and (tenant := self.rng.choice(TENANTS)):
             await self.propose(EraseTenant(self._new_name(), tenant))
 
     async def _delete(self) -> None:

@@ -281,7 +281,7 @@ class WorkflowRun:
             for new in new_steps
             if new.task is not None
         ]
-        if self._program.forwards and self._worker.knows(FORWARDING_FROM):
+        if self._program.forwards and self._worker.has_version(FORWARDING_FROM):
             children = list(map(forwarding_output, children))
 
         def command(tag: str) -> AddSteps:

@@ -13,4 +13,4 @@ def test_archived_tasks_outlast_faults():
     report = simulate(replace(draw(7, profile="archive"), block_rows=2))
 
     assert (report.verdict, report.violations) == (Verdict.HELD, ())
-    assert report.happened["blocks written"] >= 5
+    assert report.counters["blocks written"] >= 5

@@ -43,7 +43,7 @@ def test_a_new_member_and_a_node_that_lost_its_packs_get_all_bodies():
 
     assert report.verdict is Verdict.HELD, report.violations
     wanted = {"packs damaged", "snapshots installed", "backups", "dead bodies"}
-    assert wanted <= {name for name, count in report.happened.items() if count}
+    assert wanted <= {name for name, count in report.counters.items() if count}
 
 
 @pytest.mark.slow
