@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from prometheus_client.core import Metric
 
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, ResumeLimit, SetLimit
@@ -42,6 +44,14 @@ from quorate.protocol.wire import timestamps
 from quorate.protocol.wire.retry_safety import RetrySafety
 
 resource = Resource("/limits", key=PATH_NAME, since=Feature("limits", FLOW_CONTROL_FROM))
+_post = partial(
+    resource.route,
+    "POST",
+    roles=OPERATE,
+    scope=ALL_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    is_audited=True,
+)
 
 MEASURED_MAX = 100  # Only the first 100 limits, sorted by name, have metrics.
 _TIME_BYTES_MAX = 32
@@ -162,15 +172,8 @@ async def delete_limit(call: Call, name: str) -> Reply[types.Success]:
     return succeeded(await call.service.propose(DeleteLimit(name)))
 
 
-@resource.route(
-    "POST",
-    "/{name}/resume",
-    roles=OPERATE,
-    scope=ALL_QUEUES,
-    retry=RetrySafety.ALWAYS,
-    is_audited=True,
-    body=fields_of(Shape("LimitResumption", TENANT)),
-    problems=["limit_unknown"],
+@_post(
+    "/{name}/resume", body=fields_of(Shape("LimitResumption", TENANT)), problems=["limit_unknown"]
 )
 async def resume_limit(call: Call, name: str, body: FieldValues) -> Reply[types.Limit]:
     """End the pauses of a limit now. Tasks that wait for their own retry keep their time."""
@@ -180,17 +183,7 @@ async def resume_limit(call: Call, name: str, body: FieldValues) -> Reply[types.
     return Reply(_serialize_limit(or_404(view, "limit", name, headers)), headers=headers)
 
 
-@resource.route(
-    "POST",
-    "/{name}/disown",
-    roles=OPERATE,
-    scope=ALL_QUEUES,
-    retry=RetrySafety.ALWAYS,
-    is_audited=True,
-    body=owners.DISOWNING,
-    since=owners.FEATURE,
-    problems=["limit_unknown"],
-)
+@_post("/{name}/disown", body=owners.DISOWNING, since=owners.FEATURE, problems=["limit_unknown"])
 async def disown_limit(call: Call, name: str, body: FieldValues) -> Reply[types.Disowned]:
     """Remove owners from a limit. If they were its last, the limit is deleted."""
     return await owners.disown(call, Kind.LIMIT, name, body)

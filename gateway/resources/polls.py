@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from functools import partial
 from typing import NamedTuple, TypeVar
 
 from quorate.cluster.results import Consistency, QueryResult
@@ -51,9 +52,7 @@ def cursor_field(pattern: str, description: str) -> Field[str]:
 
 def query_with(cursor: Field[str]) -> queries.QueryParser[Poll]:
     """The query of a long poll: its *cursor*, `wait`, and how fresh the read must be."""
-    return queries.query_of(
-        lambda fields: poll_of(fields, cursor), cursor, WAIT, *queries.FRESHNESS
-    )
+    return queries.query_of(partial(poll_of, cursor=cursor), cursor, WAIT, *queries.FRESHNESS)
 
 
 def poll_of(fields: FieldValues, cursor: Field[str]) -> Poll:

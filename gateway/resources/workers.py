@@ -305,8 +305,8 @@ def registration_of(
     by_type = fields.get(OPTIONS, None)
     if by_type is None:
         return Registration(session, None, _abilities(fields))
-    non_null = {type_: fields for type_, fields in by_type.items() if fields is not None}
-    options = tuple(type_options_of(type_, fields, defaults) for type_, fields in non_null.items())
+    non_null = {type_: values for type_, values in by_type.items() if values is not None}
+    options = tuple(type_options_of(type_, values, defaults) for type_, values in non_null.items())
     replaced = tuple(type_ for type_ in types if type_ in non_null or type_ not in by_type)
     return Registration(session, SetTypeOptions(replaced, options), _abilities(fields))
 
