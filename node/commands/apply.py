@@ -82,11 +82,9 @@ def _load(names: tuple[str, ...]) -> Modules:
     overlooked, modules = load_overlooked(names), load_objects(names)
     declared = set(declarations_in([value for objects in modules.values() for value in objects]))
     declaring = [
-        handler
-        for handler in overlooked
-        if handler.schedules
-        or handler.require_encryption
-        or set(declarations_in([handler])) - declared
+        task
+        for task in overlooked
+        if task.schedules or task.require_encryption or set(declarations_in([task])) - declared
     ]
     warn_of_overlooked("not applying the declarations of", declaring, names)
     return modules

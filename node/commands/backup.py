@@ -140,12 +140,8 @@ def restore(
     """
     if is_check == (data is not None):
         raise click.UsageError("give either --data or --check")
-    restore_options = {
-        "--maintenance": is_held,
-        "--replace": is_replacing,
-        "--replace-id": replaced,
-    }
-    for option, value in restore_options.items():
+    options = {"--maintenance": is_held, "--replace": is_replacing, "--replace-id": replaced}
+    for option, value in options.items():
         if is_check and value:
             raise click.UsageError(f"{option} requires --data")
     _check_ids(replaced)

@@ -138,9 +138,8 @@ def _parse_date(text: str, notation: Notation) -> tuple[str, int, int]:
 def _parse_month(text: str) -> int | None:
     if text.isdecimal():
         return int(text)
-    return next(
-        (month for month, name in enumerate(_MONTHS, start=1) if name.startswith(text)), None
-    )
+    months = enumerate(_MONTHS, start=1)
+    return next((month for month, name in months if name.startswith(text)), None)
 
 
 def _format_time(match: re.Match[str]) -> str:

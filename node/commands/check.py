@@ -41,11 +41,7 @@ _HEADINGS = {
     "accepted": "Accepted",
     "note": "Notes",
 }
-_LEFTOVER_NAMES = {
-    "former_name": "former name",
-    "renamed_step": "former step name",
-    "patch": "patch",
-}
+_LABELS = {"former_name": "former name", "renamed_step": "former step name", "patch": "patch"}
 
 resources_option = click.option(
     "--with-resources",
@@ -183,13 +179,13 @@ def _print_section(heading: str, entries: list[list[str]]) -> None:
 
 def _lines_of(group: Group) -> list[str]:
     text = " ".join(group.text.split())
-    head = f"{group.type}: {group.kind}, {_pluralize(group.count, group.of)}"
+    head = f"{group.type}: {group.kind}, {_plural(group.count, group.of)}"
     details = (text, group.remedy, _examples(group.examples, group.count))
     return [f"  {head}", *(f"    {detail}" for detail in details if detail)]
 
 
 def _advice_on(leftover: Leftover) -> list[str]:
-    what = f"  {leftover.type}: the {_LEFTOVER_NAMES[leftover.kind]} {leftover.name!r}"
+    what = f"  {leftover.type}: the {_LABELS[leftover.kind]} {leftover.name!r}"
     if leftover.count:
         examples = _examples(leftover.examples, leftover.count)
         return [f"{what} is still needed, by {leftover.count:,}", f"    {examples}"]
@@ -204,22 +200,19 @@ def _examples(examples: list[str], count: int) -> str:
 
 def _summary(survey: Survey, by_level: dict[str, list[Group]]) -> str:
     tasks, workflows, schedules = (
-        _pluralize(survey.counts[f"{noun}s"], noun) for noun in ("task", "workflow", "schedule")
+        _plural(survey.counts[f"{noun}s"], noun) for noun in ("task", "workflow", "schedule")
     )
-    problems = (
-        _pluralize(len(by_level["problem"]), "problem") if by_level["problem"] else "no problems"
-    )
+    count = len(by_level["problem"])
+    problems = _plural(count, "problem") if count else "no problems"
     text = f"Found {problems} in {tasks}, {workflows} and {schedules}."
     if unchecked := sum(group.count for group in by_level["unchecked"]):
         text += f" {unchecked:,} of them could not be checked."
     if survey.counts["workflows"]:
         text += "\nEach workflow was judged up to its first unsaved step."
     if survey.dead_letters:
-        text += (
-            f"\nLeft out: {_pluralize(survey.dead_letters, 'dead letter')}. --failed checks them."
-        )
+        text += f"\nLeft out: {_plural(survey.dead_letters, 'dead letter')}. --failed checks them."
     return text
 
 
-def _pluralize(count: int, noun: str) -> str:
+def _plural(count: int, noun: str) -> str:
     return f"{count:,} {noun}" + ("" if count == 1 else "s")

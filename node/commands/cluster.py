@@ -48,18 +48,15 @@ def cluster(context: click.Context, *, url: str, patience: float, wants_json: bo
         is_recent = view.get("lost_backups") is not None  # Older nodes lack the details below.
         nodes = (await client.call("nodes"))["nodes"] if is_recent else ()
         views = [node["cluster"] for node in nodes if node["cluster"]]
-        exceptions = dict.fromkeys(
-            map(_exception_lines, views)
-        )  # Several nodes may report the same one.
+        exceptions = dict.fromkeys(map(_exception_lines, views))  # Without duplicates.
         for lines in (*exceptions, *map(_findings, views)):
             for line in lines:
                 echo(line, err=wants_json)
         for node_view in views:
             if so_far := progress(node_view, views):
                 echo(f"{node_view['node_id']} is catching up, and {so_far}", err=wants_json)
-        return (
-            0 if view["quorum"] and not any(node_view.get("trouble") for node_view in views) else 1
-        )
+        has_trouble = any(node_view.get("trouble") for node_view in views)
+        return 0 if view["quorum"] and not has_trouble else 1
 
     return with_client(url, patience, work)
 
@@ -108,16 +105,14 @@ async def lead(client: Client, *, node_id: str | None, wants_json: bool) -> int:
     before = (await client.cluster())["leader"]
     await client.call("change_leader", {} if node_id is None else {"to": node_id})
 
-    async def view_with_new_leader() -> types.Cluster | None:
+    async def changed_view() -> types.Cluster | None:
         view = await client.cluster()
         leader = view["leader"]
         is_new = leader is not None and (leader == node_id or leader != before)
         return view if is_new else None
 
     try:
-        view = await wait_until(
-            view_with_new_leader, what="a new leader", timeout_seconds=LEAD_SECONDS
-        )
+        view = await wait_until(changed_view, what="a new leader", timeout_seconds=LEAD_SECONDS)
     except TimeoutError as error:
         raise NoQuorum(str(error)) from None
     if wants_json:

@@ -26,7 +26,7 @@ from quorate.node.commands.options import client_options
 from quorate.node.commands.repeats import Filter
 from quorate.node.commands.retry_notices import Previewer, report_retry, warn_of_workflows
 from quorate.node.commands.step_keys import choose_keys, key_options
-from quorate.node.commands.task_actions import apply_to_tasks, confirm_children, delete_and_report
+from quorate.node.commands.task_actions import apply_to, confirm_children, delete_one
 from quorate.protocol import types
 
 COLUMNS = ("id", "type", "queue", "attempts", "finished_at", "error")
@@ -120,7 +120,7 @@ def retry(
     async def work(client: Client) -> int:
         if task_ids:
             retry_one = partial(_retry_one, client, keep_keys=keep_keys)
-            return await apply_to_tasks(task_ids, retry_one, wants_json=wants_json)
+            return await apply_to(task_ids, retry_one, wants_json=wants_json)
         keeps_keys = bool(keep_keys)
         if await warn_of_workflows(client, filters) and keep_keys is None:
             keeps_keys = choose_keys(asks=is_terminal())
@@ -143,8 +143,8 @@ async def delete(client: Client, *, task_ids: tuple[str, ...], yes: bool, wants_
     """
     if not yes:
         await confirm_children(client, "delete", task_ids)
-    delete_one = partial(delete_and_report, delete=client.delete_dead_letter)
-    return await apply_to_tasks(task_ids, delete_one, wants_json=wants_json)
+    action = partial(delete_one, delete=client.delete_dead_letter)
+    return await apply_to(task_ids, action, wants_json=wants_json)
 
 
 async def _retry_one(client: Client, task_id: str, *, keep_keys: bool | None) -> types.RetriedTask:

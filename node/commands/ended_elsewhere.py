@@ -104,17 +104,15 @@ async def compare(
             settled = [task for task in missing if task.status in SETTLED]
             await twins.copy_keys(settled)
             await twins.copy_unique(settled)
-        found |= await _look_up(
-            client, [twins.ids[task.id] for task in missing if task.id in twins.ids]
-        )
+        twin_ids = [twins.ids[task.id] for task in missing if task.id in twins.ids]
+        found |= await _look_up(client, twin_ids)
         for task in batch:
             twin = twins.ids.get(task.id)
             kind = _difference(task, found.get(twin or task.id), has_twin=twin is not None)
             if kind in (_UNDONE, _HALF_UNDONE):
                 with suppress(TaskUnknown):  # The cluster may already be repairing the task.
-                    kind = (
-                        None if _restart_lead(task, await client.steps_page(task.id)) < 0 else kind
-                    )
+                    if _restart_lead(task, await client.steps_page(task.id)) < 0:
+                        kind = None
             if kind:
                 id_here = twin or task.id
                 lines[kind].append((id_here, describe(state, task, twin, found.get(id_here))))
@@ -144,9 +142,8 @@ async def list_stale(client: Client, state: State, tasks: Iterator[Task], source
         steps = steps_of(task)
         if steps is None or task.spec.is_child or task.status in SETTLED:
             continue
-        if not (
-            compensations.ends_with_compensation(steps) or RETRIES_FROM in (steps.discarded or ())
-        ):
+        is_undone = compensations.ends_with_compensation(steps)
+        if not is_undone and RETRIES_FROM not in (steps.discarded or ()):
             continue
         with suppress(TaskUnknown):
             page = await client.steps_page(task.id)
@@ -183,10 +180,8 @@ async def _unfinished_tree(client: Client, task_id: str) -> list[str]:
 def _is_before_compensations(here: list[types.Step], steps: Steps) -> bool:
     """Whether the cluster lacks a compensation of the source, and has completed no extra step."""
     done = {step.name for step in steps.by_name.values() if step.status is StepStatus.COMPLETED}
-    work = (
-        step for step in here if step["kind"] in ("function", "task") and ":" not in step["name"]
-    )
-    if not done.issuperset(step["name"] for step in work if step["status"] == "completed"):
+    work = (row for row in here if row["kind"] in ("function", "task") and ":" not in row["name"])
+    if not done.issuperset(row["name"] for row in work if row["status"] == "completed"):
         return False
     names = {step["name"] for step in here}
     return any(name not in names for name, _ in compensations.list_begun(steps))
@@ -210,11 +205,8 @@ async def list_further_along(client: Client, state: State, twins: Twins, tasks: 
             page = await client.steps_page(task_id)
         except TaskUnknown:
             continue
-        added = (
-            step
-            for step in steps.by_name.values()
-            if step.kind is not StepKind.SLEEP and "#" in step.name
-        )
+        numbered = (step for step in steps.by_name.values() if "#" in step.name)
+        added = (step for step in numbered if step.kind is not StepKind.SLEEP)
         extra = [step for step in added if (step.name, step.task_id) not in here]
         line = describe(state, task, twins.ids.get(task.id))
         is_active = page["status"] not in FINAL and _restart_lead(task, page) >= 0
@@ -224,12 +216,9 @@ async def list_further_along(client: Client, state: State, twins: Twins, tasks: 
                 undone.append((twins.ids.get(task.id) or task.id, line))
         elif names := [step.name for step in extra]:
             named = as_json(names[:_NAMED_MAX]) + (" and more" if len(names) > _NAMED_MAX else "")
-            signals = (
-                _signal_command(state, task_id, steps, step)
-                for step in extra
-                if step.kind is StepKind.SIGNAL
-            )
-            lines.append((f"{line}  {named}", *filter(None, signals)))
+            signals = (step for step in extra if step.kind is StepKind.SIGNAL)
+            commands = (_signal_command(state, task_id, steps, signal) for signal in signals)
+            lines.append((f"{line}  {named}", *filter(None, commands)))
     if lines:
         echo(f"{number_of_tasks(len(lines))} {_FURTHER}:", *chain(*lines), err=True)
     _print_kind(_HALF_UNDONE, undone)

@@ -29,7 +29,7 @@ from quorate.runtime.terminal import echo
 PAGE_ENTRIES = 200
 INDEX_MAX = (1 << 63) - 1
 POLL_SECONDS = 0.2  # The interval at which `monitor` asks for new entries.
-EXAMPLES_MAX = 3  # How many example names `keys` prints for each kind of record.
+NAMES_MAX = 3  # How many example names `keys` prints for each kind of record.
 # The fields of an event that `events` prints, in this order.
 EVENT_FIELDS = (
     "task_id",
@@ -65,7 +65,7 @@ def events(
     url: str,
     patience: float,
     wants_json: bool,
-    **filters: str | None,
+    **filters: Any,
 ) -> int:
     """Print events as they happen, until Ctrl-C.
 
@@ -187,9 +187,7 @@ async def _records(client: Client) -> list[Object]:
         by_status.update(cast("dict[str, int]", queue["depth"]))
     rows = []
     for status, count in by_status.items():
-        tasks = (
-            (await client.tasks_page(status=status, limit=EXAMPLES_MAX))["tasks"] if count else []
-        )
+        tasks = (await client.tasks_page(status=status, limit=NAMES_MAX))["tasks"] if count else []
         rows.append(_row(f"tasks:{status}", count, [task["id"] for task in tasks]))
     rows.append(_row("queues", len(queues), [queue["name"] for queue in queues]))
     workers = await client.workers()
@@ -202,7 +200,7 @@ async def _records(client: Client) -> list[Object]:
 
 
 def _row(key: str, count: int, names: list[str]) -> Object:
-    return {"key": key, "count": count, "some": names[:EXAMPLES_MAX]}
+    return {"key": key, "count": count, "some": names[:NAMES_MAX]}
 
 
 def _with_more(row: Object) -> list[str]:

@@ -33,11 +33,9 @@ def limits(context: click.Context, *, url: str, patience: float, wants_json: boo
         return 0
 
     async def work(client: Client) -> int:
-        all_limits = await client.limits()
-        rows = all_limits if wants_json else map(_row, all_limits)
-        columns = (
-            (*COLUMNS, "paused") if any(limit.get("pauses") for limit in all_limits) else COLUMNS
-        )
+        listed = await client.limits()
+        rows = listed if wants_json else map(_row, listed)
+        columns = (*COLUMNS, "paused") if any(limit.get("pauses") for limit in listed) else COLUMNS
         print_table(rows, columns, wants_json=wants_json)
         for use in (await client.call("limits", {"limit": 1})).get("unknown", ()):
             echo(

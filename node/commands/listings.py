@@ -64,7 +64,7 @@ async def print_pages(
     however, a terminal gets the rows as they are found.
     """
     rows: list[Row] = []
-    cell_names = (*columns, "body_unavailable")
+    keys = (*columns, "body_unavailable")
     count, cursor, progress = 0, None, ""
     while count < limit:
         page = await read(limit=min(limit - count, PAGE_LIMIT), cursor=cursor)
@@ -75,9 +75,7 @@ async def print_pages(
         if wants_json:
             print_table(page[field], columns, wants_json=True)
         else:
-            rows += (
-                {name: row.get(name) for name in cell_names} for row in map(as_row, page[field])
-            )
+            rows += ({name: row.get(name) for name in keys} for row in map(as_row, page[field]))
         if (cursor := page["next"]) is None:
             break
         if "searched_percent" in page and sys.stdout.isatty():

@@ -66,11 +66,10 @@ def login(*, issuer: str | None, pastes: bool, port: int, url: str) -> int:
     challenge = _base64(sha256(verifier.encode()).digest())
     query = {**common, "state": state, "code_challenge": challenge, "code_challenge_method": "S256"}
     page = f"{provider['authorization_url']}&{urlencode(query)}"
-    response = (
-        _ask_for_redirect(page)
-        if pastes or not _has_browser()
-        else asyncio.run(_await_redirect(page, port, state))
-    )
+    if pastes or not _has_browser():
+        response: Mapping[str, str] = _ask_for_redirect(page)
+    else:
+        response = asyncio.run(_await_redirect(page, port, state))
     body = {**common, "code": _extract_code(response, state, provider), "code_verifier": verifier}
     logged_in = asyncio.run(logins.ask(urls, path, body))
     try:

@@ -14,10 +14,8 @@ from quorate.node.commands.output import as_json
 from quorate.protocol import types
 from quorate.runtime.terminal import echo
 
-_reason_option = click.option(
-    "--reason", help="The text that clients get when a submission is refused."
-)
-_type_argument = click.argument("task_type", metavar="TYPE")
+_reason = click.option("--reason", help="The text that clients get when a submission is refused.")
+_type = click.argument("task_type", metavar="TYPE")
 
 
 @click.group(invoke_without_command=True)
@@ -35,7 +33,7 @@ def maintenance(context: click.Context, *, url: str, patience: float, wants_json
 
 
 @maintenance.command(short_help="Turn the maintenance mode on.")
-@_reason_option
+@_reason
 @client_command
 async def on(client: Client, *, reason: str | None, wants_json: bool) -> int:
     """Hold timers, leases, schedules, running bulk operations and submissions.
@@ -54,8 +52,8 @@ async def off(client: Client, *, wants_json: bool) -> int:
 
 
 @maintenance.command(short_help="Refuse new tasks of the type TYPE.")
-@_type_argument
-@_reason_option
+@_type
+@_reason
 @client_command
 async def refuse(client: Client, *, task_type: str, reason: str | None, wants_json: bool) -> int:
     """Refuse new tasks of the type TYPE, with or without the maintenance mode.
@@ -66,7 +64,7 @@ async def refuse(client: Client, *, task_type: str, reason: str | None, wants_js
 
 
 @maintenance.command()
-@_type_argument
+@_type
 @client_command
 async def accept(client: Client, *, task_type: str, wants_json: bool) -> int:
     """Accept new tasks of the type TYPE again."""

@@ -239,9 +239,7 @@ def _settings(
 
     tuning = {name: others.pop(name) for name in _REPLICA_OPTIONS}
     unchanged = {name: others.pop(name) for name in ("reports", "backups", "shared")}
-    raft_addresses = (
-        {node_id: _SINGLE_RAFT} if members is None else _raft_addresses(node_id, members)
-    )
+    raft_addresses = {node_id: _SINGLE_RAFT} if members is None else _raft_members(node_id, members)
     http_address = parse_address(http, may_be_any=True)
     secret = secret_in(os.environ, others.pop("secret_file"))
     second = read_second_secret(others.pop("second_secret_file"), secret)
@@ -290,7 +288,7 @@ def _refuse_open(http: Address, raft: Address, access: Authenticator, *, is_prov
         refuse_open_bind({"--http": http, "--raft-bind": raft}, is_proved=is_proved)
 
 
-def _raft_addresses(node_id: str, members: str) -> dict[str, str]:
+def _raft_members(node_id: str, members: str) -> dict[str, str]:
     """Parse the Raft addresses in *members*, and check that *node_id* is listed."""
     raft_addresses = parse_members(members)
     if node_id not in raft_addresses:

@@ -133,13 +133,10 @@ class _Session:
             run = asyncio.run(self._run(with_resources=with_resources, runs_functions=False))
             findings = judge_run(self._saved, run)
             if isinstance(run.outcome, Failed):  # `_print_end` shows its error.
-                findings = [
-                    finding for finding in findings if finding.kind not in ("stops", "fails")
-                ]
+                findings = [item for item in findings if item.kind not in ("stops", "fails")]
             status |= _print_findings(findings)
-            functions = [
-                start.step.name for start in run.starts if start.step.kind == StepKind.FUNCTION
-            ]
+            started = (start.step for start in run.starts)
+            functions = [step.name for step in started if step.kind == StepKind.FUNCTION]
             if why_unchecked(run):
                 return 1
             if not functions or isinstance(run.outcome, Failed):

@@ -103,12 +103,8 @@ _REASONS = (
 )
 # A submission cannot carry these options, because only a digest of their key is stored.
 _NOT_COPIED = ("unique", "debounce")
-_COPIED = (
-    "id",
-    "type",
-    "run_at",
-    *(field.name for field in STORED if field.name not in _NOT_COPIED),
-)
+_COPIED_OPTIONS = [option.name for option in STORED if option.name not in _NOT_COPIED]
+_COPIED = ("id", "type", "run_at", *_COPIED_OPTIONS)
 
 
 @click.command()
@@ -221,8 +217,10 @@ async def _resubmit(
         can_resume=view.get("rules", 0) >= RESUME_FROM,
     )
     selection = _Selection(client, machine, flags, twins)
-    tasks = filter(choice.is_wanted, choice.among(machine, has_archived=has_finished or has_failed))
-    async for missing in selection.among(tasks, is_visible):
+    tasks = filter(
+        choice.is_wanted, choice.tasks_in(machine, has_archived=has_finished or has_failed)
+    )
+    async for missing in selection.select(tasks, is_visible):
         if is_dry_run:
             selection.lines["new"] += [describe(machine.state, task) for task in missing]
         for task in missing if is_dry_run else await selection.send(missing):
@@ -257,17 +255,15 @@ async def _compare(
     client, machine, twins = selection.client, selection.machine, selection.twins
 
     def visible() -> Iterator[Task]:
-        return (
-            task for task in choice.among(machine, has_archived=True) if is_visible(task.spec.queue)
-        )
+        tasks = choice.tasks_in(machine, has_archived=True)
+        return (task for task in tasks if is_visible(task.spec.queue))
 
     state = machine.state
     stale = await list_stale(client, state, visible(), source)
     ended = (task for task in visible() if not (choice.is_wanted(task) or task.id in stale))
     await compare(client, state, twins, ended, is_dry_run=is_dry_run)
-    await list_further_along(
-        client, state, twins, [task for task in selection.shared if task.id not in stale]
-    )
+    shared = [task for task in selection.shared if task.id not in stale]
+    await list_further_along(client, state, twins, shared)
     queues = filter(is_visible, () if choice.ids else choice.queues or twins.queues())
     await list_unfinished(client, await twins.copy_keys_of_removed(queues, is_dry_run=is_dry_run))
 
@@ -281,7 +277,7 @@ class _Choice(NamedTuple):
     has_failed: bool
     ids: frozenset[str]
 
-    def among(self, machine: StateMachine, *, has_archived: bool) -> Iterator[Task]:
+    def tasks_in(self, machine: StateMachine, *, has_archived: bool) -> Iterator[Task]:
         for task in _tasks_of(machine, has_archived=has_archived):
             is_in_queue = not self.queues or task.spec.queue in self.queues
             is_named = not self.ids or task.id in self.ids
@@ -380,7 +376,7 @@ class _Selection:
         self._unretried: set[str] = set()  # Resubmitted dead letters, which cancel dependants.
         self._descendants: set[str] = set()  # The descendants of the selected workflows.
 
-    async def among(
+    async def select(
         self, tasks: Iterator[Task], is_visible: Callable[[str], bool]
     ) -> AsyncIterator[list[Task]]:
         """Yield the selected tasks in their order, some at a time."""

@@ -27,12 +27,7 @@ from quorate.node.commands.calls import (
 from quorate.node.commands.filters import advised_resume, as_arguments, filter_options
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import Row, as_json
-from quorate.node.commands.task_actions import (
-    all_option,
-    apply_to_tasks,
-    dry_run_option,
-    ids_argument,
-)
+from quorate.node.commands.task_actions import all_option, apply_to, dry_run_option, ids_argument
 from quorate.protocol import types
 from quorate.runtime.terminal import echo
 
@@ -112,19 +107,16 @@ class _Resume:
     async def by_ids(self, task_ids: tuple[str, ...], client: Client) -> int:
         """Resume the tasks one by one, so that one refusal does not stop the others."""
         self._task_ids = task_ids
-        resume_one = partial(self._resume_one, client)
-        return await apply_to_tasks(
-            task_ids, resume_one, wants_json=self._wants_json, is_quiet=self._is_dry
-        )
+        action = partial(self._resume_one, client)
+        return await apply_to(task_ids, action, wants_json=self._wants_json, is_quiet=self._is_dry)
 
     async def by_filters(self, client: Client) -> int:
         """Resume the tasks that match."""
         preview = await client.resume_preview(**self._filters, **self._options)
         is_mixed = "from_step" in self._options and len(preview["groups"]) > 1
         if is_mixed and not self._is_dry:
-            preview["summary"] = (
-                "nothing was resumed, because the causes or the compensations differ"
-            )
+            summary = "nothing was resumed, because the causes or the compensations differ"
+            preview["summary"] = summary
         self._show(preview, self._selection, needs_commands=is_mixed)
         if self._is_dry or is_mixed:
             return 0 if self._is_dry else 1  # Mixed groups are an error.
@@ -176,9 +168,8 @@ class _Resume:
         # Nodes of 0.8 send neither of these.
         for runs in preview.get("waiting_runs", ()):
             lines += ["", *_waiting_run_lines(runs)]
-        if dependants := [
-            id_ for id_ in preview.get("dependants", ()) if id_ not in self._task_ids
-        ]:
+        dependants = [id_ for id_ in preview.get("dependants", ()) if id_ not in self._task_ids]
+        if dependants:
             lines += ["", *_dependant_lines(dependants)]
         echo(*lines, err=not self._is_dry)
 

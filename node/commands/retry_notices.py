@@ -70,7 +70,7 @@ class Previewer(NamedTuple):
         """Warn or ask if the retry affects other tasks, or repeats steps. Return `keep_keys`."""
         keeps_keys = bool(self.keeps_keys)
         try:
-            preview = await client.retry_preview(task_id, from_step=self.from_step, anew=self.anew)
+            preview = await self._fetch(client, task_id)
         except RequestRefused:  # The retry reports the reason, unless the node is only too old.
             return keeps_keys
         if preview["needs_alone"] and not self.is_alone:  # The retry will be refused.
@@ -91,9 +91,7 @@ class Previewer(NamedTuple):
         previews = {}
         for task_id in task_ids:
             try:
-                preview = await client.retry_preview(
-                    task_id, from_step=self.from_step, anew=self.anew
-                )
+                preview = await self._fetch(client, task_id)
             except RequestRefused as error:
                 echo(f"quorate: {error}", err=True)
                 continue
@@ -109,6 +107,9 @@ class Previewer(NamedTuple):
             if self._has_choice(preview):
                 echo(f"To keep the step keys: {self._command(task_id)}")
         return 0
+
+    async def _fetch(self, client: Client, task_id: str) -> types.RetryPreview:
+        return await client.retry_preview(task_id, from_step=self.from_step, anew=self.anew)
 
     def _details(self, preview: types.RetryPreview, most: int | None) -> list[str]:
         lines = _child_lines(preview, most)

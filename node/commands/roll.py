@@ -141,9 +141,7 @@ class RollingRestart:
         if is_dry:
             for node in remaining:
                 command = self._command(node)
-                self._report(
-                    f"{node.id} would be restarted by: {command}", node, "planned", command
-                )
+                self._log(f"{node.id} would be restarted by: {command}", node, "planned", command)
             return
         while remaining:
             try:
@@ -179,9 +177,9 @@ class RollingRestart:
                 lambda nodes: f"{node.id} still leads" if _leader_of(nodes) == node.id else None,
                 seconds=LEAD_SECONDS,
             )
-            self._report(f"{node.id} has handed over its leadership", node, "handed_over")
+            self._log(f"{node.id} has handed over its leadership", node, "handed_over")
         command, began = self._command(node), clock.time()
-        self._report(f"restarting {node.id} with: {command}", node, "restarting", command)
+        self._log(f"restarting {node.id} with: {command}", node, "restarting", command)
         await execute(command, timeout_seconds=self._timeout_seconds)
 
         def not_restarted(nodes: Sequence[MemberStatus]) -> str | None:
@@ -193,7 +191,7 @@ class RollingRestart:
         seconds_left = max(1, round(began + self._timeout_seconds - clock.time()))
         await self._wait(f"{node.id} to be up to date", not_restarted, seconds=seconds_left)
         seconds = clock.time() - began
-        self._report(f"{node.id} is up to date after {seconds:.1f} s", node, "ready")
+        self._log(f"{node.id} is up to date after {seconds:.1f} s", node, "ready")
 
     async def _wait(
         self,
@@ -265,9 +263,7 @@ class RollingRestart:
             f"stopped at {remaining[0].id}: {error}. Solve this, then continue with: {command}"
         )
 
-    def _report(
-        self, text: str, node: MemberStatus, event: str, command: str | None = None
-    ) -> None:
+    def _log(self, text: str, node: MemberStatus, event: str, command: str | None = None) -> None:
         fields = {"node": node.id, "event": event, "command": command}
         echo(as_json(fields) if self._wants_json else text)
 

@@ -100,9 +100,7 @@ class _Columns:
     def knows(self, header: str) -> bool:
         if self._takes_any or self._has_var_keyword:  # Then any first line may be the header.
             return False
-        return any(
-            _find_column(header, columns) for columns in (self.parameters, self._fields or [])
-        )
+        return any(_find_column(header, group) for group in (self.parameters, self._fields or []))
 
     def _names_parameter(self, row: Mapping[str, str]) -> bool:
         if len(self.parameters) == 1:
@@ -155,22 +153,19 @@ def _options(shape: Shape) -> list[Shape]:
 
 
 def _takes_text(options: list[Shape]) -> bool:
-    return not options or any(
-        type(option) is Shape or option.hint in (str, bytes) for option in options
-    )
+    is_text = (type(option) is Shape or option.hint in (str, bytes) for option in options)
+    return not options or any(is_text)
 
 
 def _find_column(header: str, columns: list[Column]) -> Column | None:
     """The column of this name, or else the only one that differs just in case or in separators."""
     matches = [column for column in columns if header in column.names]
     if not matches:
-        matches = [
-            column for column in columns if _normalize(header) in map(_normalize, column.names)
-        ]
+        matches = [column for column in columns if _fold(header) in map(_fold, column.names)]
     return matches[0] if len(matches) == 1 else None
 
 
-def _normalize(name: str) -> str:
+def _fold(name: str) -> str:
     return _NOT_IN_NAMES.sub("", name).casefold()
 
 
@@ -211,11 +206,7 @@ def _constant(text: str, constants: tuple[Any, ...]) -> Any:
     matches = (
         [item for item in constants if texts[item] == text]
         or [item for item in constants if texts[item].casefold() == text.casefold()]
-        or [
-            item
-            for item in constants
-            if _normalize(getattr(item, "name", "")) == _normalize(text) != ""
-        ]
+        or [item for item in constants if _fold(getattr(item, "name", "")) == _fold(text) != ""]
     )
     if len(matches) != 1:
         raise ValueError(f"is not one of {', '.join(texts.values())}")

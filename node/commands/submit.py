@@ -228,13 +228,11 @@ def _application(modules: tuple[str, ...]) -> Iterator[Application]:
         raise click.ClickException(f"{last} (no task was submitted)") from None
 
 
-def _submit_all(
-    all_batches: Iterator[Batch], url: str, patience: float, *, wants_json: bool
-) -> int:
+def _submit_all(pending: Iterator[Batch], url: str, patience: float, *, wants_json: bool) -> int:
     async def work(client: Client) -> int:
         count = 0
         try:
-            for batch in all_batches:
+            for batch in pending:
                 task_ids = await _submit_batch(client, batch)
                 count += len(task_ids)
                 for task_id in task_ids:

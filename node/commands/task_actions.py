@@ -68,7 +68,7 @@ _WAKE = _Action("wake", "woken", Client.wake, Client.wake_tasks)
 _DELETE = _Action(
     "delete",
     "deleted",
-    lambda client, id_: delete_and_report(id_, client.delete_task),
+    lambda client, id_: delete_one(id_, client.delete_task),
     Client.delete_tasks,
 )
 
@@ -287,9 +287,7 @@ def _run(
         if task_ids and not dry_run:
             if not yes:
                 await confirm_children(client, action.name, task_ids)
-            return await apply_to_tasks(
-                task_ids, partial(action.one, client), wants_json=wants_json
-            )
+            return await apply_to(task_ids, partial(action.one, client), wants_json=wants_json)
         skips = await _prepare(client, action, filters, asks=not (yes or dry_run))
         if skips is not None:
             return int(skips and is_strict)
@@ -359,9 +357,8 @@ async def _ask(client: Client, action: _Action, filters: Any) -> bool | None:
 
 def _summarize(preview: types.Matching) -> tuple[str, str]:
     """The tasks that an action reaches, and the remarks that follow them."""
-    summary = (
-        preview["reach"]["summary"] if "reach" in preview else number_of_tasks(preview["matching"])
-    )
+    reach = preview.get("reach")
+    summary = reach["summary"] if reach is not None else number_of_tasks(preview["matching"])
     what, semicolon, notes = summary.partition(";")
     return what, semicolon + notes
 
@@ -385,9 +382,7 @@ async def confirm_children(client: Client, action: ActionName, task_ids: tuple[s
             confirm(_question(action, preview), cluster=await cluster_name(client))
 
 
-async def delete_and_report(
-    task_id: str, delete: Callable[[str], Awaitable[types.Reach | None]]
-) -> Row:
+async def delete_one(task_id: str, delete: Callable[[str], Awaitable[types.Reach | None]]) -> Row:
     """Delete a task, and print what else was deleted with it."""
     reach = await delete(task_id)
     if reach is None:
@@ -431,7 +426,7 @@ async def _first_match(client: Client, filters: Any, **extra: Any) -> types.Task
         return await anext(tasks, None)
 
 
-async def apply_to_tasks(
+async def apply_to(
     task_ids: tuple[str, ...],
     action: Callable[[str], Awaitable[Row]],
     *,

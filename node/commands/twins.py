@@ -51,9 +51,8 @@ class Twins:
 
     async def find(self, tasks: list[Task]) -> None:
         """Add the twins of *tasks* to `ids`."""
-        await self._send(
-            [*self._unique_keys(tasks), *self._idempotency_keys(tasks)], is_dry_run=True
-        )
+        keys = [*self._unique_keys(tasks), *self._idempotency_keys(tasks)]
+        await self._send(keys, is_dry_run=True)
         for task in tasks:
             if task.spec.schedule is not None and not task.spec.is_child:
                 await self._find_occurrence(task, task.spec.schedule)

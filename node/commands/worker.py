@@ -256,11 +256,8 @@ def worker(
 
 def _load(modules: Sequence[str], queues: Sequence[str] | None) -> dict[str, Handler[..., Any]]:
     """Import the handlers to serve, and warn about other handlers that the import has defined."""
-    overlooked = [
-        handler
-        for handler in load_overlooked(modules)
-        if queues is None or queue_of(handler) in queues
-    ]
+    others = load_overlooked(modules)
+    overlooked = [other for other in others if queues is None or queue_of(other) in queues]
     caveat = "unless other workers serve them, "  # They may be the stubs of a TypeScript worker.
     warn_of_overlooked("this worker does not serve", overlooked, modules, caveat=caveat)
     handlers = load_handlers(modules or (BUILT_IN,))

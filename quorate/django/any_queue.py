@@ -107,11 +107,8 @@ class FurtherQueues:
         names = []
         for queue in await client.queues():
             name = queue["name"]
-            if (
-                queue["depth"]["pending"]
-                and name not in self._served
-                and name not in self._discovered
-            ):
+            is_new = name not in self._served and name not in self._discovered
+            if queue["depth"]["pending"] and is_new:
                 page = await client.tasks_page(queue=name, status="pending", limit=_SAMPLED_TASKS)
                 if any(task["type"] in self._types for task in page["tasks"]):
                     names.append(name)

@@ -63,9 +63,8 @@ def options(
         )
 
     def decorate(task: T) -> T:
-        return cast(
-            "T", replace(_as_quorate_task(task, "options"), **without_none({**definition, **given}))
-        )
+        converted = _as_quorate_task(task, "options")
+        return cast("T", replace(converted, **without_none({**definition, **given})))
 
     return decorate
 

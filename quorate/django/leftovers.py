@@ -39,12 +39,10 @@ def close_cursors(connection: Any) -> None:
 
 def close_broken() -> None:
     """Close this thread's broken connections, so that a step's next attempt can reconnect."""
-    for database in connections.all(initialized_only=True):
-        is_suspect = (
-            database.errors_occurred and database.connection and not database.in_atomic_block
-        )
-        if is_suspect and not database.is_usable():
-            database.close()
+    for conn in connections.all(initialized_only=True):
+        is_suspect = conn.errors_occurred and conn.connection and not conn.in_atomic_block
+        if is_suspect and not conn.is_usable():
+            conn.close()
 
 
 def _on_connected(connection: Any, **_others: object) -> None:
@@ -76,11 +74,8 @@ class _Closer:
         self.connections: set[Any] = set()
 
     def __del__(self) -> None:
-        for database in self.connections:
+        for conn in self.connections:
             # Another thread may own it by now. A fork also frees the values of all other threads.
-            if (
-                database._thread_ident == threading.get_ident()
-                and not database.allow_thread_sharing
-            ):
-                close_cursors(database)
-                database.close()
+            if conn._thread_ident == threading.get_ident() and not conn.allow_thread_sharing:
+                close_cursors(conn)
+                conn.close()

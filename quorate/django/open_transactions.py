@@ -13,14 +13,12 @@ _OPEN, _FAILED = 2, 3  # PQTRANS_INTRANS and PQTRANS_INERROR of libpq.
 
 def warn_of_open_transactions(opened: Iterable[Any]) -> None:
     """Warn of uncommitted work. Call this when a task or step has returned, before closing."""
-    for database in opened:
-        is_lost = database.in_atomic_block or (
-            is_in_transaction(database) and not _has_only_read(database)
-        )
+    for conn in opened:
+        is_lost = conn.in_atomic_block or (is_in_transaction(conn) and not _has_only_read(conn))
         if is_lost and (context := Context.current()) and context._source is not None:
             text = (
                 "the task or a step has returned inside an open transaction of the database"
-                f" {database.alias!r}, which is rolled back: commit it before returning"
+                f" {conn.alias!r}, which is rolled back: commit it before returning"
             )
             context.log.warning(text)
             context._source.warn(text)

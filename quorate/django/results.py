@@ -127,13 +127,8 @@ def as_submitted(task: Task[..., Any], stored: Stored, backend: str) -> Task[...
     queue = stored["queue"]
     run_after = as_date(stored["run_at"])
     current = task.priority, task.queue_name, task.run_after, task.backend
-    if (
-        priority,
-        queue,
-        run_after,
-        backend,
-    ) == current:  # A copy would check all its options again.
-        return task
+    if (priority, queue, run_after, backend) == current:
+        return task  # A copy would check all its options again.
     return task.using(priority=priority, queue_name=queue, run_after=run_after, backend=backend)
 
 
@@ -196,10 +191,8 @@ def _errors(stored: Stored) -> list[TaskError]:
     """The exceptions of failed attempts, plus the final error if it was not an exception."""
     raised = stored["exceptions"]
     errors = [
-        TaskError(
-            exception_class_path=_exception_path(exception), traceback=exception["traceback"] or ""
-        )
-        for exception in raised
+        TaskError(exception_class_path=_exception_path(error), traceback=error["traceback"] or "")
+        for error in raised
     ]
     status, reason = stored["status"], stored["error"] or ""
     is_listed = bool(raised) and raised[-1]["lease_token"] == stored["lease_token"]

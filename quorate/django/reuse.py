@@ -88,9 +88,7 @@ class ConnectionSet:
             with suppress(Error):  # The task has done its work, and must not fail now.
                 if _make_reusable(connection):
                     del connections[connection.alias]
-                    connection._thread_ident = (
-                        None  # Django then refuses it to code that has kept it.
-                    )
+                    connection._thread_ident = None  # Django then refuses it to code that kept it.
                     self._connections.append(connection)
         if self._connections:
             _idle.append(self)

@@ -93,9 +93,8 @@ def _serve(backend: QuorateBackend, settings: WorkerSettings) -> int:
     surroundings = surroundings_in(project_modules(), queues=settings.queues, homes=homes)
     # Ours is the outermost, so that it also closes the connections of the project's middleware.
     reusing = [begin_reuse()] if backend.options.get("reuse_connections") else []
-    surroundings = surroundings._replace(
-        middleware=[own_connections, *reusing, *surroundings.middleware]
-    )
+    middleware = [own_connections, *reusing, *surroundings.middleware]
+    surroundings = surroundings._replace(middleware=middleware)
     resources: list[Any] = [] if backend.outbox is None else [backend.outbox]
     if settings.queues is None:  # Django then allows any queue.
         settings = replace(settings, queues=queues_of(by_type(handlers)))
