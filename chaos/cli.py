@@ -231,9 +231,8 @@ def replay(
     if recorder is not None and svg is not None:
         svg.write_text(recorder.svg())
         echo(f"{len(recorder.arrows)} messages drawn in {svg}")
-    echo(
-        f"{_format_verdict(report, terms)} after {report.seconds:.2f} s, trace {report.trace_hash}"
-    )
+    verdict = _format_verdict(report, terms)
+    echo(f"{verdict} after {report.seconds:.2f} s, trace {report.trace_hash}")
     return _exit_status(report, terms)
 
 
@@ -273,9 +272,7 @@ def shrink(
     try_numbers = count(1)
 
     def fails(candidate: Plan) -> bool:
-        is_broken = any(
-            violation.rule == rule for violation in simulate(candidate, bug=bug).violations
-        )
+        is_broken = rule in {found.rule for found in simulate(candidate, bug=bug).violations}
         if is_broken:  # After Ctrl-C, the file has the smallest plan so far.
             _save(candidate, target)
         outcome = f"still broken, saved in {target}" if is_broken else "not broken"

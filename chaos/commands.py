@@ -35,8 +35,7 @@ def writable_path(report: Path | None, *, default: str, option: str = "--report"
     file = report or Path(default)
     is_new = not file.exists()
     try:
-        with file.open("a", encoding="utf-8"):
-            pass
+        file.open("a", encoding="utf-8").close()
         if is_new:
             file.unlink()
     except OSError as error:
@@ -172,10 +171,7 @@ def _ask_prediction(sheet: Sheet) -> str:
 
 
 def _summary(outcome: Outcome) -> dict[str, object]:
-    verdicts: dict[str, object] = {
-        name: {"status": verdict.status.word, "checked": verdict.checked, "why": verdict.why}
-        for name, verdict in outcome.verdicts.items()
-    }
+    verdicts = {name: verdict.as_json() for name, verdict in outcome.verdicts.items()}
     return {"experiment": outcome.sheet.name, "verdict": outcome.status.word, **verdicts}
 
 

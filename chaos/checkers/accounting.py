@@ -31,7 +31,8 @@ class Account:
             count = len(self.unfinished)
             yield f"{count} acknowledged {'task' if count == 1 else 'tasks'} never ended"
         if self.ran_refused:
-            yield f"{_format_subject(self.ran_refused, 'refused')} run anyway"
+            count = len(self.ran_refused)
+            yield f"{count} refused {'task was' if count == 1 else 'tasks were'} run anyway"
 
     def describe(self) -> str:
         """Summarise in one line what happened to the tasks."""
@@ -65,12 +66,11 @@ def account(evidence: Evidence) -> Account:
         for task_id in acknowledged
         if task_id in final
     }
+    unfinished = [task_id for task_id, status in statuses.items() if status and status not in FINAL]
     return Account(
         acknowledged=acknowledged,
         lost=[task_id for task_id, status in statuses.items() if status is None],
-        unfinished=[
-            task_id for task_id, status in statuses.items() if status and status not in FINAL
-        ],
+        unfinished=unfinished,
         unchecked=[task_id for task_id in acknowledged if task_id not in final],
         ran_refused=sorted(
             task_id
@@ -78,7 +78,3 @@ def account(evidence: Evidence) -> Account:
             if status in FINAL and task_id not in attempted
         ),
     )
-
-
-def _format_subject(ids: Sequence[str], which: str) -> str:
-    return f"1 {which} task was" if len(ids) == 1 else f"{len(ids)} {which} tasks were"

@@ -147,9 +147,8 @@ def _reachable_states(state: TaskState, unrecorded: Unrecorded) -> tuple[TaskSta
     For example, an attempt may fail, a deadline may pass, or the task may be removed.
     """
     if state is ABSENT:
-        return (
-            (ABSENT, *_reachable_states(ALIVE, unrecorded)) if unrecorded.submission else (ABSENT,)
-        )
+        created = _reachable_states(ALIVE, unrecorded) if unrecorded.submission else ()
+        return (ABSENT, *created)
     if unrecorded.resumption and state in _END_STATES.values():
         return _reachable_states(ALIVE, unrecorded)
     reached = _AFTER_LIVE if state is ALIVE else (state, GONE)

@@ -47,9 +47,7 @@ def replicas(evidence: Evidence) -> Verdict:
 
 def raft(evidence: Evidence) -> Verdict:
     """Each term has at most one leader, logs agree, and only disk loss can lower a stored term."""
-    leaders: dict[
-        tuple[int, int], Observation
-    ] = {}  # By the number of restores so far, and the term.
+    leaders: dict[tuple[int, int], Observation] = {}  # By (number of restores so far, term).
     by_node: dict[str, list[Observation]] = defaultdict(list)
     checked = 0
     for current in evidence.observations:

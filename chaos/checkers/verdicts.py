@@ -35,6 +35,10 @@ class Verdict(NamedTuple):
     why: str = ""
     witness: tuple[Any, ...] = ()  # The fewest requests or events that justify the verdict.
 
+    def as_json(self) -> dict[str, Any]:
+        """The verdict as `--json` prints it, without the witness."""
+        return {"status": self.status.word, "checked": self.checked, "why": self.why}
+
 
 def held(checked: int, why: str = "") -> Verdict:
     """Return the verdict that the checker found no violation."""

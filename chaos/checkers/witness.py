@@ -30,9 +30,7 @@ from quorate.cluster.state_machine.tasks.commands import (
     Submitted,
 )
 
-Operation = tuple[
-    str, str, int | None
-]  # The operation's name, the task id, and the lease token if any.
+Operation = tuple[str, str, int | None]  # Its name, the task id, and the lease token if any.
 
 _OUTCOME_VERBS = {Complete: "complete", Fail: "fail", Release: "release"}
 _TASK_VERBS = {Cancel: "cancel", Retry: "retry"}
@@ -113,11 +111,10 @@ def _why_missing(row: Row, records: Sequence[LogRecord]) -> str:
     """Return a complaint if *row* was acknowledged, but is not in the log by its reply's index."""
     if row.type is Type.INFO:
         return ""
-    if not any(record.is_accepted for record in records):
+    accepted_at = [record.index for record in records if record.is_accepted]
+    if not accepted_at:
         return f"{row.f} was acknowledged, but is in no log"
-    if row.index and not any(
-        record.is_accepted and record.index <= row.index for record in records
-    ):
+    if row.index and min(accepted_at) > row.index:
         entry = records[0].index
         return f"{row.f} was acknowledged at index {row.index}, but first appears in entry {entry}"
     return ""
@@ -162,10 +159,9 @@ def _replay(merged: Sequence[Entry]) -> Mapping[Operation, list[LogRecord]]:
             wall_time_ms=unpacked.wall_time_ms,
         )
         for command, reply in zip(commands, applied.replies, strict=True):
+            is_accepted = not isinstance(reply, Refused)
             for operation, is_new in _operations(command, reply):
-                by_operation[operation].append(
-                    LogRecord(entry.index, not isinstance(reply, Refused), is_new)
-                )
+                by_operation[operation].append(LogRecord(entry.index, is_accepted, is_new))
     return by_operation
 
 
@@ -175,11 +171,11 @@ def _operations(command: Command[Any], reply: Any) -> Iterator[tuple[Operation, 
             is_duplicate = isinstance(reply, Submitted) and reply.tasks[at].is_duplicate
             yield ("submit", task.id, None), not is_duplicate
     elif isinstance(command, Complete | Fail | Release):
-        operation = (_OUTCOME_VERBS[type(command)], command.task_id, command.lease_token)
+        operation: Operation = (_OUTCOME_VERBS[type(command)], command.task_id, command.lease_token)
         yield operation, not getattr(reply, "is_duplicate", False)
     elif isinstance(command, Cancel | Retry):
-        moved = (_TASK_VERBS[type(command)], command.task_id, None)
-        yield moved, not getattr(reply, "is_duplicate", False)
+        operation = (_TASK_VERBS[type(command)], command.task_id, None)
+        yield operation, not getattr(reply, "is_duplicate", False)
 
 
 def _check_real_time_order(rows: Sequence[Row]) -> Verdict | None:

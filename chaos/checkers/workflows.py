@@ -176,10 +176,8 @@ def _wrong_children(evidence: Evidence, rounds: _Rounds) -> Iterator[_Violation]
                 yield f"the child {event.task_id} belongs to no single step of {parent}", event
         for child in children if evidence.has_all_events else ():
             if parents.get(child) != parent:
-                yield (
-                    f"a step of {parent} names the child {child}, which was never created",
-                    listing,
-                )
+                why = f"a step of {parent} names the child {child}, which was never created"
+                yield why, listing
 
 
 def _wrong_signals(
@@ -199,10 +197,8 @@ def _wrong_signals(
         if len(set(signals.values())) < len(signals):
             yield f"task {listing.task_id} has stored a signal twice", listing
         for row in stored[rounds.after(listing.task_id, listing.log_index)]:
-            if (
-                row.index <= listing.log_index
-                and signals.get(row.value["step"]) != row.args["data"]
-            ):
+            is_due = row.index <= listing.log_index
+            if is_due and signals.get(row.value["step"]) != row.args["data"]:
                 yield f"task {listing.task_id} has lost an acknowledged signal", row, listing
 
 
@@ -294,14 +290,12 @@ def notifications(evidence: Evidence) -> Verdict:
         if event.kind == "notification_refused"
     )
     deliveries = Counter(workflows.deliveries.values())
-    violations = (
-        (
-            f"task {end[0]} ended as {end[1]}: {deliveries[end]} delivery tasks instead of {ends[end]}",
-        )
-        for end in ends | deliveries
-        if ends[end] != deliveries[end]
-    )
-    return _verdict(violations, ends.total(), "no task with `notify` ended")
+    for end in ends | deliveries:
+        if ends[end] != deliveries[end]:
+            task_id, status = end
+            counts = f"{deliveries[end]} delivery tasks instead of {ends[end]}"
+            return broken(ends.total(), f"task {task_id} ended as {status}: {counts}")
+    return _verdict((), ends.total(), "no task with `notify` ended")
 
 
 def _verdict(violations: Iterable[_Violation], checked: int, why_inconclusive: str) -> Verdict:

@@ -16,7 +16,7 @@ from quorate.chaos.simulation.hosts.clock import seeded_rng
 from quorate.chaos.simulation.plan import Plan, schedule
 
 # Few writes keep the logs short enough to read, and no node takes a snapshot.
-_BASE_PLAN = Plan(
+_BASE = Plan(
     seed=0,
     nodes=3,
     seconds=10.0,
@@ -62,9 +62,7 @@ class GradingRun(NamedTuple):
 def random_run(seed: int) -> GradingRun:
     """The run with the random faults of *seed*."""
     rng = seeded_rng(seed, "exercise")
-    plan = _BASE_PLAN.changed(
-        seed=seed, nodes=rng.choice((3, 5)), batch_entries=rng.choice((1, 50))
-    )
+    plan = _BASE.changed(seed=seed, nodes=rng.choice((3, 5)), batch_entries=rng.choice((1, 50)))
     plan = plan.changed(faults=schedule(plan, _GENERATORS, 1.5, rng))
     return GradingRun(f"random faults, seed {seed}", plan, ends_with_majority=False)
 
@@ -73,7 +71,7 @@ def _scripted(title: str, *script: tuple[Any, ...], **settings: Any) -> GradingR
     """Build a run from a *script* of faults, each given as (time, kind, *arguments)."""
     faults = tuple(Fault(at, kind, tuple(args)) for at, kind, *args in script)
     seconds = max((fault.at for fault in faults), default=0.0) + RECOVERY_SECONDS
-    return GradingRun(title, _BASE_PLAN.changed(faults=faults, seconds=seconds, **settings))
+    return GradingRun(title, _BASE.changed(faults=faults, seconds=seconds, **settings))
 
 
 _NODE1_LEADS = (0.7, "change_leader", "node1")

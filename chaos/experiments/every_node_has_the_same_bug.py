@@ -50,23 +50,19 @@ async def method(lab: Lab) -> None:
 async def _expect_halt(lab: Lab, expected: str, *, at: int | None = None) -> int:
     """Wait until every node has halted, and return the index of the entry that raised."""
 
-    async def read_troubles() -> list[Any]:
+    async def poll() -> list[Any]:
         try:
             troubles = [(await lab.page(node, "/cluster"))["trouble"] for node in lab.target.nodes]
         except TimeoutError:
             return []  # A node is still starting.
         return troubles if all(troubles) else []
 
-    troubles = await wait_until(
-        read_troubles, what="every node to halt", timeout_seconds=START_SECONDS
-    )
+    troubles = await wait_until(poll, what="every node to halt", timeout_seconds=START_SECONDS)
     index: int = at or troubles[0]["index"]
     lab.expect(
         expected,
         "; ".join(sorted({trouble["message"].partition(". ")[0] for trouble in troubles})),
-        is_met=all(
-            (trouble["kind"], trouble["index"]) == ("halted", index) for trouble in troubles
-        ),
+        is_met={(trouble["kind"], trouble["index"]) for trouble in troubles} == {("halted", index)},
     )
     return index
 

@@ -73,15 +73,13 @@ async def _approve_and_kill(lab: Lab, customers: Sequence[Customer]) -> None:
 
 
 async def _worker_in_last_step(lab: Lab) -> str:
-    async def find_worker() -> str | None:
+    async def poll() -> str | None:
         for name, log in lab.target.logs().items():
             if any(call.step != "reserve#1" for call in function_calls({name: log})):
                 return name
         return None
 
-    return await wait_until(
-        find_worker, what="a saga's last step", timeout_seconds=PATIENCE_SECONDS
-    )
+    return await wait_until(poll, what="a saga's last step", timeout_seconds=PATIENCE_SECONDS)
 
 
 async def _wait_for_all(lab: Lab, customers: Sequence[Customer], kind: str) -> None:

@@ -61,16 +61,12 @@ async def _cut_off_follower(lab: Lab, leader: str, follower: str) -> None:
         )
 
 
-async def _split_cluster(
-    lab: Lab, with_leader: Sequence[str], without_leader: Sequence[str]
-) -> None:
-    sides = f"{' '.join(with_leader)} | {' '.join(without_leader)}"
-    async with lab.cut("network partition", sides, apart(with_leader, without_leader)):
+async def _split_cluster(lab: Lab, with_leader: Sequence[str], others: Sequence[str]) -> None:
+    sides = f"{' '.join(with_leader)} | {' '.join(others)}"
+    async with lab.cut("network partition", sides, apart(with_leader, others)):
         since = lab.now()
         await asyncio.sleep(RECOVERY_SECONDS)
-        took = outage(
-            [row for row in lab.recorder.rows if row.args["node"] in without_leader], since
-        )
+        took = outage([row for row in lab.recorder.rows if row.args["node"] in others], since)
         lab.expect(
             f"the side without the leader elects one and writes within {RECOVERY_SECONDS:g} s",
             duration(took),

@@ -35,20 +35,14 @@ async def method(lab: Lab) -> None:
             row = await lab.submit(Process("learner"), HEALTHY, type=POISON, queue="unserved")
             task = {"id": row.args["id"]}
             lab.say(f"{HEALTHY} acknowledges a task, which {BUGGY_NODE} stores under a wrong id")
-            reads.append(
-                await lab.client.ask(
-                    Process("early"), "task", task | {"stale": True}, node=BUGGY_NODE
-                )
-            )
+            stale = task | {"stale": True}
+            reads.append(await lab.client.ask(Process("early"), "task", stale, node=BUGGY_NODE))
             lab.say(f"at once, {BUGGY_NODE} is asked for the task: {format_reply(reads[-1])}")
             await _expect_out_and_healed(lab, since)
             healed_at = lab.now()
             reads.append(await lab.client.ask(Process("reader"), "task", task, node=BUGGY_NODE))
-            lab.expect(
-                f"{BUGGY_NODE} knows the task",
-                format_reply(reads[-1]),
-                is_met=not _is_task_unknown(reads[-1]),
-            )
+            is_known = not _is_task_unknown(reads[-1])
+            lab.expect(f"{BUGGY_NODE} knows the task", format_reply(reads[-1]), is_met=is_known)
         await lab.client.ask(Process("learner"), "cancel", task, node=HEALTHY)
         await asyncio.sleep(2)
     await _expect_equal_states(lab, healed_at)

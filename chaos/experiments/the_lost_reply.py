@@ -67,10 +67,9 @@ async def _until_reply_is_held(relay: Relay) -> None:
 async def _repeat_without_fault(lab: Lab, node: str) -> None:
     """Repeat a request with its idempotency key, without a fault. This works even with --break."""
     key = {"idempotency_key": f"rehearsal-{new_id()}"}
-    rows = [await _repeat(lab, node, key) for _ in range(2)]
-    lab.say(
-        f"first, without a fault: a request is repeated with its key. Reply: {format_reply(rows[1])}"
-    )
+    await _repeat(lab, node, key)
+    reply = format_reply(await _repeat(lab, node, key))
+    lab.say(f"first, without a fault: a request is repeated with its key. Reply: {reply}")
 
 
 async def _repeat(lab: Lab, node: str, key: dict[str, str]) -> Row:

@@ -22,7 +22,7 @@ async def method(lab: Lab) -> None:
     lab.say(f"steady state: {leader} leads; a few clients write")
     async with lab.traffic(clients=3):
         await asyncio.sleep(1.5)
-        before = lab.observer.newest[leader]
+        old = lab.observer.newest[leader]
         rows: list[Row] = []
         for wave in range(WAVES):
             rows += await _wave(lab, wave)
@@ -39,11 +39,11 @@ async def method(lab: Lab) -> None:
             is_met=worst <= REPLY_SECONDS,
         )
         new_leader = await lab.observer.leader()
-        after = lab.observer.newest[new_leader]
+        new = lab.observer.newest[new_leader]
         lab.expect(
             "the load causes no election",
-            f"term {before.term if before else '?'} before, term {after.term if after else '?'} after",
-            is_met=bool(after and before and after.term == before.term),
+            f"term {old.term if old else '?'} before, term {new.term if new else '?'} after",
+            is_met=bool(new and old and new.term == old.term),
         )
 
 

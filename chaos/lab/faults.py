@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Mapping
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -70,11 +71,8 @@ class FaultInjector(TestCluster):
         Because the repair affects all links, only one such context can be open at a time.
         """
 
-        async def count_effect() -> int:
-            return await self.target.held_back()
-
         async with self._fault(
-            name, target, impairing, count_effect, self.target.mend, counter="held back"
+            name, target, impairing, self.target.held_back, self.target.mend, counter="held back"
         ):
             yield
 
@@ -88,10 +86,8 @@ class FaultInjector(TestCluster):
         async def count_effect() -> int:
             return int(self.target.is_disconnected(node))
 
-        async def undo() -> None:
-            await self.target.reconnect(node, changed_address=changed_address)
-
         injecting = self.target.disconnect(node)
+        undo = partial(self.target.reconnect, node, changed_address=changed_address)
         async with self._fault(
             "unplugged", node, injecting, count_effect, undo, counter="nodes disconnected"
         ):
@@ -136,10 +132,8 @@ class FaultInjector(TestCluster):
         async def count_effect() -> int:
             return int(self.target.is_stopped(name))
 
-        async def undo() -> None:
-            await self.target.thaw(name)
-
         injecting = self.target.freeze(name)
+        undo = partial(self.target.thaw, name)
         async with self._fault(
             called, name, injecting, count_effect, undo, counter=STOPPED, detail="SIGSTOP"
         ):
@@ -196,7 +190,7 @@ class FaultInjector(TestCluster):
             replies = Direction.FROM_TARGET
             lost = relay.bytes_taken(replies) - relay.bytes_given(replies)
             await relay.heal()
-            self._record_fault("replies lost", node, injected, {"bytes of replies": lost})
+            self._record("replies lost", node, injected, {"bytes of replies": lost})
 
     @asynccontextmanager
     async def bug_set_off(
@@ -211,7 +205,7 @@ class FaultInjector(TestCluster):
         try:
             yield
         finally:
-            self._record_fault("bug", target, injected, {"signs of the bug": count_effect()})
+            self._record("bug", target, injected, {"signs of the bug": count_effect()})
 
     async def restore_before(self, index: int) -> None:
         """Stop everything, and start a new cluster from the state before the log entry *index*.
@@ -283,7 +277,7 @@ class FaultInjector(TestCluster):
         effects = {REPLACED: int(self.target.start_of(name) != before)}
         if until is not None:
             await until()
-        self._record_fault(called, name, injected, effects)
+        self._record(called, name, injected, effects)
 
     @asynccontextmanager
     async def _fault(
@@ -322,7 +316,7 @@ class FaultInjector(TestCluster):
                 effects = {counter: await count_effect()}
         finally:
             await undo()
-            self._record_fault(name, target, injected, effects)
+            self._record(name, target, injected, effects)
 
     def _exit_counter(self, *names: str) -> Callable[[], Coroutine[Any, Any, int]]:
         """Return a function that gives `len(names)` if all these processes have exited, else 0."""
@@ -338,9 +332,7 @@ class FaultInjector(TestCluster):
         self.begun_anew.append((node, self.now()))
         self.say(f"{node} will start with an empty disk")
 
-    def _record_fault(
-        self, name: str, target: str, injected: float, effects: Mapping[str, int]
-    ) -> None:
+    def _record(self, name: str, target: str, injected: float, effects: Mapping[str, int]) -> None:
         self.healed = self.now()
         self.faults.append(Fault(name, target, injected, self.healed, effects))
         counts = ", ".join(f"{what}: {count}" for what, count in effects.items())

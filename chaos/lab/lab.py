@@ -56,14 +56,10 @@ class Lab(FaultInjector):
     ) -> AsyncIterator[None]:
         """Run clients that submit, read and sometimes cancel tasks. Each client uses one node."""
         among = nodes or self.target.nodes
-        running = [
-            asyncio.create_task(
-                self._run_client(
-                    Process(f"client{number}"), among[number % len(among)], pause, task
-                )
-            )
-            for number in range(clients)
-        ]
+        running = []
+        for number in range(clients):
+            process, node = Process(f"client{number}"), among[number % len(among)]
+            running.append(asyncio.create_task(self._run_client(process, node, pause, task)))
         try:
             yield
         finally:
@@ -191,12 +187,10 @@ class Lab(FaultInjector):
 
         while unfinished and self.now() < until:
             # Ask a different node in each round, because some nodes may be down.
-            ids, node = sorted(unfinished), next(nodes)
-            for at in range(0, len(ids), READS_AT_ONCE):
+            node = next(nodes)
+            for batch in itertools.batched(sorted(unfinished), READS_AT_ONCE, strict=False):
                 if self.now() < until:
-                    await asyncio.gather(
-                        *(read_status(task_id, node) for task_id in ids[at : at + READS_AT_ONCE])
-                    )
+                    await asyncio.gather(*(read_status(task_id, node) for task_id in batch))
             if unfinished:
                 await asyncio.sleep(POLL_SECONDS)
         self.say(account(self.evidence()).describe())

@@ -109,9 +109,8 @@ class RecordingClient:
 
 
 def _submit_request(args: Mapping[str, Any]) -> HttpRequest:
-    return HttpRequest(
-        "POST", "/tasks", {name: args[name] for name in _SUBMIT_FIELDS if name in args}
-    )
+    body = {name: args[name] for name in _SUBMIT_FIELDS if name in args}
+    return HttpRequest("POST", "/tasks", body)
 
 
 _SUBMIT_FIELDS = (

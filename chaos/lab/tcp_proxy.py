@@ -89,7 +89,7 @@ class Relay:
         """Stop listening and reset every connection."""
         await finish_accepting()
         self.refuse()
-        for _ in range(2):  # The last connections reach `_on_connection` in the second turn.
+        for _ in range(2):  # The last connections reach `_serve` in the second turn.
             await asyncio.sleep(0)
         connections = list(self._connections)
         self.reset()
@@ -162,7 +162,7 @@ class Relay:
     async def admit(self) -> None:
         """Accept new connections again."""
         if self._server is None:
-            self._server = await asyncio.start_server(self._on_connection, HOST, self._port)
+            self._server = await asyncio.start_server(self._serve, HOST, self._port)
             self._port = self._server.sockets[0].getsockname()[1]
 
     async def heal(self) -> None:
@@ -175,9 +175,7 @@ class Relay:
     def _streams_of(self, directions: tuple[Direction, ...]) -> list[_Stream]:
         return [self._streams[direction] for direction in directions or BOTH]
 
-    async def _on_connection(
-        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
-    ) -> None:
+    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         if self.is_resetting:
             self.connections_reset += 1
             _reset(writer)

@@ -76,10 +76,8 @@ class Playground:
             row = {"name": name, "state": self._state(name)}
             view = self._newest.get(name)
             if view is not None:
-                row |= {
-                    "view": format_role(view),
-                    "hears": ", ".join(view.hears) or "no other node",
-                }
+                row["view"] = format_role(view)
+                row["hears"] = ", ".join(view.hears) or "no other node"
             rows.append(row | {"url": self._target.urls.get(name, "")})
         return rows
 

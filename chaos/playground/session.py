@@ -24,12 +24,12 @@ class LastLines:
     """Keeps the last line that each process wrote, which usually says why it ended."""
 
     def __init__(self) -> None:
-        self.by_process: dict[str, str] = {}
+        self.by_name: dict[str, str] = {}
 
     def on_line(self, name: str, line: str) -> None:
         """Keep the line, unless it is empty."""
         if line.strip():
-            self.by_process[name] = line.strip().removeprefix("quorate: ")
+            self.by_name[name] = line.strip().removeprefix("quorate: ")
 
     def on_exit(self, name: str, status: int) -> None:
         """Ignore the exit. The lab checks whether a process is running when it needs to know."""
@@ -74,9 +74,7 @@ async def _serve_orders(target: LocalTarget, lines: LastLines, say: Callable[[st
             messages.append(sentence)
             say(sentence)
 
-        playground = Playground(
-            target, newest=watcher.newest, tell=tell, last_lines=lines.by_process
-        )
+        playground = Playground(target, newest=watcher.newest, tell=tell, last_lines=lines.by_name)
 
         async def handle(order: Order) -> Reply:
             messages.clear()
@@ -99,7 +97,7 @@ async def _serve_orders(target: LocalTarget, lines: LastLines, say: Callable[[st
 
 
 async def _welcome_text(target: LocalTarget, watcher: Observer) -> str:
-    first, *_others = target.urls.values()
+    first, *_ = target.urls.values()
     return (
         f"ready: {await watcher.leader()} leads\n\n"
         f"  dashboard:   {first}/\n"

@@ -45,7 +45,7 @@ def node_of(row: Row) -> str:
 
 def availability_chart(evidence: Evidence) -> Html:
     """Draw the availability chart, in one version for wide and one for narrow screens."""
-    write_rows = writes(evidence.rows)
+    rows = writes(evidence.rows)
     span = chart.span_of(evidence)
     caption = tag(
         "span",
@@ -55,17 +55,14 @@ def availability_chart(evidence: Evidence) -> Html:
         " Shaded areas are faults, numbered as in the table below." if evidence.faults else None,
     )
     return chart.figure(
-        "strip",
-        caption,
-        lambda width, prefix: _draw(evidence, write_rows, Scale(span, width), prefix),
+        "strip", caption, lambda width, prefix: _draw(evidence, rows, Scale(span, width), prefix)
     )
 
 
 def _draw(evidence: Evidence, write_rows: Sequence[Row], scale: Scale, prefix: str) -> Html:
     probe_times = [row.invoked for row in write_rows if row.process.startswith(PROBE)]
-    fault_bars, top = chart.fault_rows(
-        scale, evidence.faults, 4 + (chart.ROW if probe_times else 0)
-    )
+    label_height = chart.ROW if probe_times else 0
+    fault_bars, top = chart.fault_rows(scale, evidence.faults, 4 + label_height)
     lanes = [
         node_lane(node, evidence, [row for row in write_rows if node_of(row) == node], scale)
         for node in evidence.nodes
@@ -120,7 +117,5 @@ def _run_sample(how: str, text: str) -> Sample:
 
 def _describe(node: str, rows: Sequence[Row]) -> str:
     counts = count_outcomes(rows, node)
-    parts = ", ".join(
-        f"{count} {word}" for count, word in zip(counts, OUTCOME_LABELS.values(), strict=True)
-    )
-    return f"{node}: {sum(counts)} writes, {parts}"
+    parts = (f"{n} {label}" for n, label in zip(counts, OUTCOME_LABELS.values(), strict=True))
+    return f"{node}: {sum(counts)} writes, {', '.join(parts)}"

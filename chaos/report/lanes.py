@@ -47,10 +47,7 @@ def node_lane(node: str, evidence: Evidence, writes: Sequence[Row], scale: Scale
     """
     leading = [("leads", "leads", span) for span in _leader_spans(evidence.observations, node)]
     faults = _fault_bars(node, evidence.faults)
-    outages = [
-        ("away", "out of service", span)
-        for span in _out_of_service_spans(evidence.observations, node)
-    ]
+    outages = [("away", "out of service", span) for span in _outages(evidence.observations, node)]
     absences = [("away", "no answer", span) for span in _absences(evidence, node)]
     lines = [[*leading, *absences, *faults]]
     if any(_overlap(led, fault) for _, _, led in leading for _, _, fault in faults):
@@ -186,7 +183,7 @@ def _absences(evidence: Evidence, node: str) -> Iterator[Span]:
             yield Span(begin, after)
 
 
-def _out_of_service_spans(observations: Sequence[Observation], node: str) -> Iterator[Span]:
+def _outages(observations: Sequence[Observation], node: str) -> Iterator[Span]:
     """Yield the periods in which *node* reported that it had halted or diverged."""
     node_views = (view for view in observations if view.node == node)
     for is_out, group in groupby(node_views, key=lambda view: view.is_out_of_service):

@@ -42,11 +42,8 @@ def quantiles(rows: Sequence[Row]) -> tuple[float, float, float] | None:
     latencies = sorted(row.returned - row.invoked for row in rows if math.isfinite(row.returned))
     if not latencies:
         return None
-    return (
-        latencies[len(latencies) // 2],
-        latencies[min(len(latencies) - 1, len(latencies) * 99 // 100)],
-        latencies[-1],
-    )
+    count = len(latencies)
+    return latencies[count // 2], latencies[count * 99 // 100], latencies[-1]
 
 
 def format_seconds(seconds: float) -> str:

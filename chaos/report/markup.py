@@ -11,9 +11,7 @@ from html import escape
 
 # Characters that HTML or UTF-8 does not allow. They are replaced, because a lone surrogate, for
 # example, would make writing the file fail.
-_INVALID = re.compile(
-    r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\ud800-\udfff\ufdd0-\ufdef\ufffe\uffff]"
-)
+_UNFIT = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\ud800-\udfff\ufdd0-\ufdef\ufffe\uffff]")
 # Unicode bidirectional controls. They are replaced, because they could also reverse the text of the
 # elements that follow.
 _BIDI_CONTROLS = re.compile(r"[\u202a-\u202e\u2066-\u2069\u200e\u200f\u061c]")
@@ -31,7 +29,7 @@ def text(value: object) -> Html:
     """Escape *value* for use in an element or in a quoted attribute."""
     if isinstance(value, Html):
         return value
-    valid = _BIDI_CONTROLS.sub(_REPLACEMENT, _INVALID.sub(_REPLACEMENT, str(value)))
+    valid = _BIDI_CONTROLS.sub(_REPLACEMENT, _UNFIT.sub(_REPLACEMENT, str(value)))
     return Html(escape(valid, quote=True))
 
 

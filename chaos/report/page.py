@@ -90,7 +90,6 @@ def _explanation(record: Record) -> Html:
     """Why the run ended as it did, and the command for the next run."""
     suggestion = None
     if record.next_command:
-        suggestion = join(
-            tag("p", f"{record.next_run}:"), tag("pre", tag("code", record.next_command))
-        )
+        command = tag("pre", tag("code", record.next_command))
+        suggestion = join(tag("p", f"{record.next_run}:"), command)
     return sections.section("explanation", "Why", tag("p", record.why), suggestion)

@@ -129,9 +129,8 @@ def _reason(outcome: Outcome, *, is_broken: bool) -> str:
 
 def _ran_on(setting: Setting, place: ClusterSite) -> str:
     where = "in Docker containers" if place.target == DOCKER else "as processes on one host"
-    text = (
-        f"{_pluralize(setting.nodes, 'node')} and {_pluralize(setting.workers, 'worker')}, {where}"
-    )
+    nodes, workers = _pluralize(setting.nodes, "node"), _pluralize(setting.workers, "worker")
+    text = f"{nodes} and {workers}, {where}"
     if setting.pace != USUAL.pace:
         text += f", elections {setting.pace:g} times slower"
     return f"{text}, with the bug {setting.bug} planted" if setting.bug else text

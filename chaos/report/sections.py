@@ -88,9 +88,8 @@ def availability(record: Record) -> Html:
         for node in record.evidence.nodes
     ]
     writes = table("Writes by node", ("node", *OUTCOME_LABELS.values()), counts)
-    return section(
-        "availability", "What happened", availability_chart(record.evidence), faults, writes
-    )
+    figure = availability_chart(record.evidence)
+    return section("availability", "What happened", figure, faults, writes)
 
 
 def latencies(record: Record) -> Html:
@@ -157,12 +156,10 @@ def lines(record: Record) -> Html | None:
     """The log lines around each fault."""
     if not record.logs:
         return None
-    all_lines = log_lines.read(record.logs, record.began)
+    log = log_lines.read(record.logs, record.began)
     faults = record.evidence.faults
     parts = [
-        _lines_around(
-            f"{number}: {fault.name} on {fault.target}", log_lines.around(all_lines, fault)
-        )
+        _lines_around(f"{number}: {fault.name} on {fault.target}", *log_lines.around(log, fault))
         for number, fault in enumerate(faults[:FAULTS_WITH_LINES_MAX], start=1)
     ]
     if len(faults) > len(parts):
@@ -171,11 +168,8 @@ def lines(record: Record) -> Html | None:
     return section("logs", "Logs", *parts) if parts else None
 
 
-def _lines_around(title: str, excerpt: tuple[Sequence[log_lines.Line], int]) -> Html:
-    visible, left_out = excerpt
-    rows: list[tuple[object, ...]] = [
-        (moment(line.at), line.process, tag("code", _with_level(line))) for line in visible
-    ]
+def _lines_around(title: str, visible: Sequence[log_lines.Line], left_out: int) -> Html:
+    rows = [(moment(line.at), line.process, tag("code", _with_level(line))) for line in visible]
     more = tag("p", f"{left_out} more lines.", class_="quiet") if left_out else None
     if rows:
         columns = ("at", "process", "line")

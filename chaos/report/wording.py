@@ -55,9 +55,8 @@ def format_fault(fault: Fault) -> str:
 
 def format_effects(effects: Mapping[str, int]) -> str:
     """The measured effects of a fault as text."""
-    return (
-        ", ".join(f"{what}: {count:,}" for what, count in effects.items()) or "nothing was counted"
-    )
+    counts = ", ".join(f"{what}: {count:,}" for what, count in effects.items())
+    return counts or "nothing was counted"
 
 
 def _format_row(row: Row) -> str:

@@ -22,11 +22,7 @@ def without_ineffective(evidence: Evidence) -> Evidence:
     with a certain name had an effect, all faults with this name are kept, and the soak is
     inconclusive.
     """
-    ineffective = ineffective_faults(evidence)
-    effective_names = {fault.name for fault in evidence.faults if fault not in ineffective}
-    kept = [
-        fault
-        for fault in evidence.faults
-        if fault not in ineffective or fault.name not in effective_names
-    ]
+    idle = ineffective_faults(evidence)
+    effective = {fault.name for fault in evidence.faults if fault not in idle}
+    kept = [fault for fault in evidence.faults if fault not in idle or fault.name not in effective]
     return replace(evidence, faults=kept)

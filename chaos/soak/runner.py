@@ -10,15 +10,7 @@ import asyncio
 import contextlib
 import time
 from collections import Counter, defaultdict
-from collections.abc import (
-    AsyncIterator,
-    Callable,
-    Coroutine,
-    Iterable,
-    Iterator,
-    Mapping,
-    Sequence,
-)
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from typing import Any, ClassVar
@@ -27,15 +19,10 @@ from quorate.chaos.checkers import CHECKERS, Evidence, check
 from quorate.chaos.checkers.accounting import FINAL, account
 from quorate.chaos.checkers.verdicts import Status, Verdict, worst
 from quorate.chaos.experiments import Setting
+from quorate.chaos.lab import runner
 from quorate.chaos.lab.cluster import Expectation, OutputLine
 from quorate.chaos.lab.lab import Lab
-from quorate.chaos.lab.runner import (
-    DEFAULT_SITE,
-    ClusterSite,
-    check_unfinished,
-    create_target,
-    was_cancelled,
-)
+from quorate.chaos.lab.runner import DEFAULT_SITE, ClusterSite, check_unfinished, was_cancelled
 from quorate.chaos.lab.saga_tasks import DELIVERY
 from quorate.chaos.soak.clients import Client, place_orders
 from quorate.chaos.soak.effective_faults import ineffective_faults, without_ineffective
@@ -105,17 +92,11 @@ class SoakResult:
             "scheduled": dict(Counter(planned.kind for planned in self.schedule)),
             "left_out": dict(self.left_out),
             "verdicts": {
-                name: {
-                    "status": verdict.status.word,
-                    "checked": verdict.checked,
-                    "why": verdict.why,
-                }
+                name: verdict.as_json()
                 for name, verdict in self.verdicts.items()
                 if name in PROMISES
             },
-            "unmet": [
-                expectation._asdict() for expectation in self.expectations if not expectation.is_met
-            ],
+            "unmet": [item._asdict() for item in self.expectations if not item.is_met],
         }
 
 
@@ -185,14 +166,12 @@ async def soak(
         Unsupported: this host does not support the target.
     """
     schedule = draw(seed, seconds)
-    with create_target(SETTING, place) as target:
+    with runner.create_target(SETTING, place) as target:
         lab = SoakLab(target, narrate, seed=seed, setting=SETTING)
         injector = Injector(lab)
         async with lab:
             began = time.time() - lab.now()
-            is_cancelled = await was_cancelled(
-                lab, _run_and_record(lab, injector, schedule, seconds)
-            )
+            is_cancelled = await was_cancelled(lab, _run_steps(lab, injector, schedule, seconds))
             logs = target.logs()
         lab.say("checking the history")
     _expect_faults(lab, injector)
@@ -218,7 +197,7 @@ async def soak(
     return result
 
 
-async def _run_and_record(
+async def _run_steps(
     lab: SoakLab, injector: Injector, schedule: Sequence[PlannedFault], seconds: float
 ) -> None:
     try:
@@ -249,10 +228,13 @@ async def _run(
 
 
 def _record_errors(lab: Lab, group: BaseExceptionGroup[BaseException]) -> None:
-    """Record that the soak did not run to its end, and why."""
-    for error in _leaves(group):
-        why = str(error) if isinstance(error, TimeoutError | QuorateError) else ""
-        lab.expect(FINISHED, why or repr(error), is_met=False)
+    """Record each error in *group* and its nested groups as a reason why the soak ended early."""
+    for error in group.exceptions:
+        if isinstance(error, BaseExceptionGroup):
+            _record_errors(lab, error)
+        else:
+            why = str(error) if isinstance(error, TimeoutError | QuorateError) else ""
+            lab.expect(FINISHED, why or repr(error), is_met=False)
 
 
 def _expect_faults(lab: Lab, injector: Injector) -> None:
@@ -271,15 +253,6 @@ def _expect_no_tracebacks(lab: Lab, logs: Mapping[str, str]) -> None:
     counts = {node: logs.get(node, "").count(TRACEBACK) for node in lab.target.nodes}
     text = ", ".join(f"{node}: {count}" for node, count in counts.items() if count)
     lab.expect("no node logs a traceback", text or "none", is_met=not text)
-
-
-def _leaves(group: BaseExceptionGroup[BaseException]) -> Iterator[BaseException]:
-    """The errors in a group and in its nested groups."""
-    for error in group.exceptions:
-        if isinstance(error, BaseExceptionGroup):
-            yield from _leaves(error)
-        else:
-            yield error
 
 
 @asynccontextmanager

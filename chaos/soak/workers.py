@@ -51,9 +51,7 @@ class RecordedWorker:
                 await self._switch_node()
                 continue
             session = row.value["worker_id"]
-            beating = asyncio.create_task(
-                self._send_heartbeats(session, row.value["heartbeat_seconds"])
-            )
+            beating = asyncio.create_task(self._heartbeat(session, row.value["heartbeat_seconds"]))
             try:
                 await self._serve(session)
             finally:
@@ -102,7 +100,7 @@ class RecordedWorker:
             await asyncio.sleep(PAUSE_SECONDS)
         self._held.pop(token, None)
 
-    async def _send_heartbeats(self, session: str, seconds: float) -> None:
+    async def _heartbeat(self, session: str, seconds: float) -> None:
         while True:
             await asyncio.sleep(seconds)
             if not self._is_silent:

@@ -96,9 +96,7 @@ def build(clone: Path, *, tag: str, base_image: str) -> None:
     settings = {"QUORATE_COMPILED": "0", "QUORATE_WHEEL": ""}
     settings |= {"QUORATE_IMAGE": tag, "BASE_IMAGE": base_image}
     options = ("--file", str(clone / FILE), "--project-name", "quorate-chaos")
-    process = _call(
-        [*find_command(), *options, "build", "node1"], _inherited_environment() | settings
-    )
+    process = _call([*find_command(), *options, "build", "node1"], _base_env() | settings)
     if process.returncode:
         raise Unsupported(f"the image cannot be built: {process.stdout[-OUTPUT_CHARACTERS_MAX:]}")
 
@@ -169,10 +167,10 @@ def environment(plan: Plan) -> dict[str, str]:
         "QUORATE_ELECTION_SECONDS": f"{ELECTION_SECONDS * plan.setting.pace:g}",
         "QUORATE_SLOTS": str(plan.setting.slots),
     }
-    return _inherited_environment() | ports | settings
+    return _base_env() | ports | settings
 
 
-def _inherited_environment() -> dict[str, str]:
+def _base_env() -> dict[str, str]:
     """Return the caller's environment without its QUORATE_ and COMPOSE_ variables."""
     return {
         name: value

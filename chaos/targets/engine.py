@@ -107,17 +107,15 @@ class Engine:
 
     def _remove_what_is_left(self, project: str) -> list[str]:
         """Try once to remove all objects of a project. Return the objects that were found."""
-        filters = {"label": f"{PROJECT}={project}"}
+        ours = {"label": f"{PROJECT}={project}"}
         names = []
-        for container in self._client.containers.list(
-            all=True, filters=filters, ignore_removed=True
-        ):
+        for container in self._client.containers.list(all=True, filters=ours, ignore_removed=True):
             names.append(container.name)
             self._try_removal(container.remove, force=True, v=True)
-        for network in self._client.networks.list(filters=filters):
+        for network in self._client.networks.list(filters=ours):
             names.append(network.name)
             self._try_removal(network.remove)
-        for volume in self._client.volumes.list(filters=filters):
+        for volume in self._client.volumes.list(filters=ours):
             names.append(volume.name)
             self._try_removal(volume.remove, force=True)
         return names
@@ -192,10 +190,8 @@ class Engine:
 
     def addresses(self, network: str) -> set[str]:
         """Return the addresses in use on a network."""
-        details = self._api.inspect_network(network)
-        return {
-            container["IPv4Address"].split("/")[0] for container in details["Containers"].values()
-        }
+        containers = self._api.inspect_network(network)["Containers"].values()
+        return {container["IPv4Address"].split("/")[0] for container in containers}
 
     def unplug(self, container: str, network: str) -> None:
         """Disconnect the container. It loses its interface, address and name in the network."""

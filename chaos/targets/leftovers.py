@@ -14,7 +14,7 @@ PAUSED, KILLED, LINKS, UNPLUGGED = "paused", "killed", "slowed or cut off", "unp
 
 
 def heal(state: JournalState, *, removes_containers: bool) -> list[str]:
-    """Undo the faults of a killed run. If *removes_containers* is set, remove its containers instead.
+    """Undo the faults of a killed run, or with *removes_containers* remove its containers.
 
     Raises:
         Unsupported: no Docker engine answers.

@@ -28,9 +28,7 @@ _REMOVE_RULES = f"""iptables --wait --delete {_JUMP}
 iptables --wait --flush {packets.CHAIN}
 iptables --wait --delete-chain {packets.CHAIN}"""
 
-RunCommand = Callable[
-    [Sequence[str], str], str
-]  # Takes a command and its input, returns its output.
+RunCommand = Callable[[Sequence[str], str], str]  # (command, input) -> output
 
 
 class Failed(QuorateError):

@@ -262,12 +262,12 @@ class StagedRun:
             "rows": self.rows,
             "events": self.events,
             "logs": {"node1": self.log, "node2": self.log[:-1], "node3": self.log},
-            "sights": self.observations,
+            "observations": self.observations,
             "faults": [Fault("kill", "node2", 0.0, self.healed, {"processes_ended": 1})],
             "final": {task_id: self._status(task_id) for task_id in self.priorities},
             "healed": self.healed,
             "nodes": NODES,
-            "floor": 10,
+            "successes_min": 10,
         }
         return Evidence(**(given | changes))
 

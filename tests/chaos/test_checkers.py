@@ -161,15 +161,15 @@ def _key_of_two_tasks(run: Any) -> dict[str, Any]:
 def _state_differs(run: Any) -> dict[str, Any]:
     sights = list(run.observations)
     sights[4] = sights[4]._replace(state_hash="another")
-    return {"sights": sights}
+    return {"observations": sights}
 
 
 def _two_leaders(run: Any) -> dict[str, Any]:
-    return {"sights": [*run.observations, run.observations[1]._replace(role="leader")]}
+    return {"observations": [*run.observations, run.observations[1]._replace(role="leader")]}
 
 
 def _term_fell(run: Any) -> dict[str, Any]:
-    return {"sights": [*run.observations, run.observations[0]._replace(term=0)]}
+    return {"observations": [*run.observations, run.observations[0]._replace(term=0)]}
 
 
 def _logs_part(run: Any) -> dict[str, Any]:
@@ -326,8 +326,8 @@ def test_a_node_that_was_given_an_empty_disk_may_begin_with_an_older_term(run: A
     node, at = run.observations[-1].node, run.observations[-1].at
     sights = [*run.observations, run.observations[-1]._replace(at=at + 2, term=0)]
 
-    forgot = KNOWN["raft"].check(run.evidence(sights=sights))
-    began_anew = KNOWN["raft"].check(run.evidence(sights=sights, begun_anew=[(node, at + 1)]))
+    forgot = KNOWN["raft"].check(run.evidence(observations=sights))
+    began_anew = KNOWN["raft"].check(run.evidence(observations=sights, begun_anew=[(node, at + 1)]))
 
     assert forgot.status is Status.BROKEN
     assert began_anew.status is Status.HELD
@@ -453,7 +453,7 @@ def test_a_task_that_nobody_could_ask_for_is_not_called_lost(run: Any) -> None:
 
 
 def test_too_little_traffic_leaves_the_run_in_doubt(run: Any) -> None:
-    verdict = KNOWN["not vacuous"].check(run.evidence(floor=1_000_000))
+    verdict = KNOWN["not vacuous"].check(run.evidence(successes_min=1_000_000))
 
     assert verdict.status is Status.INCONCLUSIVE
 

@@ -62,7 +62,7 @@ def test_a_fault_bites_only_if_each_sign_shows(bites: dict[str, int]) -> None:
     row = Row("client", "submit", {"id": "a"}, "r", 1.5, 1.6, Type.OK, {"id": "a"})
     fault = Fault("cut", "node1", 1.0, 2.0, bites)
 
-    verdicts = check(Evidence(rows=[row], faults=[fault], floor=1))
+    verdicts = check(Evidence(rows=[row], faults=[fault], successes_min=1))
 
     assert verdicts["not vacuous"].status is Status.INCONCLUSIVE
 

@@ -20,7 +20,7 @@ OTHER = Fault("frozen", "node3", 5.0, 6.0, {"processes stopped": 0})
 
 
 def evidence(*faults: Fault) -> Evidence:
-    return Evidence(rows=ROWS, faults=faults, floor=1)
+    return Evidence(rows=ROWS, faults=faults, successes_min=1)
 
 
 def test_a_fault_without_a_sign_or_without_traffic_is_toothless() -> None:
