@@ -77,7 +77,7 @@ class StepResult(NamedTuple):
     result: str
 
 
-class ObservedStep(NamedTuple):
+class SeenStep(NamedTuple):
     """A step, as a reader saw it."""
 
     name: str
@@ -93,7 +93,7 @@ class StepList(NamedTuple):
 
     task_id: str
     log_index: int
-    steps: tuple[ObservedStep, ...]
+    steps: tuple[SeenStep, ...]
     blocked_on: tuple[str, ...] | None = None  # None if the task is not known to be blocked.
 
 

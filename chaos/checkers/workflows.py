@@ -13,7 +13,7 @@ from itertools import pairwise
 from typing import Any
 
 from quorate.chaos.checkers.accounting import FINAL
-from quorate.chaos.checkers.evidence import Evidence, FunctionCall, ObservedStep, StepList
+from quorate.chaos.checkers.evidence import Evidence, FunctionCall, SeenStep, StepList
 from quorate.chaos.checkers.verdicts import Verdict, broken, held, inconclusive
 from quorate.chaos.lab.history import Row, Type
 from quorate.cluster.state_machine.events import Event
@@ -127,7 +127,7 @@ def stable_steps(evidence: Evidence) -> Verdict:
 
 def _changed_steps(evidence: Evidence) -> Iterator[_Violation]:
     rounds = _Rounds(evidence)
-    ended: dict[_Round, dict[str, ObservedStep]] = defaultdict(dict)
+    ended: dict[_Round, dict[str, SeenStep]] = defaultdict(dict)
     for listing in sorted(evidence.workflows.lists, key=lambda earlier: earlier.log_index):
         round_ = rounds.after(listing.task_id, listing.log_index)
         ended_before = ended[round_]
@@ -143,7 +143,7 @@ def _changed_steps(evidence: Evidence) -> Iterator[_Violation]:
                 ended_before[name] = step
     for result in evidence.workflows.results:
         if result.lease_token in rounds.of_lease:
-            outcome = ObservedStep(result.step, "completed", result.result)
+            outcome = SeenStep(result.step, "completed", result.result)
             other = ended[rounds.of_lease[result.lease_token]].setdefault(result.step, outcome)
             if (other.status, other.result) != (outcome.status, outcome.result):
                 yield f"step {result.step} of task {result.task_id} had two outcomes", other, result

@@ -10,7 +10,7 @@ from typing import Any
 from quorate.chaos.checkers.accounting import FINAL
 from quorate.chaos.checkers.evidence import (
     FunctionCall,
-    ObservedStep,
+    SeenStep,
     StepList,
     StepResult,
     Workflows,
@@ -99,7 +99,5 @@ def _printed_records(logs: Mapping[str, str], record_kind: str) -> Iterator[list
 
 
 def _step_list(row: Row) -> StepList:
-    steps = [
-        ObservedStep(*(step[name] for name in ObservedStep._fields)) for step in row.value["steps"]
-    ]
+    steps = [SeenStep(*(step[name] for name in SeenStep._fields)) for step in row.value["steps"]]
     return StepList(row.args["id"], row.index, tuple(steps))

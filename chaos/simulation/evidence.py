@@ -13,7 +13,7 @@ from typing import Any
 import msgpack
 
 from quorate.chaos.checkers.accounting import FINAL
-from quorate.chaos.checkers.evidence import Evidence, ObservedStep, StepList, Workflows
+from quorate.chaos.checkers.evidence import Evidence, SeenStep, StepList, Workflows
 from quorate.chaos.lab.history import FOREVER, Row, Type
 from quorate.chaos.simulation.history import Attempt, History, Outcome, RequestKind
 from quorate.chaos.simulation.hosts.cluster import Cluster
@@ -280,6 +280,6 @@ def _step_list(task_id: str, index: int, page: StepPage) -> StepList:
     for step in page.steps:
         result = None if step.result is None else step.result.decode()
         steps.append(
-            ObservedStep(step.name, step.status, result, step.error, step.task_id, step.position)
+            SeenStep(step.name, step.status, result, step.error, step.task_id, step.position)
         )
     return StepList(task_id, index, tuple(steps))

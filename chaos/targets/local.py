@@ -22,8 +22,8 @@ from quorate.chaos.lab.undo_journal import Identity, Journal, JournalState
 from quorate.chaos.targets.target import (
     HEALTHY,
     Condition,
+    Faultable,
     Kind,
-    LinkFaults,
     NetworkLink,
     Unsupported,
 )
@@ -40,7 +40,7 @@ LOG_BYTES_MAX = 4 * 1024 * 1024  # How much to read from the log of one process.
 _PROCESS, _FROZEN = "process ", "frozen "
 
 
-class LocalTarget(LinkFaults):
+class LocalTarget(Faultable):
     """A cluster of child processes, which end with this process."""
 
     name = "local"

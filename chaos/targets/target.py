@@ -220,7 +220,7 @@ def ring_of_majorities(nodes: Iterable[str]) -> tuple[NetworkLink, ...]:
     )
 
 
-class LinkFaults(ABC):
+class Faultable(ABC):
     """A base class that implements the network faults of `Target` by calling `_set`."""
 
     async def cut(self, links: Iterable[NetworkLink]) -> None:

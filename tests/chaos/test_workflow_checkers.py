@@ -5,7 +5,7 @@ import pytest
 from quorate.chaos.checkers import WORKFLOW_PROMISES, Evidence, check
 from quorate.chaos.checkers.evidence import (
     FunctionCall,
-    ObservedStep,
+    SeenStep,
     StepList,
     StepResult,
     Workflows,
@@ -78,7 +78,7 @@ def test_a_handler_gets_only_a_result_that_is_stored(then, expected):
 @pytest.mark.parametrize(("first", "expected"), [("open", []), ("failed", ["stable steps"])])
 def test_readers_see_a_step_end_once(first, expected):
     lists = [
-        StepList("a", index, (ObservedStep("f#1", status),))
+        StepList("a", index, (SeenStep("f#1", status),))
         for index, status in enumerate((first, "completed"))
     ]
 
@@ -88,7 +88,7 @@ def test_readers_see_a_step_end_once(first, expected):
 @pytest.mark.parametrize(("children", "is_broken"), [("", True), ("b", False), ("bc", True)])
 def test_a_step_has_exactly_one_child(children, is_broken):
     story = " ".join(f"{task_id}:submitted" for task_id in "a" + children)
-    lists = [StepList("a", 9, (ObservedStep("f#1", "open", task_id="b"),))]
+    lists = [StepList("a", 9, (SeenStep("f#1", "open", task_id="b"),))]
 
     found = alarms(story, lists=lists, parents=dict.fromkeys(children, "a"))
 
@@ -105,7 +105,7 @@ def test_signals_are_stored_once_and_in_order(answered, stored, is_broken):
         args = {"id": "a", "name": "go", "data": sent}
         reply = {"step": f"signal:go#{answered.index(sent) + 1}", "duplicate": False}
         rows.append(Row("client", "signal", args, "r", index, index, Type.OK, reply, index=index))
-    steps = [ObservedStep(f"signal:go#{n}", "completed", sent) for n, sent in enumerate(stored, 1)]
+    steps = [SeenStep(f"signal:go#{n}", "completed", sent) for n, sent in enumerate(stored, 1)]
 
     found = alarms("submitted", rows, lists=[StepList("a", 9, tuple(steps))])
 
@@ -114,14 +114,14 @@ def test_signals_are_stored_once_and_in_order(answered, stored, is_broken):
 
 @pytest.mark.parametrize(("entries", "expected"), [(1, []), (9, ["wake-up"])])
 def test_the_end_of_a_dependency_reaches_its_step_soon(entries, expected):
-    lists = [StepList("a", 99, (ObservedStep("dependency:b", "open", task_id="b"),))]
+    lists = [StepList("a", 99, (SeenStep("dependency:b", "open", task_id="b"),))]
 
     assert alarms("blocked b:expired" + " c:ready" * entries, lists=lists) == expected
 
 
 @pytest.mark.parametrize(("status", "expected"), [("open", []), ("failed", ["wake-up"])])
 def test_no_task_is_blocked_on_an_ended_step(status, expected):
-    lists = [StepList("a", 1, (ObservedStep("f#1", status),), blocked_on=("f#1",))]
+    lists = [StepList("a", 1, (SeenStep("f#1", status),), blocked_on=("f#1",))]
 
     assert alarms("blocked", lists=lists) == expected
 
