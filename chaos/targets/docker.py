@@ -23,7 +23,7 @@ from quorate.chaos.targets.compose import Compose, Plan
 from quorate.chaos.targets.docker_network import NetworkLinks, endpoints
 from quorate.chaos.targets.engine import Engine, State
 from quorate.chaos.targets.leftovers import KILLED, LINKS, PAUSED, UNPLUGGED, WORKER
-from quorate.chaos.targets.target import Faultable, Kind, NetworkLink, Unsupported
+from quorate.chaos.targets.target import BaseTarget, Kind, NetworkLink, Unsupported
 from quorate.client.client import Client
 from quorate.node.config import free_ports
 from quorate.node.local.cluster import wait_until
@@ -42,7 +42,7 @@ class Attachment(NamedTuple):
     aliases: tuple[str, ...]
 
 
-class DockerTarget(Faultable):
+class DockerTarget(BaseTarget):
     """A cluster of up to five nodes and its workers, each in a container."""
 
     name = "docker"

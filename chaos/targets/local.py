@@ -21,8 +21,8 @@ from quorate.chaos.lab.tcp_proxy import BOTH, Direction, Fault, Relay
 from quorate.chaos.lab.undo_journal import Identity, Journal, JournalState
 from quorate.chaos.targets.target import (
     HEALTHY,
+    BaseTarget,
     Condition,
-    Faultable,
     Kind,
     NetworkLink,
     Unsupported,
@@ -40,7 +40,7 @@ LOG_BYTES_MAX = 4 * 1024 * 1024  # How much to read from the log of one process.
 _PROCESS, _FROZEN = "process ", "frozen "
 
 
-class LocalTarget(Faultable):
+class LocalTarget(BaseTarget):
     """A cluster of child processes, which end with this process."""
 
     name = "local"

@@ -220,7 +220,7 @@ def ring_of_majorities(nodes: Iterable[str]) -> tuple[NetworkLink, ...]:
     )
 
 
-class Faultable(ABC):
+class BaseTarget(ABC):
     """A base class that implements the network faults of `Target` by calling `_set`."""
 
     async def cut(self, links: Iterable[NetworkLink]) -> None:
