@@ -256,9 +256,6 @@ async def _commit_details(
     return (status.leader if status.term == term else None), None
 
 
-# Metrics.
-
-
 @resource.metrics
 def _metrics(service: Service) -> list[Metric]:
     counts = service.replica.machine.answer(GetCounts())
