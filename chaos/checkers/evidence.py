@@ -56,6 +56,7 @@ class Fault(NamedTuple):
     injected: float
     healed: float
     # The measured effects by name, such as dropped packets. A count of 0 means no effect.
+    # The field's name is a key in the `faults.jsonl` of a soak.
     bites: Mapping[str, int]
 
 

@@ -295,7 +295,7 @@ def notifications(evidence: Evidence) -> Verdict:
             task_id, status = end
             counts = f"{deliveries[end]} delivery tasks instead of {ends[end]}"
             return broken(ends.total(), f"task {task_id} ended as {status}: {counts}")
-    return _verdict((), ends.total(), "no task with `notify` ended")
+    return held(ends.total()) if ends else inconclusive(0, "no task with `notify` ended")
 
 
 def _verdict(violations: Iterable[_Violation], checked: int, why_inconclusive: str) -> Verdict:

@@ -187,8 +187,9 @@ class Lab(FaultInjector):
 
         while unfinished and self.now() < until:
             # Ask a different node in each round, because some nodes may be down.
-            node = next(nodes)
-            for batch in itertools.batched(sorted(unfinished), READS_AT_ONCE, strict=False):
+            ids, node = sorted(unfinished), next(nodes)
+            for start in range(0, len(ids), READS_AT_ONCE):
+                batch = ids[start : start + READS_AT_ONCE]
                 if self.now() < until:
                     await asyncio.gather(*(read_status(task_id, node) for task_id in batch))
             if unfinished:

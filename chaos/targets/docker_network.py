@@ -17,7 +17,7 @@ from dataclasses import replace
 
 from quorate.chaos.targets.engine import Engine, State
 from quorate.chaos.targets.network_namespaces import Interfaces, interfaces_of
-from quorate.chaos.targets.target import HEALTHY, Condition, NetworkLink
+from quorate.chaos.targets.target import Condition, NetworkLink
 from quorate.cluster.errors import QuorateError
 
 
@@ -48,7 +48,7 @@ class NetworkLinks:
         async with self._lock:
             before = dict(self._conditions)
             for link in changed:
-                condition = before.get(link, HEALTHY)
+                condition = before.get(link, Condition())
                 self._conditions[link] = replace(condition, **changes)  # type: ignore[arg-type]
             try:
                 await self._impose(endpoints(changed))
@@ -109,7 +109,7 @@ class NetworkLinks:
         for (source, target), condition in self._conditions.items():
             if target == node and source in addresses:
                 sources[addresses[source]] = condition
-                if not self._conditions.get((node, source), HEALTHY).is_cut:
+                if not self._conditions.get((node, source), Condition()).is_cut:
                     one_way.append(addresses[source])
             if source == node and target in addresses and condition.is_queueing:
                 targets[addresses[target]] = condition

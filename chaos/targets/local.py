@@ -19,14 +19,7 @@ from pathlib import Path
 from quorate.chaos.lab import disk_corruption, rescue, undo_journal
 from quorate.chaos.lab.tcp_proxy import BOTH, Direction, Fault, Relay
 from quorate.chaos.lab.undo_journal import Identity, Journal, JournalState
-from quorate.chaos.targets.target import (
-    HEALTHY,
-    BaseTarget,
-    Condition,
-    Kind,
-    NetworkLink,
-    Unsupported,
-)
+from quorate.chaos.targets.target import BaseTarget, Condition, Kind, NetworkLink, Unsupported
 from quorate.cluster.system.process_status import is_suspended
 from quorate.node.local.cluster import (
     STOP_TIMEOUT_SECONDS,
@@ -201,7 +194,7 @@ class LocalTarget(BaseTarget):
 
     async def _set(self, links: Iterable[NetworkLink], **changes: object) -> None:
         for link in links:
-            before = self._conditions.get(link, HEALTHY)
+            before = self._conditions.get(link, Condition())
             self._conditions[link] = replace(before, **changes)  # type: ignore[arg-type]
         self._impose()
 
@@ -223,7 +216,7 @@ class LocalTarget(BaseTarget):
     def _condition(self, source: str, target: str) -> Condition:
         if self._disconnected & {source, target}:
             return Condition(is_cut=True)
-        return self._conditions.get((source, target), HEALTHY)
+        return self._conditions.get((source, target), Condition())
 
     def _disk_of(self, node: str) -> Path:
         if not self.has_ended(node):

@@ -46,9 +46,6 @@ class Condition:
         return bool(self.delay_seconds) or self.bytes_per_second is not None
 
 
-HEALTHY = Condition()
-
-
 class Target(Protocol):
     """A cluster of nodes and workers, which runs until `stop` is called."""
 
