@@ -106,7 +106,7 @@ class _Template:
     def __init__(
         self, fields: FieldValues, defaults: SubmitDefaults, body_format: Format, rules: int
     ) -> None:
-        self.spec: TaskSpec = _spec_of(fields, defaults, body_format, rules)
+        self.spec = _spec_of(fields, defaults, body_format, rules)
         if fields.has(UPLOAD):
             if rules < LARGE_FROM:
                 raise upgrade_pending("uploads")
