@@ -32,12 +32,12 @@ Job = Callable[[], Awaitable[None]]
 class AdminRequest:
     """One request of the operator, and its outcome."""
 
-    what: str  # "add", "remove" or "lead".
+    action: str  # "add", "remove" or "lead".
     name: str
     outcome: Outcome = Outcome.OPEN
 
     def __str__(self) -> str:
-        action = "hand over to" if self.what == "lead" else self.what
+        action = "hand over to" if self.action == "lead" else self.action
         name = self.name or "another node"
         outcomes = {Outcome.OK: "has succeeded", Outcome.FAIL: "has failed"}
         return f"the request to {action} {name} {outcomes.get(self.outcome, 'has no answer')}"

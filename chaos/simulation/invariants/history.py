@@ -66,13 +66,13 @@ def judge_history(
     reads = [attempt for attempt in succeeded if attempt.kind is not RequestKind.WRITE]
     replayed = replay(ledger, reads)
     return [
-        *_writes(ledger, attempts, replayed),
-        *_reads(reads, replayed),
-        *_order(attempts),
-        *_sessions(attempts),
-        *_leases(replayed),
-        *_fences(replayed),
-        *_time(replayed, seconds),
+        *_check_writes(ledger, attempts, replayed),
+        *_check_reads(reads, replayed),
+        *_check_order(attempts),
+        *_check_sessions(attempts),
+        *_check_leases(replayed),
+        *_check_fences(replayed),
+        *_check_time(replayed, seconds),
         *replayed.broken,
         *judge_output(replayed.entry_replies, replayed.events, reads),
     ]
@@ -83,14 +83,14 @@ def replay(ledger: Mapping[int, Applied], reads: Sequence[Attempt]) -> Replayed:
     machine = StateMachine()
     promises = Promises(machine)
     timekeeping, archive = Timekeeping(machine), ArchivePromises(machine)
-    answered: dict[int, Replies] = {}
+    entry_replies: dict[int, Replies] = {}
     broken: list[Finding] = []
     positions: dict[str, list[int]] = defaultdict(list)
     replies: dict[str, Any] = {}
     events: list[Event] = []
     accepted: list[AcceptedOutcome] = []
     tokens: dict[str | None, int] = {}
-    answers: dict[int, Any] = {}
+    read_results: dict[int, Any] = {}
     waiting: dict[int, list[int]] = defaultdict(list)
     for number, read in enumerate(reads):
         waiting[read.index].append(number)
@@ -100,22 +100,24 @@ def replay(ledger: Mapping[int, Applied], reads: Sequence[Attempt]) -> Replayed:
             timekeeping.note_term(applied.term, applied.reading)
         if applied.command is not None:
             promises.before()
-            done = apply_entry(machine, index, applied)
-            broken += archive.after(done.entry_replies, done.events)
-            broken += promises.after(index, done.entry_replies, done.events)
+            result = apply_entry(machine, index, applied)
+            broken += archive.after(result.entry_replies, result.events)
+            broken += promises.after(index, result.entry_replies, result.events)
             if applied.reading is not None:
                 broken += timekeeping.after(applied.reading, term=applied.term)
-            answered[index] = done.entry_replies
-            events += done.events
-            accepted += _accepted_outcomes(done, tokens)
-            for tag, reply in done.tagged():
+            entry_replies[index] = result.entry_replies
+            events += result.events
+            accepted += _accepted_outcomes(result, tokens)
+            for tag, reply in result.tagged():
                 positions[tag].append(index)
                 replies.setdefault(tag, reply)
         for number in waiting.get(index, ()):
-            answers[number] = machine.answer(reads[number].request)
+            read_results[number] = machine.answer(reads[number].request)
             broken += archive.read(reads[number])
     broken += (*timekeeping.finished(), *archive.finished())
-    return Replayed(positions, replies, events, answers, machine, accepted, answered, broken)
+    return Replayed(
+        positions, replies, events, read_results, machine, accepted, entry_replies, broken
+    )
 
 
 def events_of(ledger: Mapping[int, Applied]) -> list[Event]:
@@ -130,22 +132,22 @@ def events_of(ledger: Mapping[int, Applied]) -> list[Event]:
 
 
 def _accepted_outcomes(
-    done: EntryResult, tokens: dict[str | None, int]
+    result: EntryResult, tokens: dict[str | None, int]
 ) -> Iterator[AcceptedOutcome]:
     """Yield the entry's accepted `Complete` and `Fail` commands, and update *tokens*."""
     leased = [
-        (event.task_id, event.lease_token or 0) for event in done.events if event.kind == "leased"
+        (event.task_id, event.lease_token or 0) for event in result.events if event.kind == "leased"
     ]
     before = {task_id: tokens.get(task_id, 0) for task_id, _ in leased}
     tokens.update(leased)
-    for command, reply in done.entry_replies:
+    for command, reply in result.entry_replies:
         if isinstance(command, Complete | Fail) and isinstance(reply, Accepted):
             now = tokens.get(command.task_id, 0)
             if not reply.is_duplicate:
                 yield AcceptedOutcome(command, (before.get(command.task_id, now), now))
 
 
-def _writes(
+def _check_writes(
     ledger: Mapping[int, Applied], attempts: Sequence[Attempt], replayed: Replayed
 ) -> Iterator[Finding]:
     """Check that the log contains every acknowledged write, no failed write, and no duplicate."""
@@ -176,7 +178,7 @@ def _writes(
             yield "a proposal commits at most once", f"{attempt.tag} is in entries {at}"
 
 
-def _reads(reads: Sequence[Attempt], replayed: Replayed) -> Iterator[Finding]:
+def _check_reads(reads: Sequence[Attempt], replayed: Replayed) -> Iterator[Finding]:
     for number, read in enumerate(reads):
         is_whole = not (read.lacks_bodies or read.may_skip_tasks)
         if is_whole and replayed.read_results.get(number, read.value) != read.value:
@@ -186,7 +188,7 @@ def _reads(reads: Sequence[Attempt], replayed: Replayed) -> Iterator[Finding]:
             )
 
 
-def _order(attempts: Sequence[Attempt]) -> Iterator[Finding]:
+def _check_order(attempts: Sequence[Attempt]) -> Iterator[Finding]:
     """Check the log indexes of requests that did not overlap.
 
     If request B began after request A had returned, the index of B must not be lower than that of
@@ -197,34 +199,34 @@ def _order(attempts: Sequence[Attempt]) -> Iterator[Finding]:
     moments = [attempt.returned for attempt in done]
     # For each prefix of `done`, the first attempt with the highest log index.
     highest = list(accumulate(done, partial(max, key=attrgetter("index"))))
-    for each in done:
-        before = bisect_left(moments, each.invoked)
-        if each.kind is RequestKind.STALE or before == 0:
+    for attempt in done:
+        before = bisect_left(moments, attempt.invoked)
+        if attempt.kind is RequestKind.STALE or before == 0:
             continue
         earlier = highest[before - 1]
-        is_write = each.kind is RequestKind.WRITE and earlier.kind is RequestKind.WRITE
-        if each.index < earlier.index or (is_write and each.index == earlier.index):
+        is_write = attempt.kind is RequestKind.WRITE and earlier.kind is RequestKind.WRITE
+        if attempt.index < earlier.index or (is_write and attempt.index == earlier.index):
             yield (
                 "linearizable",
                 (
-                    f"{each.kind} of {each.process} at index {each.index} began "
-                    f"{each.invoked - earlier.returned:.4f} s after {earlier.kind} of "
+                    f"{attempt.kind} of {attempt.process} at index {attempt.index} began "
+                    f"{attempt.invoked - earlier.returned:.4f} s after {earlier.kind} of "
                     f"{earlier.process} at index {earlier.index} had returned"
                 ),
             )
 
 
-def _sessions(attempts: Sequence[Attempt]) -> Iterator[Finding]:
+def _check_sessions(attempts: Sequence[Attempt]) -> Iterator[Finding]:
     """Check that no read returned state older than the `min_index` that the client required."""
-    for each in attempts:
-        if each.outcome is Outcome.OK and each.index < each.min_index:
+    for attempt in attempts:
+        if attempt.outcome is Outcome.OK and attempt.index < attempt.min_index:
             yield (
                 "a client never reads older state",
-                f"{each.process} needed {each.min_index} from {each.node}, got {each.index}",
+                f"{attempt.process} needed {attempt.min_index} from {attempt.node}, got {attempt.index}",
             )
 
 
-def _leases(replayed: Replayed) -> Iterator[Finding]:
+def _check_leases(replayed: Replayed) -> Iterator[Finding]:
     """Check that lease tokens increase, and that no task completes twice.
 
     Also check that no worker is declared lost within one lease period after a leader change.
@@ -257,7 +259,7 @@ def _leases(replayed: Replayed) -> Iterator[Finding]:
             )
 
 
-def _fences(replayed: Replayed) -> Iterator[Finding]:
+def _check_fences(replayed: Replayed) -> Iterator[Finding]:
     """Check that each accepted `Complete` or `Fail` had the task's newest lease token."""
     for command, newest in replayed.accepted:
         if command.lease_token not in newest:
@@ -267,7 +269,7 @@ def _fences(replayed: Replayed) -> Iterator[Finding]:
             )
 
 
-def _time(replayed: Replayed, seconds: float) -> Iterator[Finding]:
+def _check_time(replayed: Replayed, seconds: float) -> Iterator[Finding]:
     """Check that cluster time is not ahead of real time.
 
     Cluster time may be behind, because it stops while there is no leader.
@@ -281,4 +283,4 @@ def _time(replayed: Replayed, seconds: float) -> Iterator[Finding]:
 
 def summary(attempts: Sequence[Attempt]) -> dict[str, int]:
     """Count the attempts by outcome."""
-    return dict(sorted(Counter(str(each.outcome) for each in attempts).items()))
+    return dict(sorted(Counter(str(attempt.outcome) for attempt in attempts).items()))

@@ -56,9 +56,9 @@ def judge_requests(
     confirmed: Counter[tuple[str, str]] = Counter()
     possible: Counter[tuple[str, str]] = Counter()
     for request in requests:
-        if request.what == "lead":
+        if request.action == "lead":
             continue
-        change = request.what, request.name
+        change = request.action, request.name
         confirmed[change] += request.outcome is Outcome.OK
         possible[change] += request.outcome is not Outcome.FAIL
     for change in sorted({*possible, *changes}):

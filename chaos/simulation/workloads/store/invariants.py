@@ -91,17 +91,17 @@ class _Model:
         self._changes: list[tuple[str, str, str]] = []  # Those of the current entry.
         self._capacity = machine.state.disk.capacity  # Before the current entry.
 
-    def after(self, done: EntryResult) -> Iterator[Finding]:
+    def after(self, result: EntryResult) -> Iterator[Finding]:
         """Follow one entry."""
         self._changes.clear()
         reported = []
         removals = defaultdict(list)  # By the number of changes before them.
-        for event in done.events:
+        for event in result.events:
             if event.kind in ("key_stored", "key_deleted"):
                 reported.append((event.kind, event.queue, event.error))
             elif event.kind in ("key_expired", "key_evicted"):
                 removals[len(reported)].append(event)
-        for command, reply in done.answered:
+        for command, reply in result.answered:
             if isinstance(command, Write):
                 yield from self._write(command, reply)
             elif isinstance(command, Tick):  # Timers run here, and at the end of the entry.
