@@ -73,6 +73,7 @@ def evidence_of(
     rows += _bulk_retries(attempts, events)
     rows += _reopenings(changes)
     bodies = cluster.bodies.contents() if changes or cluster.plan.block_rows else {}
+    purged = _purged(attempts, events)
     return Evidence(
         rows=rows,
         events=events,
@@ -80,9 +81,7 @@ def evidence_of(
         observations=observer.observations,
         faults=observer.faults,
         begun_anew=observer.begun_anew,
-        final={}
-        if machine is None
-        else _final_statuses(machine, bodies, rows, _purged(attempts, events)),
+        final={} if machine is None else _final_statuses(machine, bodies, rows, purged),
         workflows=_workflows(machine or StateMachine(), bodies, history, changes, events),
         is_drained=False,
         healed=cluster.plan.seconds,
@@ -227,11 +226,9 @@ def _workflows(
     """What clients and handlers saw of workflows, and the steps that *machine* has at the end."""
     tasks = {task.id: task for change in changes for task in change.after.values()}
     lists = [
-        _step_list(attempt.request.task_id, attempt.index, attempt.value)
-        for attempt in history.attempts
-        if isinstance(attempt.value, StepPage)
-        and attempt.value.after is None
-        and not attempt.value.more
+        _step_list(read.request.task_id, read.index, read.value)
+        for read in history.attempts
+        if isinstance(read.value, StepPage) and read.value.after is None and not read.value.more
     ]
     parents, notify, deliveries = {}, {}, {}
     for task in tasks.values():
@@ -256,9 +253,7 @@ def _workflows(
         parents=parents,
         notify=notify,
         deliveries=deliveries,
-        recipients=[
-            event.task_id for event in events if event.task_id and event.queue == CHAT_QUEUE
-        ],
+        recipients=[e.task_id for e in events if e.task_id and e.queue == CHAT_QUEUE],
         replays={
             old.lease_token: change.after[old.id].spec.replay
             for change in changes

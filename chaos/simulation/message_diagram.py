@@ -228,10 +228,7 @@ def _legend(arrows: Iterable[Arrow], width: float, title: str) -> tuple[list[str
         for name, group in GROUPS.items()
         if name in used
     ]
-    samples += [
-        ('class="leads"', "the node leads"),
-        ('class="down"', "the node is down"),
-    ]
+    samples += [('class="leads"', "the node leads"), ('class="down"', "the node is down")]
     parts = [_text(20, 28, title, "event")]
     parts.append(
         _text(20, 48, "Time runs downwards. A repeated message is drawn once, with a count.", "")

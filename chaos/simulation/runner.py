@@ -37,10 +37,7 @@ from quorate.chaos.simulation.plan import Plan
 from quorate.chaos.simulation.workloads.bodies.clients import Archivist
 from quorate.chaos.simulation.workloads.bodies.invariants import BACKED_UP, REWRITTEN, judge_reads
 from quorate.chaos.simulation.workloads.catalogue import WORKLOADS
-from quorate.chaos.simulation.workloads.workflows.invariants import (
-    Change,
-    changes_of,
-)
+from quorate.chaos.simulation.workloads.workflows.invariants import Change, changes_of
 from quorate.cluster import codec
 from quorate.cluster.bodies import manifests, store
 from quorate.cluster.raft import driver, log_replication
@@ -360,7 +357,7 @@ class Simulation:
             check_at = (self.world.now // CHECK_SECONDS + 1) * CHECK_SECONDS
             self.world.run(min(moment, check_at))
             if self.world.now >= check_at:
-                self.judge.look()
+                self.judge.check_nodes()
                 self.cluster.sizes.check(self.cluster.nodes)
                 for node in self.cluster.nodes if self.plan.body_bytes else ():
                     self.cluster.bodies.check_memory(node, self.world.now)

@@ -89,13 +89,11 @@ def wrap_command(stack: ExitStack, kind: type[Any], wrapper: Callable[..., Any])
 
 def skip_sections(stack: ExitStack, name: str) -> None:
     """Make nodes ignore the sections with this *name* when they load a snapshot."""
-    assert any(section.name == name for section in PARTS.sections), f"no section is named {name}"
+    assert any(known.name == name for known in PARTS.sections), f"no section is named {name}"
 
-    def load_section(
-        original: Any, self: Loader, number: int, section_name: str, *content: Any
-    ) -> None:
-        if section_name != name:
-            original(self, number, section_name, *content)
+    def load_section(original: Any, self: Loader, number: int, section: str, *content: Any) -> None:
+        if section != name:
+            original(self, number, section, *content)
 
     wrap(stack, Loader, "_load_section", load_section)
 

@@ -175,8 +175,7 @@ def _one_step_backtracking(stack: ExitStack) -> None:
             next_index = self.log.last_index + 1
         is_reset = bool(kwargs.get("reset"))
         self.dispatch(
-            node.id,
-            {"type": "next_node_idx", "next_node_idx": next_index, "reset": is_reset},
+            node.id, {"type": "next_node_idx", "next_node_idx": next_index, "reset": is_reset}
         )
 
     wrap(stack, Engine, "_SyncObj__sendNextNodeIdx", send_next_index)

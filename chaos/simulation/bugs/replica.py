@@ -7,13 +7,7 @@ import dataclasses
 from contextlib import ExitStack
 from typing import Any
 
-from quorate.chaos.simulation.bugs.patching import (
-    constant,
-    planted,
-    replace,
-    wrap,
-    wrap_command,
-)
+from quorate.chaos.simulation.bugs.patching import constant, planted, replace, wrap, wrap_command
 from quorate.chaos.simulation.hosts.host import EPOCH_MS
 from quorate.cluster.hooks import Hooks
 from quorate.cluster.raft.engine import Engine

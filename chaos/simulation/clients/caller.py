@@ -30,12 +30,7 @@ class Caller(ABC):
     """
 
     def __init__(
-        self,
-        world: World,
-        network: Network,
-        name: str,
-        nodes: Sequence[SimulatedNode],
-        rng: Rng,
+        self, world: World, network: Network, name: str, nodes: Sequence[SimulatedNode], rng: Rng
     ) -> None:
         self.world = world
         self.name = name

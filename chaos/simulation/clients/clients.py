@@ -109,7 +109,7 @@ class Client(Caller):
         node = node or self.pick()
         attempt = self._begin(node, RequestKind.WRITE, command, tag)
         proposed = self.as_proposed(command)
-        lingers = isinstance(command, Complete | CompleteBatch)  # Such a proposal may be delayed.
+        lingers = isinstance(command, Complete | CompleteBatch)  # A busy node may hold these back.
 
         async def operation(replica: Replica) -> Any:
             return await replica.propose_nowait(proposed, may_linger=lingers)

@@ -67,6 +67,7 @@ class Worker(Client):
 
     async def _session(self, worker_id: str, home: SimulatedNode) -> None:
         version = f"{self.code}{self._sessions}" if self.has_version(3) else None
+        in_processes = seeded_rng(0, worker_id).random() < IN_PROCESSES
         register = Register(
             worker_id,
             "",
@@ -76,8 +77,7 @@ class Worker(Client):
             self.slots,
             home.name,
             code_version=version,
-            has_child_processes=self.has_version(4)
-            and seeded_rng(0, worker_id).random() < IN_PROCESSES,
+            has_child_processes=self.has_version(4) and in_processes,
             takes_large=self.takes_large,
         )
         register = self._with_abilities(register)
@@ -149,10 +149,8 @@ class Worker(Client):
 
     def _is_crowded(self, leases: tuple[Lease, ...]) -> bool:
         """Whether a long task shares the worker with another task in its first seconds."""
-        ages = {
-            run.token: self.world.now + LONG_SECONDS - end
-            for run, end in self._running_until.items()
-        }
+        runs = self._running_until.items()
+        ages = {run.token: self.world.now + LONG_SECONDS - end for run, end in runs}
         held = {lease.token: lease.type for lease in (*self._running_until, *leases)}
         return len(held) > 1 and any(
             type_ == LONG_DEADLY and ages.get(token, 0) < EARLY_SECONDS

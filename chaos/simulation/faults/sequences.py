@@ -241,9 +241,7 @@ def corrupt_acknowledged(at: float, names: list[str], rng: Rng) -> Iterator[Faul
 def skew_leader(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """A node with a wrong wall clock briefly leads. Sometimes all nodes are then killed."""
     one, other = rng.sample(names, 2)
-    yield Fault(
-        0.0, "skew", (one, draw_clock_error(rng))
-    )  # This clock is wrong from the first entry on.
+    yield Fault(0.0, "skew", (one, draw_clock_error(rng)))  # It is wrong from the first entry on.
     # This step ends the previous clock error. If another node's clock is wrong, `skew` corrects
     # that clock instead of changing the clock of `other`.
     yield Fault(at - 1.0, "skew", (other, 0.0))

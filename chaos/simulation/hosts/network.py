@@ -162,7 +162,7 @@ class Network:
 
     def busy_until(self) -> float:
         """When all data in flight will have arrived. Healing a link does not speed that data up."""
-        ends = (end for pipe in self._connections if not pipe.is_over for end in pipe.ends)
+        ends = (end for conn in self._connections if not conn.is_over for end in conn.ends)
         return max([self.world.now, *(end.outgoing.busy_until for end in ends)])
 
     # These methods inject faults.
@@ -207,7 +207,7 @@ class Network:
                     end.outgoing.send(Closing(ConnectionResetError(104, "connection reset")))
 
     def _ends_of(self, host: str) -> list[End]:
-        return [end for pipe in self._connections for end in pipe.ends if end.process.host == host]
+        return [end for conn in self._connections for end in conn.ends if end.process.host == host]
 
 
 def both_ways(hosts: Sequence[str], others: Sequence[str]) -> list[tuple[str, str]]:

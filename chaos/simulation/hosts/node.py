@@ -321,8 +321,8 @@ class SimulatedNode:
     ) -> bool:
         """Run *operation* in this node's process; return False if the node does not listen.
 
-        *on_reply* is called with the outcome, or *on_broken* is called if the process dies first. If
-        the host loses power, neither callback is called.
+        *on_reply* is called with the outcome, or *on_broken* is called if the process dies first.
+        If the host loses power, neither callback is called.
         """
         if self.process is None or self.replica is None:
             return False

@@ -68,9 +68,7 @@ class HostClocks:
         wrong = [node.host.skew_ms for node in members if node.host.skew_ms]
         is_right = not self._was_majority_wrong and 2 * len(wrong) < len(names)
         if not is_right:
-            is_far_behind = all(
-                error_ms <= -FAR_BEHIND_MS for error_ms in self._errors_ms if error_ms
-            )
+            is_far_behind = all(error <= -FAR_BEHIND_MS for error in self._errors_ms if error)
             self._were_only_set_back &= self._was_timed and is_far_behind
         timing = [node for node in members if node.replica and node.replica.knows_wall_time]
         is_timed = 2 * len(timing) > len(names)

@@ -30,12 +30,12 @@ class Invariant(Protocol):
 class EntryResult(NamedTuple):
     """The replies and events of one entry, except for commands that lacked their archived rows."""
 
-    answered: list[tuple[Command[Any], Any]]
+    replies: list[tuple[Command[Any], Any]]
     events: tuple[Event, ...]
 
     def tagged(self) -> Iterator[tuple[str, Any]]:
         """Yield the tag and the reply of each command that a client has tagged."""
-        for command, reply in self.answered:
+        for command, reply in self.replies:
             tag = tag_of(command)
             if tag is not None:
                 yield tag, reply

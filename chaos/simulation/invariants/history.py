@@ -36,12 +36,10 @@ class Replayed(NamedTuple):
     replies: Mapping[str, Any]  # For each tag, the reply to the first command with that tag.
     events: Sequence[Event]
     # The correct result of each read, keyed by its position in the list of reads.
-    read_results: Mapping[int, Any]
+    results: Mapping[int, Any]
     machine: StateMachine
     accepted: Sequence[AcceptedOutcome]
-    entry_replies: Mapping[
-        int, Replies
-    ]  # For each log index, the entry's commands with their replies.
+    entry_replies: Mapping[int, Replies]  # The commands of each entry with their replies, by index.
     broken: Sequence[Finding]  # Violations found during the replay.
 
 
@@ -90,7 +88,7 @@ def replay(ledger: Mapping[int, Applied], reads: Sequence[Attempt]) -> Replayed:
     events: list[Event] = []
     accepted: list[AcceptedOutcome] = []
     tokens: dict[str | None, int] = {}
-    read_results: dict[int, Any] = {}
+    results: dict[int, Any] = {}
     waiting: dict[int, list[int]] = defaultdict(list)
     for number, read in enumerate(reads):
         waiting[read.index].append(number)
@@ -101,23 +99,21 @@ def replay(ledger: Mapping[int, Applied], reads: Sequence[Attempt]) -> Replayed:
         if applied.command is not None:
             promises.before()
             result = apply_entry(machine, index, applied)
-            broken += archive.after(result.entry_replies, result.events)
-            broken += promises.after(index, result.entry_replies, result.events)
+            broken += archive.after(result.replies, result.events)
+            broken += promises.after(index, result.replies, result.events)
             if applied.reading is not None:
                 broken += timekeeping.after(applied.reading, term=applied.term)
-            entry_replies[index] = result.entry_replies
+            entry_replies[index] = result.replies
             events += result.events
             accepted += _accepted_outcomes(result, tokens)
             for tag, reply in result.tagged():
                 positions[tag].append(index)
                 replies.setdefault(tag, reply)
         for number in waiting.get(index, ()):
-            read_results[number] = machine.answer(reads[number].request)
+            results[number] = machine.answer(reads[number].request)
             broken += archive.read(reads[number])
     broken += (*timekeeping.finished(), *archive.finished())
-    return Replayed(
-        positions, replies, events, read_results, machine, accepted, entry_replies, broken
-    )
+    return Replayed(positions, replies, events, results, machine, accepted, entry_replies, broken)
 
 
 def events_of(ledger: Mapping[int, Applied]) -> list[Event]:
@@ -140,7 +136,7 @@ def _accepted_outcomes(
     ]
     before = {task_id: tokens.get(task_id, 0) for task_id, _ in leased}
     tokens.update(leased)
-    for command, reply in result.entry_replies:
+    for command, reply in result.replies:
         if isinstance(command, Complete | Fail) and isinstance(reply, Accepted):
             now = tokens.get(command.task_id, 0)
             if not reply.is_duplicate:
@@ -181,7 +177,7 @@ def _check_writes(
 def _check_reads(reads: Sequence[Attempt], replayed: Replayed) -> Iterator[Finding]:
     for number, read in enumerate(reads):
         is_whole = not (read.lacks_bodies or read.may_skip_tasks)
-        if is_whole and replayed.read_results.get(number, read.value) != read.value:
+        if is_whole and replayed.results.get(number, read.value) != read.value:
             yield (
                 "a read returns the state at its index",
                 f"{read.process} at {read.index} on {read.node}: {read.request}",
@@ -220,10 +216,8 @@ def _check_sessions(attempts: Sequence[Attempt]) -> Iterator[Finding]:
     """Check that no read returned state older than the `min_index` that the client required."""
     for attempt in attempts:
         if attempt.outcome is Outcome.OK and attempt.index < attempt.min_index:
-            yield (
-                "a client never reads older state",
-                f"{attempt.process} needed {attempt.min_index} from {attempt.node}, got {attempt.index}",
-            )
+            needed = f"{attempt.process} needed {attempt.min_index} from {attempt.node}"
+            yield "a client never reads older state", f"{needed}, got {attempt.index}"
 
 
 def _check_leases(replayed: Replayed) -> Iterator[Finding]:

@@ -71,8 +71,5 @@ class PreferredLeaders:
             return False
         chances = sum(name == node.name for name in self._leaders.values())
         chances += sum(len(times) for (*_, to), times in self._transfers.items() if to == node.name)
-        return (
-            chances < 2
-            and self._health.reaches(leader, node)
-            and self._health.reaches(node, leader)
-        )
+        reaches = self._health.reaches
+        return chances < 2 and reaches(leader, node) and reaches(node, leader)

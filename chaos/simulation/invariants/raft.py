@@ -3,10 +3,10 @@
 `Judge` observes the nodes and ends the run at the first violation. `history.py` has the checks that
 run after the simulation has finished.
 
-`CommitSafety` checks that no committed entry can be lost: a node that lacks such an entry must not be
-able to win an election (Raft, §5.4.3). The check runs only when a leader's commit index increases
-or a log loses its last entries, because nothing else can put an entry at risk. If a node is down,
-the check uses its last known log, because the node cannot restart with more entries.
+`CommitSafety` checks that no committed entry can be lost: a node that lacks such an entry must not
+be able to win an election (Raft, §5.4.3). The check runs only when a leader's commit index
+increases or a log loses its last entries, because nothing else can put an entry at risk. If a node
+is down, the check uses its last known log, because the node cannot restart with more entries.
 """
 
 from __future__ import annotations
@@ -360,7 +360,7 @@ class Judge:
 
     # These checks are expensive, so they run only periodically.
 
-    def look(self) -> None:
+    def check_nodes(self) -> None:
         """Compare logs, check all state machines, and report unhandled exceptions of tasks."""
         for node in self.nodes:
             if node.process is not None:
@@ -374,11 +374,11 @@ class Judge:
                     self.broken("log matching", f"{node.name}, {other.name}: entry {index}")
             self._check_majority(node, engine)
             assert node.replica is not None
-            for rule, what in self.corrupted.look(node, self._world.now):
+            for rule, what in self.corrupted.check(node, self._world.now):
                 self.broken(rule, what)
             if engine.is_out or self.corrupted.is_excused(node.name, self._world.now):
                 continue
-            self.observer.look(node, engine.applied_index, node.replica.machine.state_hash)
+            self.observer.observe(node, engine.applied_index, node.replica.machine.state_hash)
             for sentence in invariants.check(node.replica.machine):
                 self.broken("the state machine's invariants", f"{node.name}: {sentence}")
 

@@ -145,7 +145,7 @@ class Stage:
             self.world.run(min(until, look_at))
             assert not self.judge.violations, [str(each) for each in self.judge.violations]
             if self.world.now >= look_at:
-                self.judge.look()
+                self.judge.check_nodes()
 
     def do(self, kind: str, *arguments: Argument) -> None:
         """Inject a fault of the simulator now."""
@@ -285,7 +285,7 @@ class Stage:
         self.settle()
         self.wait(lambda: all(fate.is_ended for fate in self.fates), within=PATIENCE_SECONDS)
         self.settle()  # Withdrawn proposals may have been proposed again and committed.
-        self.judge.look()
+        self.judge.check_nodes()
         assert not self.judge.violations
         assert len({node.replica.machine.state_hash for node in self.nodes if node.replica}) == 1
         committed = self.committed()

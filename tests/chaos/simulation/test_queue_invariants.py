@@ -124,7 +124,7 @@ def test_an_action_that_leaves_something_is_seen(log: Log, action: OperationKind
     log.entry(RaiseVersion(3), *a_worker(), submit("a"), submit("b"))
     log.entry(Complete("a", 1, b""))
     # Pretend that the bulk action missed this task.
-    log.promises._places["b"].status = TaskStatus.PENDING
+    log.promises._tasks["b"].status = TaskStatus.PENDING
 
     assert log.entry(ActOnTasks("o", action, TaskFilter(status=TaskStatus.PENDING))) == [
         "a bulk operation covers every task it selects"
@@ -196,7 +196,7 @@ def test_a_removal_that_nobody_asked_for_is_seen(log: Log) -> None:
 
 def test_a_deletion_by_id_may_take_any_task_that_does_not_run(log: Log) -> None:
     log.entry(RaiseVersion(4), submit("a"), submit("b"))
-    log.promises._places["b"].status = TaskStatus.PROCESSING
+    log.promises._tasks["b"].status = TaskStatus.PROCESSING
 
     assert log.entry(DeleteTask("a")) == []
     assert log.entry(DeleteTask("b")) == ["only selected or expired tasks are removed"]
@@ -214,7 +214,7 @@ def test_an_operation_that_leaves_something_is_seen(log: Log) -> None:
     log.entry(*a_worker(), submit("a"), submit("b"))
     log.entry(Complete("a", 1, b""))
     # As if the task was still waiting and the purge had missed it.
-    log.promises._places["b"].status = TaskStatus.PENDING
+    log.promises._tasks["b"].status = TaskStatus.PENDING
 
     assert log.entry(PurgeQueue("purge", "default")) == [
         "a bulk operation covers every task it selects"

@@ -57,9 +57,8 @@ class Pruner(Client):
         while True:
             await self.rest(0.8)
             count += 1
-            if self.has_version(TREES_FROM) and (
-                command := await self._choose(f"{self.name}-{count}")
-            ):
+            name = f"{self.name}-{count}"
+            if self.has_version(TREES_FROM) and (command := await self._choose(name)):
                 await self.propose(command)
 
     async def _choose(self, name: str) -> Command[Any] | None:

@@ -101,7 +101,7 @@ class _Model:
                 reported.append((event.kind, event.queue, event.error))
             elif event.kind in ("key_expired", "key_evicted"):
                 removals[len(reported)].append(event)
-        for command, reply in result.answered:
+        for command, reply in result.replies:
             if isinstance(command, Write):
                 yield from self._write(command, reply)
             elif isinstance(command, Tick):  # Timers run here, and at the end of the entry.

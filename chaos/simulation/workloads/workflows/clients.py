@@ -136,9 +136,8 @@ class WorkflowUser(Client):
             share = 0.15 if has_trees else 0.4
             has_start = page is not None and page.steps and self.rng.random() < share
             start = self.rng.choice(page.steps).name if has_start else None
-            discards = (
-                bool(start) and self.has_version(DISCARDED_SIGNALS_FROM) and self._count % 3 > 0
-            )
+            can_discard = self.has_version(DISCARDED_SIGNALS_FROM)
+            discards = bool(start) and can_discard and self._count % 3 > 0
             retry = Retry(task_id, from_step=start, discards_signals=discards)
             if self.plan.newest_replay >= THIRD_REPLAY and self.has_version(THIRD_REPLAY_FROM):
                 retry = await self._with_choices(retry)
