@@ -218,10 +218,10 @@ def test_the_judge_notices_a_missing_rule(monkeypatch, rule):
 
 @pytest.mark.parametrize("module", [tasks, retry_notices], ids=["failures", "preview"])
 def test_the_bank_notices_advice_that_renews_the_keys(monkeypatch, module):
-    def without_option(real, *arguments):
-        return real(*arguments).removesuffix(" --keep-keys")
+    def as_retry(real, *arguments):
+        return real(*arguments).replace("quorate resume", "quorate retry")
 
-    plant(monkeypatch, module, "advised_retry", without_option)
+    plant(monkeypatch, module, "advised_resume", as_retry)
     settings = Settings(seed=SEED, workflows=300, at_once=3, until="charged twice")
 
     report = run_trials(settings, kind=BillingTrials)
