@@ -116,7 +116,7 @@ def _check(state: State) -> Iterator[str]:
         yield f"{counted} tasks with notify are counted as running, {found} found"
 
 
-NOTIFICATION_ROOM = Part(
+NOTIFICATION_SPACE = Part(
     records=Notifying,
     sections=(Section("newest_notification", _dump, _load),),
     loaded=_count_running,
