@@ -9,9 +9,9 @@ import { inTurn } from "./shared_renewal.js";
 const KEY = "token";
 const RENEWAL_KEY = "renewal"; // Only after a login with an issuer.
 const RENEWAL_SHARE = 0.75; // A token is renewed after this part of its life.
-const AGAIN_MS = 5_000; // After a renewal has failed.
-const PATIENCE_MS = 10_000;
-const LAST_MS = 2_000; // A token may expire on its way.
+const RETRY_MS = 5_000; // After a renewal has failed.
+const TIMEOUT_MS = 10_000;
+const EXPIRY_MARGIN_MS = 2_000; // A token may expire on its way.
 
 export function stored(key) {
 	try {
@@ -42,15 +42,15 @@ export async function authorization() {
 		renewing ??= renew(due).finally(() => {
 			renewing = null;
 		});
-		if (Date.now() >= due.expiresAt - LAST_MS) await renewing;
+		if (Date.now() >= due.expiresAt - EXPIRY_MARGIN_MS) await renewing;
 	}
 	return token() ? { Authorization: `Bearer ${token()}` } : {};
 }
 
 async function renew(due) {
-	const own = { number: 0, ...due, token: token(), secret: due.secret ?? due.refresh_token };
-	const next = await inTurn(own.secret, (shared) => {
-		const newest = shared?.number >= own.number ? shared : own;
+	const current = { number: 0, ...due, token: token(), secret: due.secret ?? due.refresh_token };
+	const next = await inTurn(current.secret, (shared) => {
+		const newest = shared?.number >= current.number ? shared : current;
 		return isDue(newest) ? renewed(newest) : newest;
 	});
 	if (isFromIssuer()) store(next);
@@ -59,14 +59,14 @@ async function renew(due) {
 async function renewed(login) {
 	try {
 		const body = { refresh_token: login.refresh_token };
-		const answer = await askToLogIn(`login/${login.issuer}/renew`, body);
+		const response = await askToLogIn(`login/${login.issuer}/renew`, body);
 		// OpenID Connect Core 1.0, §12.2.
-		if (subjectOf(answer.token) === subjectOf(login.token)) return continued(login, answer);
+		if (subjectOf(response.token) === subjectOf(login.token)) return continued(login, response);
 		const failure = "the provider has sent the token of another person";
 		return { ...login, refresh_token: null, failure };
 	} catch (error) {
 		const isFinal = [401, 403, 404].includes(error.status);
-		const later = isFinal ? { refresh_token: null } : { renewAt: Date.now() + AGAIN_MS };
+		const later = isFinal ? { refresh_token: null } : { renewAt: Date.now() + RETRY_MS };
 		return { ...login, ...later, failure: error.message };
 	}
 }
@@ -80,7 +80,7 @@ export async function askToLogIn(path, body) {
 		method: body ? "POST" : "GET",
 		headers: { Accept: "application/json", ...(body && { "Content-Type": "application/json" }) },
 		body: JSON.stringify(body),
-		signal: AbortSignal.timeout(PATIENCE_MS),
+		signal: AbortSignal.timeout(TIMEOUT_MS),
 	});
 	const other = { detail: `a reverse proxy answered with HTTP ${response.status}` };
 	const content = await (response.ok ? response.json() : response.json().catch(() => other));
@@ -93,18 +93,18 @@ export async function askToLogIn(path, body) {
 }
 
 /** Use the token of a login from now on. */
-export const keep = (issuer, answer) => store(continued({ issuer, number: 0 }, answer));
+export const keep = (issuer, response) => store(continued({ issuer, number: 0 }, response));
 
-function continued(login, answer) {
-	const [now, life] = [Date.now(), answer.expires_in * 1000];
-	const refresh_token = answer.refresh_token ?? login.refresh_token;
+function continued(login, response) {
+	const [now, life] = [Date.now(), response.expires_in * 1000];
+	const refresh_token = response.refresh_token ?? login.refresh_token;
 	const failure = refresh_token ? null : "the provider has sent no refresh token";
 	const times = { renewAt: now + life * RENEWAL_SHARE, expiresAt: now + life };
 	return {
 		...login,
 		...times,
 		number: login.number + 1,
-		token: answer.token,
+		token: response.token,
 		refresh_token,
 		failure,
 	};
@@ -116,9 +116,9 @@ function store({ token: signed, ...due }) {
 }
 
 /** Use another token, or none, from now on. */
-export function use(given) {
+export function use(newToken) {
 	sessionStorage.removeItem(RENEWAL_KEY);
-	if (given) sessionStorage.setItem(KEY, given);
+	if (newToken) sessionStorage.setItem(KEY, newToken);
 	else sessionStorage.removeItem(KEY);
 	location.reload();
 }

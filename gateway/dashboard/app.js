@@ -27,7 +27,7 @@ import { tenant, tenants, type, types } from "./pages/runs.js";
 import { schedule } from "./pages/schedule.js";
 import { schedules } from "./pages/schedules.js";
 import { store } from "./pages/store.js";
-import { task } from "./pages/task.js";
+import { taskPage } from "./pages/task.js";
 import { tasks } from "./pages/tasks.js";
 import { topics } from "./pages/topics.js";
 import { workers } from "./pages/workers.js";
@@ -40,7 +40,7 @@ const LEARN_MS = 30_000;
 const STALE_SECONDS = 5; // This is longer than an election takes.
 const main = document.getElementById("main");
 const prefersDark = matchMedia("(prefers-color-scheme: dark)");
-let shown = { live: null, page: null, path: null };
+let openView = { live: null, page: null, path: null };
 
 const pageOf = ([first, second]) =>
 	({
@@ -51,7 +51,7 @@ const pageOf = ([first, second]) =>
 		types: second ? type : types,
 		tenants: second ? tenant : tenants,
 		topics,
-		tasks: second ? task : tasks,
+		tasks: second ? taskPage : tasks,
 		schedules: second ? schedule : schedules,
 		workers,
 		cluster,
@@ -67,13 +67,13 @@ function open() {
 	const route = current();
 	if (route.query.left) return arrive(route);
 	const page = pageOf(route.path);
-	shown.live?.stop();
-	clearInterval(shown.clock);
-	const wasOpen = shown.path !== null;
-	const isSame = shown.page === page && String(shown.path) === String(route.path);
-	const view = { page, path: route.path, data: isSame ? shown.data : null };
+	openView.live?.stop();
+	clearInterval(openView.clock);
+	const wasOpen = openView.path !== null;
+	const isSame = openView.page === page && String(openView.path) === String(route.path);
+	const view = { page, path: route.path, data: isSame ? openView.data : null };
 	view.title = page ? page.title(route) : "Not found";
-	shown = view;
+	openView = view;
 	if (page) load(view, route); // Request the data first, and draw the rest in the meantime.
 	header();
 	if (!page) return missing();
@@ -88,10 +88,11 @@ function open() {
 /** Load the page's data now, and again whenever it may have changed. */
 function load(view, route) {
 	const { page } = view;
-	const draw = () => shown === view && view.data && paint(main, page.view(view.data, route, draw));
+	const draw = () =>
+		openView === view && view.data && paint(main, page.view(view.data, route, draw));
 	/** A slow page calls this with what it has so far. It returns false once the user has left. */
 	const show = (data) => {
-		if (shown !== view) return false;
+		if (openView !== view) return false;
 		if (data) {
 			Object.assign(view, { data, isLoaded: true });
 			main.ariaBusy = "false";
@@ -119,7 +120,7 @@ function load(view, route) {
 				if (problem.code === undefined) throw problem;
 				const issuers = problem.status === 401 && (await readIssuers());
 				view.problem = view.isLoaded && problem.code === "unreachable" && problem;
-				if (shown === view && !view.problem) failed(problem, issuers);
+				if (openView === view && !view.problem) failed(problem, issuers);
 				header();
 				return !["unreachable", "starting", "stopping"].includes(problem.code);
 			}
@@ -182,26 +183,28 @@ function arrive({ path, query }) {
 function header() {
 	const plain = (sign, label, run, more) =>
 		button(icon(sign), run, { class: "plain", "aria-label": label, title: label, ...more });
-	const turnMenu = () => {
-		shown.hasMenu = !shown.hasMenu;
+	const toggleMenu = () => {
+		openView.hasMenu = !openView.hasMenu;
 		header();
 	};
 	const name = access.cluster_name;
 	// The name comes first, because a narrow tab shows only the beginning.
-	document.title = [name, shown.title, "Quorate"].filter(Boolean).join(" · ");
+	document.title = [name, openView.title, "Quorate"].filter(Boolean).join(" · ");
 	paint(
 		document.getElementById("top"),
 		h("a.brand", { href: to([]) }, icon("logo"), h("span", "Quorate", name && h("b", name))),
-		plain("menu", "Menu", turnMenu, {
+		plain("menu", "Menu", toggleMenu, {
 			id: "menu",
-			"aria-expanded": String(Boolean(shown.hasMenu)),
+			"aria-expanded": String(Boolean(openView.hasMenu)),
 		}),
 		searchField(),
 		menu(current().path[0] ?? ""),
 		h(
 			"div.foot",
 			h("span.connection", { title: `${ownName()} serves this page` }, h("span.dot"), ownName()),
-			dark() ? plain("sun", "Light theme", turn) : plain("moon", "Dark theme", turn),
+			isDark()
+				? plain("sun", "Light theme", toggleTheme)
+				: plain("moon", "Dark theme", toggleTheme),
 			plain("question", "Keyboard help", help),
 			access.name && person(access),
 			token() && button("Log out", () => use(null), { title: access.name }),
@@ -211,8 +214,8 @@ function header() {
 		document.getElementById("banners"),
 		nodes.isLost ? lost() : staleness.seconds > STALE_SECONDS && h("p.banner.warn", stale()),
 		!nodes.isLost &&
-			shown.problem &&
-			h("p.banner.warn", `This page is out of date: ${shown.problem.message}. It asks again.`),
+			openView.problem &&
+			h("p.banner.warn", `This page is out of date: ${openView.problem.message}. It asks again.`),
 		nodes.isHeld && held(),
 		hiddenContent() && h("p.banner.busy", hiddenContent()),
 		access.warning && h("p.banner.warn", `Warning: ${access.warning}.`),
@@ -245,11 +248,11 @@ const lost = () =>
 		`${ownName()} has not answered since ${local(nodes.lostAt)}, and no other node answers. This page shows the data of that time.`,
 	);
 
-const dark = () =>
+const isDark = () =>
 	(document.documentElement.dataset.theme ?? (prefersDark.matches ? "dark" : "light")) === "dark";
 
-function turn() {
-	const theme = dark() ? "light" : "dark";
+function toggleTheme() {
+	const theme = isDark() ? "light" : "dark";
 	document.documentElement.dataset.theme = theme;
 	try {
 		localStorage.setItem("theme", theme);
@@ -260,7 +263,7 @@ function turn() {
 }
 
 document.getElementById("skip").onclick = () => main.focus();
-document.addEventListener("changed", () => shown.live?.refresh());
+document.addEventListener("changed", () => openView.live?.refresh());
 prefersDark.onchange = header;
 listen();
 if (isReturning()) finish().catch(tellFailure).then(start);
@@ -271,8 +274,8 @@ function start() {
 	open();
 	// Learn what the user may do, and draw the page again with the right buttons.
 	get("access").then(
-		(answer) => {
-			Object.assign(access, answer);
+		(response) => {
+			Object.assign(access, response);
 			header();
 			document.dispatchEvent(new Event("changed"));
 		},

@@ -3,7 +3,7 @@
 import { h, paint } from "./dom.js";
 import { button } from "./parts.js";
 
-const SHOWN_MS = 8_000;
+const NOTICE_MS = 8_000;
 const WAITING_MS = 700;
 const notices = [];
 
@@ -13,7 +13,7 @@ export function tell(text, { isError = false, undo, stays = false } = {}) {
 	notices.push(notice);
 	if (notices.length > 4) notices.shift();
 	show();
-	if (!isError && !stays) setTimeout(() => close(notice), SHOWN_MS);
+	if (!isError && !stays) setTimeout(() => close(notice), NOTICE_MS);
 	return notice;
 }
 
@@ -25,14 +25,14 @@ export function retell(notice, text) {
 
 /** Resolve to the result of `run(say)`. If that takes long, show `text`, or what it has said last. */
 export async function waiting(text, run) {
-	let [notice, said] = [null, text];
+	let [notice, message] = [null, text];
 	const timer = setInterval(() => {
-		notice ??= tell(said, { stays: true });
-		retell(notice, said);
+		notice ??= tell(message, { stays: true });
+		retell(notice, message);
 	}, WAITING_MS);
 	try {
-		return await run((news) => {
-			said = news;
+		return await run((newText) => {
+			message = newText;
 		});
 	} finally {
 		clearInterval(timer);

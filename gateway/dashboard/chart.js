@@ -27,9 +27,9 @@ export function chart({ title, lines, marks, period, written, round = roundNumbe
 	const drawn = lines.filter(highestOf);
 	const levels = multiples(round(highest / 5), highest);
 	const most = levels.at(-1);
-	const shown = marks.filter(({ time }) => time >= start - step);
-	const labelled = shown.findLast(({ label }) => label);
-	const told = lines.map((line) => `${line.name}: ${written(highestOf(line))} at most`);
+	const visibleMarks = marks.filter(({ time }) => time >= start - step);
+	const labelled = visibleMarks.findLast(({ label }) => label);
+	const summaries = lines.map((line) => `${line.name}: ${written(highestOf(line))} at most`);
 	const tip = (at) =>
 		h(
 			"div",
@@ -45,7 +45,7 @@ export function chart({ title, lines, marks, period, written, round = roundNumbe
 				lines.map((line) =>
 					h("p", key(line), h("b", line.values[at] === null ? "–" : written(line.values[at]))),
 				),
-				shown
+				visibleMarks
 					.filter(({ time }) => Math.abs(time - start - at * step) < step)
 					.slice(-3)
 					.map(({ text, time }) => h("p.quiet", `${text} at ${local(new Date(time))}`)),
@@ -57,7 +57,7 @@ export function chart({ title, lines, marks, period, written, round = roundNumbe
 			"figcaption",
 			h("h2", title),
 			lines.length > 1 && lines.map(key),
-			[...new Set(shown.map(({ kind }) => kind))].map((kind) =>
+			[...new Set(visibleMarks.map(({ kind }) => kind))].map((kind) =>
 				h("span", { class: `key ${kind}` }, MARKS[kind]),
 			),
 		),
@@ -71,7 +71,7 @@ export function chart({ title, lines, marks, period, written, round = roundNumbe
 			),
 			h(
 				"svg",
-				{ ...BOX, "aria-label": told.join(", ") },
+				{ ...BOX, "aria-label": summaries.join(", ") },
 				drawn.toReversed().map((line) => curve(line, most)),
 			),
 			h(
@@ -82,7 +82,7 @@ export function chart({ title, lines, marks, period, written, round = roundNumbe
 			),
 			h(
 				"div",
-				shown.map((mark) =>
+				visibleMarks.map((mark) =>
 					h(
 						"span",
 						{
@@ -140,7 +140,7 @@ function curve({ values, colour, isDashed, isPlain = isDashed }, most) {
 		if (value === null) continue;
 		if ((values[at - 1] ?? null) === null) pieces.push([]);
 		const point = [at / (values.length - 1), 1 - value / most];
-		pieces.at(-1).push(point.map((each) => (100 * each).toFixed(2)));
+		pieces.at(-1).push(point.map((fraction) => (100 * fraction).toFixed(2)));
 	}
 	const path = (ending, chosen = pieces) =>
 		chosen.map((points) => `M${points.join("L")}${ending(points[0][0])}`).join("");

@@ -17,7 +17,7 @@ export async function begin(name) {
 	const [code_verifier, state] = [randomText(), randomText()];
 	const sent = { redirect_uri: location.origin + location.pathname, nonce: randomText() };
 	const digest = await crypto.subtle.digest("SHA-256", new TextEncoder().encode(code_verifier));
-	const begun = {
+	const login = {
 		name,
 		url,
 		sends_iss,
@@ -25,32 +25,32 @@ export async function begin(name) {
 		page: location.hash,
 		body: { ...sent, code_verifier },
 	};
-	sessionStorage.setItem(KEY, JSON.stringify(begun));
+	sessionStorage.setItem(KEY, JSON.stringify(login));
 	const query = { ...sent, state, code_challenge: base64(digest), code_challenge_method: "S256" };
 	location.assign(`${authorization_url}&${new URLSearchParams(query)}`);
 }
 
 /** Exchange the code for a token, and restore the address of the page that the user was on. */
 export async function finish() {
-	const answer = Object.fromEntries(new URLSearchParams(location.search));
-	const begun = JSON.parse(stored(KEY));
-	history.replaceState(null, "", location.pathname + (begun?.page ?? ""));
-	if (!begun || answer.state !== begun.state)
+	const response = Object.fromEntries(new URLSearchParams(location.search));
+	const login = JSON.parse(stored(KEY));
+	history.replaceState(null, "", location.pathname + (login?.page ?? ""));
+	if (!login || response.state !== login.state)
 		throw new Error("the answer has a wrong state, so it belongs to another login");
 	sessionStorage.removeItem(KEY);
-	if ((answer.iss ?? begun.url) !== begun.url)
-		throw new Error(`the answer is from another issuer: ${answer.iss}, not ${begun.url}`);
-	if (answer.error)
-		throw new Error(`the provider says: ${answer.error_description ?? answer.error}`);
-	if (begun.sends_iss && !answer.iss)
+	if ((response.iss ?? login.url) !== login.url)
+		throw new Error(`the answer is from another issuer: ${response.iss}, not ${login.url}`);
+	if (response.error)
+		throw new Error(`the provider says: ${response.error_description ?? response.error}`);
+	if (login.sends_iss && !response.iss)
 		throw new Error("the answer has no iss, although the provider promises one");
-	const loggedIn = await askToLogIn(`login/${begun.name}`, { ...begun.body, code: answer.code });
-	await checkPassage(loggedIn.token);
-	keep(begun.name, loggedIn);
+	const loggedIn = await askToLogIn(`login/${login.name}`, { ...login.body, code: response.code });
+	await checkHeaderSize(loggedIn.token);
+	keep(login.name, loggedIn);
 }
 
 /** A reverse proxy may refuse a long header. With HTTP/2, nginx then closes the connection. */
-async function checkPassage(token) {
+async function checkHeaderSize(token) {
 	if (token.length <= USUAL_HEADER_BYTES) return;
 	const headers = { Authorization: `Bearer ${token}` };
 	const response = await fetch("access", { headers }).catch(() => null);

@@ -34,17 +34,17 @@ const AT_ONCE = 4; // A browser has six connections.
 /** The data of a task, exactly as the node writes it. */
 export const dataText = async ({ id }) => (await readWhole(`tasks/${part(id)}/data`)).text();
 
-const optionsOf = (one) => ({
-	...given(Object.fromEntries(COPIED.map((name) => [name, one[name]]))),
-	...(one.schedule && { meta: { ...one.meta, quorate_scheduled_for: one.run_at } }),
+const optionsOf = (task) => ({
+	...given(Object.fromEntries(COPIED.map((name) => [name, task[name]]))),
+	...(task.schedule && { meta: { ...task.meta, quorate_scheduled_for: task.run_at } }),
 });
 
-/** Submit a task with the options of `one`. `data` is JSON. */
-export const submitLike = (one, id, data) =>
+/** Submit a task with the options of `task`. `data` is JSON. */
+export const submitLike = (task, id, data) =>
 	change(
 		"POST",
 		"tasks",
-		`{"data": ${data}, ${JSON.stringify({ id, ...optionsOf(one) }).slice(1)}`,
+		`{"data": ${data}, ${JSON.stringify({ id, ...optionsOf(task) }).slice(1)}`,
 	);
 
 /** The id of the task's copies, without the round. */
@@ -54,12 +54,12 @@ function stemOf({ id }) {
 	return `${digits.slice(0, 8)}-${digits.slice(8, 12)}${MARK}${digits.slice(12)}`;
 }
 
-const isSkipped = (one) =>
-	one.parent ||
-	one.data?.celery?.envelope ||
-	one.data_bytes ||
-	one.body_unavailable ||
-	one.content_hidden;
+const isSkipped = (task) =>
+	task.parent ||
+	task.data?.celery?.envelope ||
+	task.data_bytes ||
+	task.body_unavailable ||
+	task.content_hidden;
 
 /** Show how many tasks match the parameters in `filter`. If the user confirms, copy them. */
 export async function copyAll(filter) {
@@ -70,14 +70,14 @@ export async function copyAll(filter) {
 			: "";
 		if (!originals.length) return tell(`No task can be copied.${left}`);
 		const verb = `Copy ${counted(originals.length, "task")}`;
-		const answers = await agreed({
+		const values = await agreed({
 			question: `${verb}?`,
 			detail: `Each runs again as a new task, with all its steps and side effects. No task is copied twice in one round, so you can repeat this if it is interrupted.${left}`,
 			fields: [["round", "Round", "1", true, "1", mistakeInRound]],
 			verb,
 			isDangerous: true,
 		});
-		if (answers) await copyEach(originals, answers.round.padStart(4, "0"));
+		if (values) await copyEach(originals, values.round.padStart(4, "0"));
 	} catch (problem) {
 		tell(`Copying has stopped: ${problem.message}. You can repeat it.`, { isError: true });
 	}
@@ -91,9 +91,9 @@ async function originalsOf(filter) {
 	let [skipped, cursor] = [0, null];
 	do {
 		const page = await get("tasks", { ...filter, cursor, limit: LIMIT_MAX });
-		for (const one of page.tasks)
-			if (isSkipped(one)) skipped++;
-			else byStem.set(stemOf(one), { id: one.id, ...optionsOf(one) });
+		for (const task of page.tasks)
+			if (isSkipped(task)) skipped++;
+			else byStem.set(stemOf(task), { id: task.id, ...optionsOf(task) });
 		cursor = page.next;
 	} while (cursor);
 	return { originals: [...byStem.values()].reverse(), skipped };
@@ -104,7 +104,7 @@ async function copyEach(originals, round) {
 	await waiting("Copying…", async (say) => {
 		for (let at = 0; at < originals.length; at += AT_ONCE) {
 			say(`Copying: ${number(at)} of ${number(originals.length)}. Keep this tab open.`);
-			const some = originals.slice(at, at + AT_ONCE).map((one) => copy(one, round));
+			const some = originals.slice(at, at + AT_ONCE).map((task) => copy(task, round));
 			copied += (await Promise.all(some)).filter(Boolean).length;
 		}
 	});
@@ -115,9 +115,9 @@ async function copyEach(originals, round) {
 }
 
 /** Resolves to whether the copy is new. */
-async function copy(one, round) {
+async function copy(task, round) {
 	try {
-		return !(await submitLike(one, stemOf(one) + round, await dataText(one))).duplicate;
+		return !(await submitLike(task, stemOf(task) + round, await dataText(task))).duplicate;
 	} catch (problem) {
 		if (problem.code !== "id_conflict") throw problem;
 		return false; // Another client has made it, in another format.

@@ -25,7 +25,7 @@ export function inWords(expression) {
 	return clock.startsWith("at") ? `every day ${clock}` : clock;
 }
 
-const two = (digits) => digits.padStart(2, "0");
+const twoDigits = (digits) => digits.padStart(2, "0");
 const listed = (words) => words.join(", ").replace(/, ([^,]*)$/, " and $1");
 
 /** A step that does not divide `whole` gives uneven intervals, so it has no such words. */
@@ -39,13 +39,15 @@ function clockOf(second, minute, hour) {
 	const [, from, until] = /^(\d+)-(\d+)$/.exec(hour) ?? [];
 	const often = every(minute, "minute", 60);
 	if (often)
-		return from ? `${often} from ${two(from)}:00 to ${two(until)}:59` : hour === "*" && often;
+		return from
+			? `${often} from ${twoDigits(from)}:00 to ${twoDigits(until)}:59`
+			: hour === "*" && often;
 	if (!/^\d+$/.test(minute)) return null;
-	const at = (each) => `${two(each)}:${two(minute)}`;
+	const at = (hourText) => `${twoDigits(hourText)}:${twoDigits(minute)}`;
 	if (NUMBERS.test(hour)) return `at ${listed(hour.split(",").map(at))}`;
 	if (from) return `every hour from ${at(from)} to ${at(until)}`;
 	const hourly = every(hour, "hour", 24);
-	return hourly && `${hourly} at :${two(minute)}`;
+	return hourly && `${hourly} at :${twoDigits(minute)}`;
 }
 
 function datesOf(day, month, weekday) {
@@ -59,8 +61,8 @@ function datesOf(day, month, weekday) {
 }
 
 function named(field, names) {
-	const nameOf = (each) =>
-		names[Number(each)] ?? names.find((name) => name.slice(0, 3).toLowerCase() === each);
+	const nameOf = (value) =>
+		names[Number(value)] ?? names.find((name) => name.slice(0, 3).toLowerCase() === value);
 	const ranges = field
 		.replace("0-7", "0-6")
 		.split(",")

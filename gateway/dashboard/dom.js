@@ -3,7 +3,7 @@
 
 const SVG = "http://www.w3.org/2000/svg";
 // These characters change the text direction. In a user's text, they would affect nearby words too.
-const TURNS = /[\u202a-\u202e\u2066-\u2069]/g;
+const BIDI_CONTROLS = /[\u202a-\u202e\u2066-\u2069]/g;
 
 /**
  * An element's description. `name` is the tag, followed by any classes: `p.hint`. The attributes
@@ -15,13 +15,16 @@ export function h(name, ...content) {
 	return {
 		tag,
 		attributes: classes.length ? { class: classes.join(" "), ...attributes } : attributes,
-		children: described(content),
+		children: normalize(content),
 	};
 }
 
 /** A value as indented JSON, in which no string can turn the text that follows it around. */
 export const json = (value) =>
-	JSON.stringify(value, null, 2)?.replace(TURNS, (turn) => `\\u${turn.charCodeAt(0).toString(16)}`);
+	JSON.stringify(value, null, 2)?.replace(
+		BIDI_CONTROLS,
+		(turn) => `\\u${turn.charCodeAt(0).toString(16)}`,
+	);
 
 const isAttributes = (value) => value?.constructor === Object && !value.tag;
 
@@ -30,12 +33,12 @@ export function paint(parent, ...children) {
 	const keyed = new Map();
 	for (const node of parent.childNodes) if (node.key !== undefined) keyed.set(node.key, node);
 	let next = parent.firstChild;
-	for (const child of described(children)) {
-		const node = matching(child, next, keyed) ?? made(child, parent);
+	for (const child of normalize(children)) {
+		const node = matching(child, next, keyed) ?? createNode(child, parent);
 		if (node === next) next = next.nextSibling;
 		else parent.insertBefore(node, next);
 		if (typeof child === "string") {
-			const text = parent.localName === "pre" ? child : child.replace(TURNS, "\ufffd");
+			const text = parent.localName === "pre" ? child : child.replace(BIDI_CONTROLS, "\ufffd");
 			if (node.data !== text) node.data = text;
 		} else {
 			change(node, child.attributes);
@@ -49,7 +52,7 @@ export function paint(parent, ...children) {
 	}
 }
 
-function described(children) {
+function normalize(children) {
 	return children
 		.flat(Infinity)
 		.filter((child) => child !== null && child !== undefined && child !== false && child !== "")
@@ -63,7 +66,7 @@ function matching(child, next, keyed) {
 	return found?.localName === child.tag && found.key === key ? found : null;
 }
 
-function made(child, parent) {
+function createNode(child, parent) {
 	if (typeof child === "string") return document.createTextNode(child);
 	const space = child.tag === "svg" ? SVG : parent.namespaceURI;
 	const node = document.createElementNS(space, child.tag);
@@ -72,13 +75,13 @@ function made(child, parent) {
 	return node;
 }
 
-function change(node, wanted) {
+function change(node, attributes) {
 	const given = node.given ?? {};
-	for (const name of Object.keys(given)) if (!(name in wanted)) set(node, name, null);
-	for (const [name, value] of Object.entries(wanted)) {
+	for (const name of Object.keys(given)) if (!(name in attributes)) set(node, name, null);
+	for (const [name, value] of Object.entries(attributes)) {
 		if (given[name] !== value) set(node, name, value);
 	}
-	node.given = wanted;
+	node.given = attributes;
 }
 
 function set(node, name, value) {

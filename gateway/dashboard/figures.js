@@ -41,7 +41,7 @@ export function flowTiles(queues, flow, { filter = {}, slots }) {
 	);
 	const [slowest] = queues
 		.filter((queue) => queue.oldest_seconds && (filter.queue || !queue.paused))
-		.sort((one, other) => other.oldest_seconds - one.oldest_seconds);
+		.sort((a, b) => b.oldest_seconds - a.oldest_seconds);
 	const ended = (name, state, colour) => ({
 		name,
 		value: [compact(flow?.totals[state] ?? depth(state)), flow?.previous && trend(flow, state)],
@@ -108,7 +108,7 @@ function ratesOf(flow) {
 	const { submitted, completed, failed_attempts: failed } = flow.steps;
 	const all = [submitted, completed, failed].flatMap((counts) => perSecond(counts, flow));
 	const most = Math.max(...all) || Infinity;
-	const [unit, seconds] = UNITS.find(([, each]) => most * each >= 1) ?? UNITS.at(-1);
+	const [unit, seconds] = UNITS.find(([, length]) => most * length >= 1) ?? UNITS.at(-1);
 	return { unit, rates: (counts) => perSecond(counts, flow).map((rate) => rate && rate * seconds) };
 }
 
@@ -144,11 +144,11 @@ const COLOURS = ["accent", "good", "warn", "busy", "quiet"];
 /** The busiest queues side by side. */
 export function queueCharts(flow) {
 	const { unit, rates } = ratesOf(flow);
-	const shown = flow.queues
+	const busiest = flow.queues
 		.slice(0, COLOURS.length)
-		.sort((one, other) => one.queue.localeCompare(other.queue));
+		.sort((a, b) => a.queue.localeCompare(b.queue));
 	const of = (title, valuesOf, round) => {
-		const lines = shown.map(({ queue, steps }, at) => ({
+		const lines = busiest.map(({ queue, steps }, at) => ({
 			name: brief(queue, 24),
 			colour: COLOURS[at],
 			isPlain: true,
@@ -157,7 +157,7 @@ export function queueCharts(flow) {
 		return chart({ title, lines, period: flow, marks: [], written: compact, round });
 	};
 	return (
-		shown.length > 0 &&
+		busiest.length > 0 &&
 		h(
 			"div.pair",
 			of("Waiting tasks", (steps) => steps.waiting, roundCount),

@@ -76,14 +76,16 @@ export function compareClock(sent) {
 }
 
 /** The seconds since a time, by the clock of the node. */
-export const since = (written) => (Date.now() - clock.errorMs - Date.parse(written)) / 1000;
+export const since = (timestamp) => (Date.now() - clock.errorMs - Date.parse(timestamp)) / 1000;
 
 /** The time this many seconds ago, by the clock of the node. */
 export const ago = (seconds) => new Date(Date.now() - clock.errorMs - seconds * 1000).toISOString();
 
 /** Format a time as `09:20:01`, adding the date unless it is today. Defaults to local time. */
 export function local(date, timeZone) {
-	const [[day, clock], [today]] = [date, new Date()].map((each) => dayAndClock(each, timeZone));
+	const [[day, clock], [today]] = [date, new Date()].map((instant) =>
+		dayAndClock(instant, timeZone),
+	);
 	return day === today ? clock : `${day.replace(today.slice(-5), "")} ${clock}`;
 }
 
@@ -96,29 +98,29 @@ const dayAndClock = (date, timeZone) =>
 		: [date.toDateString().replace(/^\w+ (\w+) 0?(\d+)/, "$2 $1"), date.toTimeString().slice(0, 8)];
 
 /** A `<time>` element that shows `text`. Its tooltip shows `other` and the time in UTC. */
-function stamp(written, text, other) {
-	const title = `${other}, ${written.replace("T", " ").replace("Z", " UTC")}`;
-	return h("time", { datetime: written, title }, text);
+function stamp(timestamp, text, other) {
+	const title = `${other}, ${timestamp.replace("T", " ").replace("Z", " UTC")}`;
+	return h("time", { datetime: timestamp, title }, text);
 }
 
 /** Show a timestamp in local time, or a dash if it is null. */
-export const time = (written) =>
-	written ? stamp(written, local(new Date(written)), relative(since(written))) : "–";
+export const time = (timestamp) =>
+	timestamp ? stamp(timestamp, local(new Date(timestamp)), relative(since(timestamp))) : "–";
 
 /** Show how long ago a timestamp was, or a dash if it is null. */
-export const age = (written) =>
-	written ? stamp(written, relative(since(written)), local(new Date(written))) : "–";
+export const age = (timestamp) =>
+	timestamp ? stamp(timestamp, relative(since(timestamp)), local(new Date(timestamp))) : "–";
 
 /** A due time of a schedule, in local time. The tooltip has the time in the schedule's zone. */
-export function moment(written, { timezone }) {
-	const date = new Date(written);
+export function moment(timestamp, { timezone }) {
+	const date = new Date(timestamp);
 	let there = "";
 	try {
 		there = `, at ${local(date, timezone)} in ${timezone}`;
 	} catch {
 		/* Nodes know some time zones that browsers do not. */
 	}
-	return stamp(written, local(date).replace(/:00$/, ""), relative(since(written)) + there);
+	return stamp(timestamp, local(date).replace(/:00$/, ""), relative(since(timestamp)) + there);
 }
 
 /** Any JSON value on one line, cut after `most` characters. */

@@ -11,7 +11,9 @@ export const SOME = Symbol("some queue");
 const OF_OPERATE = ["read", "store", "topics"];
 
 const gives = ({ roles }, role) =>
-	roles.some((each) => [role, "admin", OF_OPERATE.includes(role) && "operate"].includes(each));
+	roles.some((granted) =>
+		[role, "admin", OF_OPERATE.includes(role) && "operate"].includes(granted),
+	);
 
 const matches = (pattern, queue) =>
 	new RegExp(`^${pattern.replaceAll(".", "\\.").replaceAll("*", ".*")}$`).test(queue);

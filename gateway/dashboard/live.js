@@ -9,12 +9,12 @@ import { eventsFrom } from "./stream.js";
 const EVERY_MS = 2_000;
 const SOON_MS = 150; // One action often causes several events.
 // The pause between requests is the duration of the last request multiplied by this factor.
-const SHARE = 50;
+const PAUSE_FACTOR = 50;
 // The upper limit for the pause after a slow request. A page can override it.
 const WAIT_MS_MAX = 5_000;
 // Close the event stream if it delivers more events per second than this.
 const EVENTS_MAX = 200;
-const AGAIN_MS = 30_000;
+const REOPEN_MS = 30_000;
 
 /** Calls `load` repeatedly until `stop`; `events` is the query for `/events`, or null. */
 export class Live {
@@ -80,7 +80,7 @@ export class Live {
 
 	/** The pause after an answer: at least `least`, and longer if the answer was slow. */
 	pauseOf(least) {
-		return Math.max(least, Math.min(SHARE * this.took, this.pauseMax));
+		return Math.max(least, Math.min(PAUSE_FACTOR * this.took, this.pauseMax));
 	}
 
 	/** Load again soon after a change. Several changes in a short time cause only one request. */
@@ -103,13 +103,13 @@ export class Live {
 		const source = eventsFrom(`events?${new URLSearchParams(this.events)}`);
 		this.source = source;
 		const second = { began: 0, count: 0 };
-		const hear = () => {
+		const onEvent = () => {
 			const now = performance.now();
 			if (now - second.began > 1000) Object.assign(second, { began: now, count: 0 });
 			if (++second.count > EVENTS_MAX) this.rest();
 			this.changed();
 		};
-		for (const kind of KINDS) source.addEventListener(kind, hear);
+		for (const kind of KINDS) source.addEventListener(kind, onEvent);
 		source.onerror = () => {
 			if (this.source !== source) return;
 			// CLOSED means that the node refused the stream: it has too many clients.
@@ -121,7 +121,7 @@ export class Live {
 	rest() {
 		this.source?.close();
 		this.source = null;
-		setTimeout(() => this.listen(), AGAIN_MS);
+		setTimeout(() => this.listen(), REOPEN_MS);
 	}
 }
 

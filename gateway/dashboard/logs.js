@@ -14,16 +14,16 @@ const IN_FLIGHT = 10;
 const IN_FLIGHT_SECONDS = 0.3;
 
 /** Find where each node's log ends, and choose a scale. `before` is the previous result. */
-export function measured(listed, before) {
+export function measured(nodes, before) {
 	const at = performance.now();
 	const ends = new Map();
-	for (const { id, cluster: view } of listed) {
-		const own = view?.members.find((member) => member.id === id);
+	for (const { id, cluster: view } of nodes) {
+		const ownMember = view?.members.find((member) => member.id === id);
 		ends.set(
 			id,
 			view
-				? { applied: view.applied_index, stored: own?.match_index ?? view.applied_index }
-				: { ...(before?.ends.get(id) ?? heardOf(id, listed)), isSilent: true },
+				? { applied: view.applied_index, stored: ownMember?.match_index ?? view.applied_index }
+				: { ...(before?.ends.get(id) ?? heardOf(id, nodes)), isSilent: true },
 		);
 	}
 	const known = [...ends.values()].filter(({ applied }) => applied !== undefined);
@@ -37,8 +37,8 @@ export function measured(listed, before) {
 }
 
 /** Return where an unresponsive node's log ends, according to the leader. */
-function heardOf(id, listed) {
-	const leader = listed.find(({ cluster: view }) => view?.role === "leader")?.cluster;
+function heardOf(id, nodes) {
+	const leader = nodes.find(({ cluster: view }) => view?.role === "leader")?.cluster;
 	const index = leader?.members.find((member) => member.id === id)?.match_index;
 	return index ? { applied: index, stored: index } : {};
 }
@@ -109,9 +109,9 @@ const behind = (missing, rate) =>
 function agreement(ends, hashes) {
 	const compared = [...hashes]
 		.map(([index, seen]) => ({ index, ids: Object.keys(seen), states: Object.values(seen) }))
-		.map((each) => ({ ...each, isEqual: new Set(each.states).size === 1 }))
+		.map((comparison) => ({ ...comparison, isEqual: new Set(comparison.states).size === 1 }))
 		.filter(({ ids }) => ids.length > 1)
-		.sort((one, other) => other.ids.length - one.ids.length || other.index - one.index);
+		.sort((a, b) => b.ids.length - a.ids.length || b.index - a.index);
 	const best = compared.find(({ isEqual }) => !isEqual) ?? compared[0];
 	if (!best) return ends.size > 1 && "The states of the nodes have not been compared yet.";
 	const who = best.ids.length === ends.size ? `All ${ends.size} nodes` : best.ids.join(" and ");

@@ -28,7 +28,7 @@ export const keysIn = ({ keys }) => (keys === "keep" ? { keep_keys: true } : {})
 const ACTIONS = {
 	retry: {
 		verb: "Retry",
-		request: (id, answers) => ["POST", `tasks/${id}/retry`, keysIn(answers)],
+		request: (id, values) => ["POST", `tasks/${id}/retry`, keysIn(values)],
 		choice: KEYS,
 		isPaced: true,
 		past: "put back into the queue",
@@ -65,24 +65,24 @@ const ACTIONS = {
 };
 
 /** Show how many tasks match `filter`, and ask before `action`. A retry of workflows is a resume. */
-export async function changeAll(action, wanted) {
+export async function changeAll(action, userFilter) {
 	try {
-		const needsQueue = !wanted.queue && !may("operate");
-		const queue = needsQueue && (await chooseQueue(action, wanted));
+		const needsQueue = !userFilter.queue && !may("operate");
+		const queue = needsQueue && (await chooseQueue(action, userFilter));
 		if (needsQueue && !queue) return;
-		const filter = queue ? { ...wanted, queue } : wanted;
+		const filter = queue ? { ...userFilter, queue } : userFilter;
 		const failed = action === "retry" && (await previewOfResume(filter));
 		if (failed && hasWorkflows(failed, filter)) return await resumeAll(filter, failed, queue);
 		const { matching, reach } = await dryRun(action, filter);
 		if (!matching)
 			return tell(reach ? `This reaches ${reach.summary}.` : "No task matches any more.");
-		const answers = await confirmed(action, matching, reach, {
+		const values = await confirmed(action, matching, reach, {
 			queue,
-			filter: wanted,
+			filter: userFilter,
 			isPlain: failed,
 		});
-		if (!answers) return;
-		const body = { ...filter, ...keysIn(answers), ...paceIn(answers), id: newId() };
+		if (!values) return;
+		const body = { ...filter, ...keysIn(values), ...paceIn(values), id: newId() };
 		const { operation } = await change("POST", `tasks/${action}`, body);
 		follow(operation, ACTIONS[action].past);
 	} catch (problem) {
@@ -110,7 +110,7 @@ const hasWorkflows = ({ groups, other_groups }, { children, parent }) =>
 	children ||
 	parent ||
 	other_groups > 0 ||
-	groups.some((each) => each.group || each.again.length + each.stay.length > 0);
+	groups.some((entry) => entry.group || entry.again.length + entry.stay.length > 0);
 
 async function resumeAll(filter, first, queue) {
 	const preview = (options) => dryRun("resume", { ...resumed(filter), ...options });
@@ -145,14 +145,14 @@ async function chooseQueue(action, filter) {
 export async function changeEach(action, ids, { isPlain } = {}) {
 	const { matching, reach } = await preview(action, ids);
 	const count = reach ? matching : ids.length;
-	const answers = await confirmed(action, count, reach, { isPlain });
-	if (!answers) return false;
+	const values = await confirmed(action, count, reach, { isPlain });
+	if (!values) return false;
 	const { request, past } = ACTIONS[action];
-	const outcomes = await Promise.allSettled(ids.map((id) => change(...request(id, answers))));
+	const outcomes = await Promise.allSettled(ids.map((id) => change(...request(id, values))));
 	// A selected child may have gone with its selected parent.
 	const isGone = (problem) => reach && action === "delete" && problem.code === "task_unknown";
 	const problems = outcomes.flatMap(({ reason }) => (reason && !isGone(reason) ? reason : []));
-	const unknown = problems.find((each) => each.mayHaveHappened);
+	const unknown = problems.find((error) => error.mayHaveHappened);
 	if (unknown) {
 		tellFailure(unknown);
 		return true;

@@ -6,7 +6,7 @@ import { isHeld } from "./verdicts.js";
 
 const TRIES = 2;
 const PAUSE_MS = 500;
-const ANSWER_MS = 1_500;
+const TIMEOUT_MS = 1_500;
 
 export const nodes = {
 	own: null,
@@ -41,22 +41,22 @@ let search = null;
 
 /** Wait until this node answers again, or continue on another one. `tell` is called on changes. */
 export function findLiving(tell) {
-	search ??= look(tell).finally(() => {
+	search ??= probeNodes(tell).finally(() => {
 		search = null;
 	});
 	return search;
 }
 
-async function look(tell) {
+async function probeNodes(tell) {
 	for (let round = 1; ; round++) {
 		// While the node starts or stops, it answers with an error.
-		if (await answers("cluster", "same-origin")) break;
+		if (await isAlive("cluster", "same-origin")) break;
 		if (round >= TRIES) {
 			const living = await Promise.any(
 				nodes.others.map(async (node) => {
 					// The page cannot read a response from another origin, but can tell that one
 					// arrived.
-					if (await answers(`${node.url}/livez`, "no-cors")) return node;
+					if (await isAlive(`${node.url}/livez`, "no-cors")) return node;
 					throw new Error(node.id);
 				}),
 			).catch(() => null);
@@ -73,13 +73,13 @@ async function look(tell) {
 	return true;
 }
 
-async function answers(url, mode) {
+async function isAlive(url, mode) {
 	try {
 		const response = await fetch(url, {
 			mode,
 			cache: "no-store",
 			headers: mode === "same-origin" ? await authorization() : {},
-			signal: AbortSignal.timeout(ANSWER_MS),
+			signal: AbortSignal.timeout(TIMEOUT_MS),
 		});
 		return response.status < 500; // A node that rejects the token is still alive.
 	} catch {
@@ -89,11 +89,11 @@ async function answers(url, mode) {
 
 function continueOn(node) {
 	const [path, query] = (location.hash || "#/").split("?");
-	const told = new URLSearchParams(query);
-	told.set("left", nodes.own ?? location.host);
+	const parameters = new URLSearchParams(query);
+	parameters.set("left", nodes.own ?? location.host);
 	const { theme } = document.documentElement.dataset;
-	if (theme) told.set("theme", theme);
-	location.replace(`${node.url}/${path}?${told}`);
+	if (theme) parameters.set("theme", theme);
+	location.replace(`${node.url}/${path}?${parameters}`);
 	return new Promise(() => {}); // Never resolve, because the browser is leaving this page.
 }
 

@@ -93,7 +93,7 @@ export const tabs = (name, links, kind = "tabs") =>
 export const crumbs = (...links) =>
 	h(
 		"p.crumbs",
-		links.map((each) => [each, icon("next")]),
+		links.map((crumb) => [crumb, icon("next")]),
 	);
 
 /** A field that calls `run` with its text when the user has changed it. */
@@ -228,13 +228,15 @@ export function block(name, value, kind = "", below = null) {
 
 /** What the worker of a failed attempt or step reported. */
 export function exception({ attempt, type, traceback, attributes }, options = {}) {
-	const told = Object.entries(attributes).map(([name, value]) => fact(name, JSON.stringify(value)));
-	if (!told.length && !traceback) return null;
+	const facts = Object.entries(attributes).map(([name, value]) =>
+		fact(name, JSON.stringify(value)),
+	);
+	if (!facts.length && !traceback) return null;
 	return h(
 		"details",
 		{ key: `attempt${attempt}`, class: "exception", ...options },
 		h("summary", attempt && `Attempt ${attempt}: `, type ?? "exception"),
-		told.length > 0 && h("dl.facts", told),
+		facts.length > 0 && h("dl.facts", facts),
 		traceback && h("pre", { tabindex: "0" }, traceback),
 	);
 }

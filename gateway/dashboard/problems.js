@@ -45,14 +45,14 @@ export function gapsOf({ omitted, unchecked, failure }, query) {
 	].filter(Boolean);
 }
 
-export function problemCard(one) {
-	const { kind, level, summary, subject, advice, error, filters, since, task_id: id } = one;
+export function problemCard(problem) {
+	const { kind, level, summary, subject, advice, error, filters, since, task_id: id } = problem;
 	const [colour, isIncident] = [COLOURS[level], kind === "failing_tasks"];
 	const isLong = TWO_LINES.has(kind);
 	const tail = isLong ? "" : `: ${brief(subject, 200)}`;
 	const title = isIncident ? brief(error || "no reason given", 200) : `${summary}${tail}.`;
-	const [path, query] = targetOf(one);
-	const before = Math.max(0, ...filters.map((each) => repaired.get(keyOf(each)) ?? 0));
+	const [path, query] = targetOf(problem);
+	const before = Math.max(0, ...filters.map((filter) => repaired.get(keyOf(filter)) ?? 0));
 	return h(
 		"div",
 		{
@@ -65,13 +65,14 @@ export function problemCard(one) {
 			"div",
 			p(h("b", rowLink(path, title, query))),
 			isIncident && p(`${sentence(summary)} The first failed `, age(since), "."),
-			isLong && p(brief(subject, 600), one.key && [": ", h("code", brief(one.key, 80))], "."),
-			(isIncident || one.type_count > 1) && named("Types", one.types, one.type_count),
-			named("Tenants", one.tenants, one.tenant_count),
-			before > one.count &&
+			isLong &&
+				p(brief(subject, 600), problem.key && [": ", h("code", brief(problem.key, 80))], "."),
+			(isIncident || problem.type_count > 1) && named("Types", problem.types, problem.type_count),
+			named("Tenants", problem.tenants, problem.tenant_count),
+			before > problem.count &&
 				p(
-					gauge(before, [before - one.count, "busy"]),
-					`${number(before - one.count)} of ${number(before)} are under way again.`,
+					gauge(before, [before - problem.count, "busy"]),
+					`${number(before - problem.count)} of ${number(before)} are under way again.`,
 				),
 			h(
 				"p.detail",
@@ -93,9 +94,9 @@ export function problemCard(one) {
 			),
 		),
 		isIncident &&
-			requestsOf(one).length > 0 &&
-			button("Repair…", () => repair(one).catch(tellFailure)),
-		kind === "failing_worker" && actionButton("Drain…", () => drain(one), { queue: SOME }),
+			requestsOf(problem).length > 0 &&
+			button("Repair…", () => repair(problem).catch(tellFailure)),
+		kind === "failing_worker" && actionButton("Drain…", () => drain(problem), { queue: SOME }),
 	);
 }
 
@@ -131,7 +132,7 @@ function targetOf({ kind, filters: [filter], task_id: id }) {
 /** A resume also retries plain tasks. A user who may change only some queues needs a request for each. */
 const requestsOf = ({ filters, queues }) =>
 	filters.flatMap((filter) =>
-		(may("operate") ? [filter.queue] : queues.filter((each) => may("operate", each))).map(
+		(may("operate") ? [filter.queue] : queues.filter((name) => may("operate", name))).map(
 			(queue) => ({
 				path: filter.status === "failed" ? "tasks/resume" : "tasks/run-now",
 				body: { ...filter, queue },
@@ -139,21 +140,23 @@ const requestsOf = ({ filters, queues }) =>
 		),
 	);
 
-async function repair(one) {
-	const ask = async (each) => ({
-		...each,
-		...(await change("POST", each.path, { ...each.body, dry_run: true }, SEARCH_MS)),
+async function repair(problem) {
+	const ask = async (request) => ({
+		...request,
+		...(await change("POST", request.path, { ...request.body, dry_run: true }, SEARCH_MS)),
 	});
-	const found = await waiting("Counting the tasks…", () => Promise.all(requestsOf(one).map(ask)));
+	const found = await waiting("Counting the tasks…", () =>
+		Promise.all(requestsOf(problem).map(ask)),
+	);
 	const total = (field, path) =>
-		found.reduce((n, each) => n + (each.path === path ? (each[field] ?? 0) : 0), 0);
+		found.reduce((n, request) => n + (request.path === path ? (request[field] ?? 0) : 0), 0);
 	const [due, resumed] = [total("matching", "tasks/run-now"), total("matching", "tasks/resume")];
 	const [undone, skipped] = [
 		total("compensated", "tasks/resume"),
 		total("skipped", "tasks/resume"),
 	];
 	const notes = new Set(
-		found.flatMap((each) => [each.warning, each.signals_advice]).filter(Boolean),
+		found.flatMap((request) => [request.warning, request.signals_advice]).filter(Boolean),
 	);
 	const lines = [
 		due &&
@@ -166,22 +169,22 @@ async function repair(one) {
 		...notes,
 	].filter(Boolean);
 	if (!due && !resumed) return void tell(lines.join(" ") || "No task matches any more.");
-	const answers = await agreed({
+	const values = await agreed({
 		question: "Is the cause mended?",
-		detail: [h("b.reach", brief(one.error, 200)), lines.map((line) => h("span.reach", line))],
+		detail: [h("b.reach", brief(problem.error, 200)), lines.map((line) => h("span.reach", line))],
 		fields: [[...PACE.slice(0, 4), due + resumed > 100 ? "1m" : null, PACE[5]]],
 		verb: `Repair ${counted(due + resumed, "task")}`,
 	});
-	if (!answers) return;
+	if (!values) return;
 	const operations = [];
 	for (const { path, body } of found.filter(({ matching }) => matching)) {
 		const { operation } = await change(
 			"POST",
 			path,
-			{ ...body, ...paceIn(answers), id: newId() },
+			{ ...body, ...paceIn(values), id: newId() },
 			SEARCH_MS,
 		);
-		repaired.set(keyOf(body), one.count);
+		repaired.set(keyOf(body), problem.count);
 		operations.push(operation);
 	}
 	follow(operations, "started again");

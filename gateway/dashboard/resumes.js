@@ -13,24 +13,24 @@ import { button } from "./parts.js";
  * and may have its `first` preview, and the `queue` to which the user's rights limit it.
  */
 export async function agreedResume(preview, { about, queue, options = {}, first } = {}) {
-	const found = first ?? (await preview(options));
-	const left = found.groups.filter((each) => !each.resumed);
-	if (!found.matching && !left.length) return void tell(sentence(found.summary));
-	const isOnlyChoice = !found.matching && left.length === 1 && !left[0].forward_from;
-	const answers = isOnlyChoice ? { group: left[0] } : await confirmed(found, options, about, queue);
-	if (answers?.options) return agreedResume(preview, { about, queue, options: answers.options });
-	if (!answers?.group) return answers && found.matching && { ...options, ...paceIn(answers) };
-	const from = await chosenStep(answers.group);
-	const again = { from, ...(about && { group: answers.group.group }) };
+	const plan = first ?? (await preview(options));
+	const left = plan.groups.filter((entry) => !entry.resumed);
+	if (!plan.matching && !left.length) return void tell(sentence(plan.summary));
+	const isOnlyChoice = !plan.matching && left.length === 1 && !left[0].forward_from;
+	const values = isOnlyChoice ? { group: left[0] } : await confirmed(plan, options, about, queue);
+	if (values?.options) return agreedResume(preview, { about, queue, options: values.options });
+	if (!values?.group) return values && plan.matching && { ...options, ...paceIn(values) };
+	const from = await chosenStep(values.group);
+	const again = { from, ...(about && { group: values.group.group }) };
 	return from && agreedResume(preview, { about, queue, options: again });
 }
 
 /** Resolves as `agreed` does, to the `group` that the user wants to start over, or to other `options`. */
-async function confirmed(found, options, about, queue) {
+async function confirmed(plan, options, about, queue) {
 	const { from } = options;
 	const isMany = Boolean(about);
 	let chosen = null;
-	const what = isMany ? counted(found.matching, "task") : "the workflow";
+	const what = isMany ? counted(plan.matching, "task") : "the workflow";
 	const choice = (label, outcome) =>
 		h(
 			"span.reach",
@@ -43,49 +43,49 @@ async function confirmed(found, options, about, queue) {
 	const forward = ({ forward_from: step, group }) => ({
 		options: { from: step, keep_keys: true, ...(isMany && { group }) },
 	});
-	const discards = found.groups.some((each) => each.resumed && each.discarded_signals.length > 0);
-	const answers = await agreed({
-		question: found.matching
+	const discards = plan.groups.some((entry) => entry.resumed && entry.discarded_signals.length > 0);
+	const values = await agreed({
+		question: plan.matching
 			? `Resume ${what}${queue ? ` in ${queue}` : ""}${from ? ` from ${from}` : ""}?`
 			: "All have compensated",
 		detail: [
 			about,
-			h("b.reach", sentence(found.summary)),
-			found.groups.map((each) => [
-				listsOf(each, isMany),
-				!each.resumed && choice(`Start ${these(each)} over…`, { group: each }),
-				!from && each.forward_from && choice("Go forward instead…", forward(each)),
+			h("b.reach", sentence(plan.summary)),
+			plan.groups.map((entry) => [
+				listsOf(entry, isMany),
+				!entry.resumed && choice(`Start ${these(entry)} over…`, { group: entry }),
+				!from && entry.forward_from && choice("Go forward instead…", forward(entry)),
 			]),
-			found.other_groups > 0 && h("span.reach", `and ${counted(found.other_groups, "more group")}`),
-			found.reason && h("span.reach", `Left out, for example: ${found.reason}`),
-			h("span.reach", found.warning ?? "Failed steps run again with their old step keys."),
-			found.signals_advice && h("span.reach", found.signals_advice),
+			plan.other_groups > 0 && h("span.reach", `and ${counted(plan.other_groups, "more group")}`),
+			plan.reason && h("span.reach", `Left out, for example: ${plan.reason}`),
+			h("span.reach", plan.warning ?? "Failed steps run again with their old step keys."),
+			plan.signals_advice && h("span.reach", plan.signals_advice),
 			discards && choice("Keep the signals…", { options: { ...options, signals: "keep" } }),
-			found.waiting_runs?.map(({ schedule, count }) =>
+			plan.waiting_runs?.map(({ schedule, count }) =>
 				h(
 					"span.reach",
 					`The schedule ${schedule} allows no overlap. For its ${counted(count, "other failed run")}, resume again each time that a run has ended.`,
 				),
 			),
-			found.dependants?.length > 0 &&
+			plan.dependants?.length > 0 &&
 				h(
 					"span.reach",
-					`These failures have cancelled ${counted(found.dependants.length, "dependent task")}. Afterwards, bring them back: `,
-					h("code", `quorate resume ${found.dependants.join(" ")}`),
+					`These failures have cancelled ${counted(plan.dependants.length, "dependent task")}. Afterwards, bring them back: `,
+					h("code", `quorate resume ${plan.dependants.join(" ")}`),
 				),
 		],
-		fields: isMany && found.matching > 1 ? [PACE] : [],
-		verb: found.matching ? `Resume ${what}` : "Close",
+		fields: isMany && plan.matching > 1 ? [PACE] : [],
+		verb: plan.matching ? `Resume ${what}` : "Close",
 		isDangerous: Boolean(from),
 	});
-	return chosen ?? answers;
+	return chosen ?? values;
 }
 
 async function chosenStep(group) {
 	const options = Object.fromEntries(
 		group.stay.filter((name) => name !== "…").map((name) => [name, brief(name, 60)]),
 	);
-	const answers = await agreed({
+	const values = await agreed({
 		question: "Start over from which step?",
 		detail: [
 			h("b.reach", `${counted(group.count, "workflow has", "workflows have")} compensated.`),
@@ -94,11 +94,11 @@ async function chosenStep(group) {
 		choice: { name: "from", legend: "The first step that was undone", options },
 		verb: "Continue",
 	});
-	return answers?.from;
+	return values?.from;
 }
 
 const line = (title, names) =>
-	h("span.listed", h("b", `${title}: `), names.map((each) => brief(each, 60)).join(", ") || "none");
+	h("span.listed", h("b", `${title}: `), names.map((name) => brief(name, 60)).join(", ") || "none");
 
 const compensationsOf = (group) => [
 	...group.compensations,

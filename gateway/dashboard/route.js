@@ -14,8 +14,8 @@ export function current() {
 }
 
 /** Copy an object without the properties that are null, undefined or an empty string. */
-export const given = (members) =>
-	Object.fromEntries(Object.entries(members).filter(([, value]) => (value ?? "") !== ""));
+export const given = (object) =>
+	Object.fromEntries(Object.entries(object).filter(([, value]) => (value ?? "") !== ""));
 
 /** Build a query string such as `?status=failed`. It is empty if no parameter has a value. */
 export function search(query) {

@@ -68,7 +68,9 @@ async function destination(text) {
 	if ((await listed("tasks", { tenant: text, limit: 1 })).length) return [["tenants", text]];
 	if (!hiddenContent()) return [["tasks"], { text }];
 	const filters = [...metaFilters(), "type"].map((name) => ({ [name]: text }));
-	const found = await Promise.all(filters.map((each) => listed("tasks", { ...each, limit: 1 })));
+	const found = await Promise.all(
+		filters.map((filter) => listed("tasks", { ...filter, limit: 1 })),
+	);
 	return [
 		["tasks"],
 		filters.find((_, at) => found[at].length) ?? (may("read", SOME) ? { text } : filters[0]),

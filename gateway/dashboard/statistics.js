@@ -24,24 +24,24 @@ const EVENTS = {
 	node_lost: (node) => `${node} stopped answering`,
 	node_back: (node) => `${node} answers again`,
 };
-const answers = new Map();
+const cache = new Map();
 
 async function remembered(key, seconds, load) {
-	if (answers.has(key)) return answers.get(key);
-	const answer = await load();
-	answers.set(key, answer);
-	setTimeout(() => answers.delete(key), seconds * 1000);
-	return answer;
+	if (cache.has(key)) return cache.get(key);
+	const response = await load();
+	cache.set(key, response);
+	setTimeout(() => cache.delete(key), seconds * 1000);
+	return response;
 }
 
 /** Read `/statistics` and then `ending`. The answer is null if the cluster has no statistics. */
 export const readStatistics = (ending, query) =>
 	remembered(ending + search(query), RANGES.get(query.range).keptSeconds, () =>
 		read(`statistics${ending}`, query)
-			.then(async (answer) => {
+			.then(async (response) => {
 				// A shorter range that covers the cluster's whole life has the same totals in finer steps.
-				const range = shortestRange(answer, query.range);
-				if (range === query.range) return recorded(answer);
+				const range = shortestRange(response, query.range);
+				if (range === query.range) return recorded(response);
 				return { ...(await readStatistics(ending, { ...query, range })), range: query.range };
 			})
 			.catch((problem) => {
@@ -53,19 +53,19 @@ export const readStatistics = (ending, query) =>
 /** The shortest range that has all that the cluster has counted, but at most `longest`. */
 function shortestRange({ counted_since: began, until }, longest) {
 	const minutes = (Date.parse(until) - Date.parse(began)) / 60_000;
-	return [...RANGES].find(([range, each]) => range === longest || each.minutes > minutes)[0];
+	return [...RANGES].find(([range, option]) => range === longest || option.minutes > minutes)[0];
 }
 
 /** Leave out the time before a new cluster began, so that its first minutes fill the charts. */
-function recorded(answer) {
-	const [start, step] = [Date.parse(answer.since), answer.step_seconds * 1000];
+function recorded(response) {
+	const [start, step] = [Date.parse(response.since), response.step_seconds * 1000];
 	const stepOf = (time) => Math.floor((Date.parse(time) - start) / step);
-	const first = Math.min(stepOf(answer.counted_since), stepOf(answer.until) + 1 - STEPS_MIN);
-	if (first <= 0) return answer;
-	for (const { steps } of [answer, ...(answer.queues ?? answer.types ?? answer.tenants)])
+	const first = Math.min(stepOf(response.counted_since), stepOf(response.until) + 1 - STEPS_MIN);
+	if (first <= 0) return response;
+	for (const { steps } of [response, ...(response.queues ?? response.types ?? response.tenants)])
 		for (const values of Array.isArray(steps) ? [steps] : Object.values(steps))
 			values.splice(0, first);
-	return { ...answer, since: new Date(start + first * step).toISOString() };
+	return { ...response, since: new Date(start + first * step).toISOString() };
 }
 
 /** What this node has seen in the last hour, with elections and lost nodes. */
@@ -81,8 +81,8 @@ function unlessForbidden(problem) {
 /** The range in the address. Without one it is `usual`, or less if the cluster is new. */
 export async function rangeOf(query, usual = "1h") {
 	if (RANGES.has(query.range)) return query.range;
-	const answer = await remembered("age", 60, () => readStatistics("", { range: "10m" }));
-	return answer ? shortestRange(answer, usual) : usual;
+	const response = await remembered("age", 60, () => readStatistics("", { range: "10m" }));
+	return response ? shortestRange(response, usual) : usual;
 }
 
 export const rangeName = (range) => RANGES.get(range).name;
@@ -117,9 +117,9 @@ export function perSecond(counts, { since, until, counted_since: began, step_sec
 export function marksOf(types = [], history = { marks: [] }) {
 	const newer = types.flatMap(({ versions }) => versions.slice(0, -1));
 	const deployments = [
-		...Map.groupBy(newer, (each) => brief(each.code_version ?? "no version", 16)),
+		...Map.groupBy(newer, (version) => brief(version.code_version ?? "no version", 16)),
 	].map(([label, seen]) => ({
-		time: Math.min(...seen.map((each) => Date.parse(each.first_seen))),
+		time: Math.min(...seen.map((version) => Date.parse(version.first_seen))),
 		kind: "deployment",
 		text: `${label} first ran`,
 		label,
@@ -131,5 +131,5 @@ export function marksOf(types = [], history = { marks: [] }) {
 			kind: "cluster",
 			text: EVENTS[kind](node),
 		}));
-	return [...deployments, ...events].sort((one, other) => one.time - other.time);
+	return [...deployments, ...events].sort((a, b) => a.time - b.time);
 }

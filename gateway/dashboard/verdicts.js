@@ -32,34 +32,34 @@ const names = (items) =>
 		.replace(/, ([^,]*)$/, " and $1");
 
 /** The nodes that answer, are up to date and see a leader. */
-export function upToDate(listed) {
-	const newest = Math.max(0, ...listed.map((node) => node.cluster?.commit_index ?? 0));
-	return listed.filter(
+export function upToDate(nodes) {
+	const newest = Math.max(0, ...nodes.map((node) => node.cluster?.commit_index ?? 0));
+	return nodes.filter(
 		(node) => node.cluster?.quorum && newest - node.cluster.applied_index <= BEHIND_MAX,
 	);
 }
 
 /** Whether the node that has applied the most is in maintenance mode. */
-export function isHeld(listed) {
-	const views = listed.flatMap((node) => node.cluster ?? []);
+export function isHeld(nodes) {
+	const views = nodes.flatMap((node) => node.cluster ?? []);
 	return Boolean(views.sort((a, b) => b.applied_index - a.applied_index)[0]?.maintenance);
 }
 
 /** Whether `node` may be stopped now, and why. */
-export function mayStop(node, listed) {
-	const needed = Math.floor(listed.length / 2) + 1;
-	if (listed.length === 1) return { may: false, why: "It is the only node." };
-	const left = upToDate(listed).filter((other) => other.id !== node.id).length;
+export function mayStop(node, nodes) {
+	const needed = Math.floor(nodes.length / 2) + 1;
+	if (nodes.length === 1) return { may: false, why: "It is the only node." };
+	const left = upToDate(nodes).filter((other) => other.id !== node.id).length;
 	if (left < needed) {
-		const missing = listed.filter(
-			(other) => other.id !== node.id && !upToDate(listed).includes(other),
+		const missing = nodes.filter(
+			(other) => other.id !== node.id && !upToDate(nodes).includes(other),
 		);
 		const why = missing.length
 			? `${names(missing)} ${missing.length > 1 ? "are" : "is"} not up to date. `
 			: "";
 		return {
 			may: false,
-			why: `${why}Without it, ${left} of ${listed.length} nodes would be left, and ${needed} are needed.`,
+			why: `${why}Without it, ${left} of ${nodes.length} nodes would be left, and ${needed} are needed.`,
 		};
 	}
 	const leads = node.cluster?.role === "leader" ? " Another node takes the lead first." : "";
@@ -69,25 +69,27 @@ export function mayStop(node, listed) {
 	};
 }
 
-export function ofCluster(listed) {
-	const well = upToDate(listed);
-	const leader = well[0]?.cluster.leader;
+export function ofCluster(nodes) {
+	const healthy = upToDate(nodes);
+	const leader = healthy[0]?.cluster.leader;
 	const usual = leader
-		? (ofSilent(listed, well) ?? ofQuotas(well) ?? ofDisks(well, leader) ?? ofLag(listed, well))
-		: ofNoLeader(listed);
-	const trouble = ofBugs(listed) ?? ofOlderCopies(listed, leader) ?? usual ?? ofDamage(listed);
+		? (ofSilent(nodes, healthy) ??
+			ofQuotas(healthy) ??
+			ofDisks(healthy, leader) ??
+			ofLag(nodes, healthy))
+		: ofNoLeader(nodes);
+	const trouble = ofBugs(nodes) ?? ofOlderCopies(nodes, leader) ?? usual ?? ofDamage(nodes);
 	if (trouble) return { path: ["cluster"], ...trouble };
-	if (isHeld(listed)) return warn("The cluster is in maintenance mode.", { path: ["maintenance"] });
-	const ofHosts = well.flatMap(ofInstallation);
+	if (isHeld(nodes)) return warn("The cluster is in maintenance mode.", { path: ["maintenance"] });
+	const ofHosts = healthy.flatMap(ofInstallation);
 	const ofHost = ofHosts.find(({ colour }) => colour === "bad") ?? ofHosts[0];
 	if (ofHost) return { path: ["cluster"], ...ofHost };
-	const refused = well[0].cluster.refused_types;
+	const refused = healthy[0].cluster.refused_types;
 	if (refused)
 		return warn(`An operator has refused ${counted(refused, "task type")}.`, {
 			path: ["maintenance"],
 		});
-	const answering =
-		listed.length === 1 ? "it is the only node" : `all ${listed.length} nodes answer`;
+	const answering = nodes.length === 1 ? "it is the only node" : `all ${nodes.length} nodes answer`;
 	return good(`${leader} leads; ${answering}.`, { path: ["cluster"] });
 }
 
@@ -107,44 +109,44 @@ function ofInstallation({ id, cluster }) {
 	].filter(Boolean);
 }
 
-function ofBugs(listed) {
-	const troubled = listed.filter((node) => node.cluster?.trouble);
+function ofBugs(nodes) {
+	const troubled = nodes.filter((node) => node.cluster?.trouble);
 	if (!troubled.length) return null;
 	const [{ id, cluster }, ...others] = troubled;
 	const more = others.length ? ` The same or a similar problem is on ${names(others)}.` : "";
 	return bad(`${id} has ${cluster.trouble.message}.${more} For details, run: quorate cluster`);
 }
 
-function ofOlderCopies(listed, leader) {
-	for (const { id, cluster } of listed) {
+function ofOlderCopies(nodes, leader) {
+	for (const { id, cluster } of nodes) {
 		const [missing] = cluster?.members?.find((member) => member.id === id)?.waits_for ?? [];
 		if (missing)
 			return (leader ? warn : bad)(
 				`${id} has an older copy of its data, and does not vote until ${missing} is back. If ${missing} is gone permanently, give up the tasks that only it has. To do so, run: quorate cluster continue-without ${missing}`,
 			);
 	}
-	const saving = listed.filter((node) => node.cluster?.lost_backups);
+	const saving = nodes.filter((node) => node.cluster?.lost_backups);
 	if (!leader || !saving.length) return null;
 	return bad(
 		`The cluster has lost tasks. They are saved in the data directory of ${names(saving)}. Submit them again with quorate resubmit.`,
 	);
 }
 
-function ofDamage(listed) {
-	const lacking = listed.filter((node) => node.cluster?.missing_bodies);
+function ofDamage(nodes) {
+	const lacking = nodes.filter((node) => node.cluster?.missing_bodies);
 	if (lacking.length)
 		return bad(`The data of some tasks is damaged on ${names(lacking)}, and no node has sent it.`);
-	const healed = listed.filter((node) => node.cluster?.evidence_files);
+	const healed = nodes.filter((node) => node.cluster?.evidence_files);
 	if (healed.length)
 		return warn(`${names(healed)} had to be healed after a bug. Please report it: quorate doctor`);
-	const damaged = listed.filter((node) => node.cluster?.damaged_files);
+	const damaged = nodes.filter((node) => node.cluster?.damaged_files);
 	if (!damaged.length) return null;
 	return warn(`${names(damaged)} had to repair damaged files. Check the disk.`);
 }
 
-function ofNoLeader(listed) {
-	const silent = listed.filter((node) => !node.cluster);
-	const left = listed.filter((node) => node.cluster?.majority_lost);
+function ofNoLeader(nodes) {
+	const silent = nodes.filter((node) => !node.cluster);
+	const left = nodes.filter((node) => node.cluster?.majority_lost);
 	if (left.length)
 		return bad(
 			`Most nodes have lost their disks, so there will be no leader. Keep the data of ${names(left)}, and run: quorate doctor`,
@@ -155,10 +157,10 @@ function ofNoLeader(listed) {
 	return bad(`No leader has a majority, so tasks are neither accepted nor started. ${remedy}`);
 }
 
-function ofSilent(listed, well) {
-	const silent = listed.filter((node) => !node.cluster);
+function ofSilent(nodes, healthy) {
+	const silent = nodes.filter((node) => !node.cluster);
 	if (!silent.length) return null;
-	const isLast = well.length === Math.floor(listed.length / 2) + 1;
+	const isLast = healthy.length === Math.floor(nodes.length / 2) + 1;
 	const go = isLast ? "Tasks continue, but would stop if one more node failed" : "Tasks continue";
 	const [does, it] = silent.length > 1 ? ["do", "them"] : ["does", "it"];
 	return warn(`${names(silent)} ${does} not answer. ${go}. Start ${it} again.`);
@@ -184,13 +186,13 @@ function ofQuotas([{ cluster }]) {
 
 export const isSlow = (cluster) => cluster.sync_seconds > SLOW_SECONDS;
 
-function ofDisks(well, leader) {
-	const slow = well.filter((node) => isSlow(node.cluster));
+function ofDisks(healthy, leader) {
+	const slow = healthy.filter((node) => isSlow(node.cluster));
 	if (!slow.length) return null;
-	const [worst] = slow.sort((one, other) => other.cluster.sync_seconds - one.cluster.sync_seconds);
+	const [worst] = slow.sort((a, b) => b.cluster.sync_seconds - a.cluster.sync_seconds);
 	const [disk, it] = slow.length > 1 ? ["disks", "them"] : ["disk", "it"];
 	const text = `The ${disk} of ${names(slow)} ${slow.length > 1 ? "are" : "is"} slow: writes take up to ${duration(worst.cluster.sync_seconds)}.`;
-	if (slow.length > well.length / 2)
+	if (slow.length > healthy.length / 2)
 		return warn(`${text} All tasks wait for ${it}. Check what else uses the ${disk}.`);
 	const remedy = slow.some((node) => node.id === leader)
 		? advice("Transfer leadership to another node, and check", "It leads. Check", { role: "admin" })
@@ -198,8 +200,8 @@ function ofDisks(well, leader) {
 	return warn(`${text} ${remedy} what else uses the disk.`);
 }
 
-function ofLag(listed, well) {
-	const behind = listed.filter((node) => !well.includes(node));
+function ofLag(nodes, healthy) {
+	const behind = nodes.filter((node) => !healthy.includes(node));
 	if (!behind.length) return null;
 	return warn(`${names(behind)} ${behind.length > 1 ? "are" : "is"} catching up.`);
 }

@@ -10,20 +10,20 @@ import { actionButton } from "../parts.js";
 export const toolOf = (signal) => /^approve-(.+)-[0-9a-f]{12}$/.exec(signal ?? "")?.[1];
 
 /** What the task waits for. One lacks its `arguments` if the output does not show them. */
-export function approvalsOf(one, output, tree) {
+export function approvalsOf(task, output, tree) {
 	const hasAsked = [...tree.steps.keys()].some((name) => name.includes("/ask#"));
-	return one.blocked_on
+	return task.blocked_on
 		.map((name) => /^signal:([^#]+)/.exec(name)?.[1])
 		.filter(toolOf)
 		.map(
 			(signal) =>
-				output.values.find((each) => each?.signal === signal && typeof each.tool === "string") ??
+				output.values.find((value) => value?.signal === signal && typeof value.tool === "string") ??
 				(hasAsked && { signal, tool: toolOf(signal) }),
 		)
 		.filter(Boolean);
 }
 
-export function approvalPart(one, approval) {
+export function approvalPart(task, approval) {
 	const text = json(approval.arguments);
 	const remark = text
 		? /(: |^ +)-?(\d{16}|[\d.]+e\+)/m.test(text) && "Numbers of over 15 digits are rounded here."
@@ -36,13 +36,13 @@ export function approvalPart(one, approval) {
 			h("h2", "The agent wants to call ", h("code", brief(approval.tool, 64))),
 			h(
 				"div.actions",
-				actionButton("Deny", () => answer(one, approval, false), {
+				actionButton("Deny", () => decide(task, approval, false), {
 					role: "submit",
-					queue: one.queue,
+					queue: task.queue,
 				}),
-				actionButton("Approve", () => answer(one, approval, true), {
+				actionButton("Approve", () => decide(task, approval, true), {
 					role: "submit",
-					queue: one.queue,
+					queue: task.queue,
 					class: "main",
 				}),
 			),
@@ -53,14 +53,14 @@ export function approvalPart(one, approval) {
 }
 
 /** It asks first, because the agent's next question may appear under the pointer. */
-function answer(one, { signal, tool }, isApproved) {
+function decide(task, { signal, tool }, isApproved) {
 	const verb = isApproved ? "Approve" : "Deny";
 	return ask({
 		question: `${verb} this call of ${brief(tool, 64)}?`,
 		detail: isApproved ? "The tool will run." : "The tool will not run, and the model is told so.",
 		verb,
 		run: () =>
-			change("POST", `tasks/${part(one.id)}/signals/${part(signal)}`, {
+			change("POST", `tasks/${part(task.id)}/signals/${part(signal)}`, {
 				id: newId(),
 				data: isApproved,
 			}),

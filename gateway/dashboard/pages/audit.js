@@ -65,7 +65,7 @@ const listed = ({ records, next, retention_days: days, dropped }, filters) => [
 		? table(
 				"Audit trail",
 				COLUMNS,
-				records.map((one) => row(one, filters)),
+				records.map((record) => row(record, filters)),
 			)
 		: empty(Object.keys(filters).length ? "No record matches" : "There are no records"),
 	next && h("p.pages", nextPage(PATH, { ...filters, cursor: next })),
@@ -78,19 +78,19 @@ const listed = ({ records, next, retention_days: days, dropped }, filters) => [
 	),
 ];
 
-function row(one, filters) {
-	const only = (name, label = one[name]) =>
-		label ? link(PATH, brief(label, 30), { ...filters, [name]: one[name] }) : none();
-	const details = Object.entries(one.details).map(
+function row(record, filters) {
+	const only = (name, label = record[name]) =>
+		label ? link(PATH, brief(label, 30), { ...filters, [name]: record[name] }) : none();
+	const details = Object.entries(record.details).map(
 		([name, value]) => `${name}: ${brief(value, 2000)}`,
 	);
 	return {
-		key: one.number,
+		key: record.number,
 		cells: [
-			time(one.date),
+			time(record.date),
 			only("by"),
-			[only("action"), one.outcome !== "done" && [" ", h("span.tag", one.outcome)]],
-			only("target", shortId(one.target)),
+			[only("action"), record.outcome !== "done" && [" ", h("span.tag", record.outcome)]],
+			only("target", shortId(record.target)),
 			details.join(" · ") || none(),
 		],
 	};

@@ -24,15 +24,17 @@ export function loadChildren(tree) {
 		...withStatus(tree, "failed").slice(0, FAILED_ROWS),
 		...withStatus(tree, "open").slice(-OPEN_ROWS).reverse(),
 	];
-	return Promise.all(steps.map(async (step) => ({ step, one: await loadTask(step.task_id) })));
+	return Promise.all(steps.map(async (step) => ({ step, task: await loadTask(step.task_id) })));
 }
 
 export function childrenPart(tree, children) {
-	const shown = children.filter(({ step, one }) => step.status === "failed" || one.waiting_detail);
-	if (!shown.length) return null;
-	const [failed, open] = ["failed", "open"].map((each) => withStatus(tree, each).length);
-	const mayRetry = (one) => may("operate", tree.one.queue) && may("operate", one.queue);
-	const all = { parent: tree.one.id };
+	const visible = children.filter(
+		({ step, task }) => step.status === "failed" || task.waiting_detail,
+	);
+	if (!visible.length) return null;
+	const [failed, open] = ["failed", "open"].map((entry) => withStatus(tree, entry).length);
+	const mayRetry = (task) => may("operate", tree.task.queue) && may("operate", task.queue);
+	const all = { parent: tree.task.id };
 	const filter = { ...all, status: "failed" };
 	return card(
 		"Children",
@@ -40,34 +42,34 @@ export function childrenPart(tree, children) {
 			failed > 0 && link(["tasks"], `${number(failed)} failed`, filter),
 			open > 0 && link(["tasks"], `${number(open)} unfinished`, all),
 			failed > 1 &&
-				shown.some(({ one }) => mayRetry(one)) &&
+				visible.some(({ task }) => mayRetry(task)) &&
 				button("Resume all failed children", () => changeAll("retry", filter)),
 		],
 		table(
 			"Children",
 			COLUMNS,
-			shown.map((each) => rowOf(each, mayRetry(each.one))),
+			visible.map((entry) => rowOf(entry, mayRetry(entry.task))),
 		),
 	);
 }
 
 /** A child that is gone or hidden has only its id. One that ran alone is ahead of its step. */
-function rowOf({ step, one }, mayRetry) {
+function rowOf({ step, task }, mayRetry) {
 	const name = brief(step.name, 40);
 	const error =
-		one.status !== "completed" && h("span.bad", brief(one.error ?? step.error ?? "", 200));
+		task.status !== "completed" && h("span.bad", brief(task.error ?? step.error ?? "", 200));
 	return {
 		key: step.name,
 		cells: [
 			[
-				one.type ? link(["tasks", one.id], name) : name,
-				one.tenant && h("span.quiet", ` ${brief(one.tenant, 30)}`),
+				task.type ? link(["tasks", task.id], name) : name,
+				task.tenant && h("span.quiet", ` ${brief(task.tenant, 30)}`),
 			],
-			status(one.status ?? step.status),
-			one.waiting_detail ? waitOf(one) : error || "It was retried alone.",
+			status(task.status ?? step.status),
+			task.waiting_detail ? waitOf(task) : error || "It was retried alone.",
 			mayRetry &&
-				canRetry(one) &&
-				rowButton("Resume", `the child ${name}`, () => resume(one), { queue: one.queue }),
+				canRetry(task) &&
+				rowButton("Resume", `the child ${name}`, () => resume(task), { queue: task.queue }),
 		],
 	};
 }

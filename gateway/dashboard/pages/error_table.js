@@ -16,8 +16,8 @@ export const totalOf = ({ groups, others }) =>
 	groups.reduce((sum, { count }) => sum + count, others);
 
 /** `filter` is that of the request. `heading` is as in `table`. */
-export function errorTable(name, answer, filter, { ofChildren = false, heading } = {}) {
-	const span = `Last ${duration(answer.step_seconds * answer.groups[0].steps.length)}`;
+export function errorTable(name, response, filter, { ofChildren = false, heading } = {}) {
+	const span = `Last ${duration(response.step_seconds * response.groups[0].steps.length)}`;
 	const columns = {
 		Tasks: "n state",
 		Error: "grow lead",
@@ -28,7 +28,7 @@ export function errorTable(name, answer, filter, { ofChildren = false, heading }
 		Last: "n",
 		"": "actions",
 	};
-	const rows = answer.groups.flatMap((group) => rowsOf(group, filter, ofChildren));
+	const rows = response.groups.flatMap((group) => rowsOf(group, filter, ofChildren));
 	return table(name, columns, rows, heading);
 }
 
@@ -41,12 +41,12 @@ function rowsOf(group, filter, ofChildren) {
 	// Empty filters are left out of URLs, so a single space stands for "no error".
 	const whole = { ...filter, error_group: name || " " };
 	const rows = variants.map((variant) => {
-		const same = { ...whole, error_variant: variant.error_variant };
-		const label = labelOf(variant, same, count > 1 ? null : name);
+		const variantFilter = { ...whole, error_variant: variant.error_variant };
+		const label = labelOf(variant, variantFilter, count > 1 ? null : name);
 		return {
 			key: `${name}\n${variant.error_variant}`,
 			class: count > 1 && "variant",
-			cells: [...cells(variant, label, same), actions(variant, same, ofChildren)],
+			cells: [...cells(variant, label, variantFilter), actions(variant, variantFilter, ofChildren)],
 		};
 	});
 	if (count === 1) return rows;
@@ -60,13 +60,13 @@ function rowsOf(group, filter, ofChildren) {
 /** The name of the `group` is null in a row below that of the group. */
 function labelOf(
 	{ error_variant: variant, last_error: example, last_task_id: id, count },
-	same,
+	variantFilter,
 	group,
 ) {
-	const own = variant === NO_VARIANT ? "no code or name" : variant;
-	const text = group === null ? own : (count === 1 ? example : group) || "no reason given";
+	const variantName = variant === NO_VARIANT ? "no code or name" : variant;
+	const text = group === null ? variantName : (count === 1 ? example : group) || "no reason given";
 	return [
-		count === 1 ? rowLink(["tasks", id], text) : rowLink(["failures"], text, same),
+		count === 1 ? rowLink(["tasks", id], text) : rowLink(["failures"], text, variantFilter),
 		example && example !== text && h("div.detail", "last: ", link(["tasks", id], example)),
 	];
 }
@@ -84,7 +84,7 @@ const cells = (figures, label, filter) => [
 /** The type or tenant with the most tasks, and how many others there are. */
 function named(listed, count, field, filter) {
 	if (!count) return none();
-	const title = listed.map((each) => `${each.name}: ${number(each.count)}`).join("\n");
+	const title = listed.map((entry) => `${entry.name}: ${number(entry.count)}`).join("\n");
 	return [
 		link(["failures"], listed[0].name, { ...filter, [field]: listed[0].name }),
 		count > 1 &&
@@ -96,12 +96,12 @@ function named(listed, count, field, filter) {
 	];
 }
 
-function actions(variant, same, ofChildren) {
+function actions(variant, variantFilter, ofChildren) {
 	const types =
 		variant.type_count > 1 ? counted(variant.type_count, "type") : variant.types[0].name;
 	const name = `${types}: ${brief(variant.last_error, 60)}`;
 	const run = (action) => () =>
-		changeAll(action, { ...same, status: "failed", children: ofChildren });
+		changeAll(action, { ...variantFilter, status: "failed", children: ofChildren });
 	return (
 		mayInGroup("operate", variant) && [
 			rowButton("Retry", name, run("retry"), { queue: SOME }),

@@ -12,20 +12,20 @@ const GAP = 0.16; // The part of a column that the edges use.
 
 /** `relatives` has the `ancestors`, the `origin` and the first `dependencies`, as tasks. */
 export function graphPart(tree, { ancestors, origin, dependencies }, draw) {
-	const { one } = tree;
-	const above = ancestors.map((each) =>
-		taskNode(each, each.id === one.parent ? "parent" : "ancestor"),
+	const { task } = tree;
+	const above = ancestors.map((relative) =>
+		relativeNode(relative, relative.id === task.parent ? "parent" : "ancestor"),
 	);
-	const others = one.depends_on.length - dependencies.length;
+	const others = task.depends_on.length - dependencies.length;
 	const columns = [
 		...above.slice(0, -1).map((node) => [node]),
 		[
 			above.at(-1),
-			origin && taskNode(origin, "origin"),
-			...dependencies.map((each) => taskNode(each, "dependency")),
+			origin && relativeNode(origin, "origin"),
+			...dependencies.map((relative) => relativeNode(relative, "dependency")),
 			others > 0 && more(others),
 		].filter(Boolean),
-		[{ name: one.type, note: "this task", state: one.status, isOwn: true }],
+		[{ name: task.type, note: "this task", state: task.status, isOwn: true }],
 		...stages(tree, draw),
 	].filter(({ length }) => length);
 	// The timeline shows a row of steps just as well.
@@ -57,13 +57,13 @@ export function graphPart(tree, { ancestors, origin, dependencies }, draw) {
 				"div",
 				{ style: { "--columns": columns.length, "--gap-share": GAP } },
 				h("svg.edges", box, h("path", { d: edges.join("") })),
-				columns.map((column) => h("ul", column.map(drawn))),
+				columns.map((column) => h("ul", column.map(nodeView))),
 			),
 		),
 	);
 }
 
-const taskNode = ({ id, type, status }, note) => ({
+const relativeNode = ({ id, type, status }, note) => ({
 	name: type ?? shortId(id),
 	note,
 	state: status ?? "gone",
@@ -89,7 +89,7 @@ function stages(tree, draw) {
 	return found.map((nodes) =>
 		nodes.length > ROWS_MAX
 			? [
-					...nodes.sort((one, other) => hasFailed(other) - hasFailed(one)).slice(0, ROWS_MAX - 1),
+					...nodes.sort((a, b) => hasFailed(b) - hasFailed(a)).slice(0, ROWS_MAX - 1),
 					more(nodes.length - ROWS_MAX + 1),
 				]
 			: nodes,
@@ -108,7 +108,7 @@ function stepNode(steps, onclick) {
 	return { name, state, onclick, note: state === "failed" ? state : first.kind };
 }
 
-const drawn = ({ name, note, state, href, onclick, isOwn, isMany }) =>
+const nodeView = ({ name, note, state, href, onclick, isOwn, isMany }) =>
 	h(
 		"li",
 		h(

@@ -60,7 +60,7 @@ export const limits = {
 				? table(
 						"Limits",
 						COLUMNS,
-						listed.map((one) => ({ key: one.name, cells: cells(one) })),
+						listed.map((limit) => ({ key: limit.name, cells: cells(limit) })),
 					)
 				: empty(
 						"There are no limits",
@@ -75,25 +75,25 @@ export const limits = {
 const unknownLimit = ({ name, type }) =>
 	`Tasks of the type ${brief(type, 40)} name the limit ${brief(name, 40)}, which does not exist, so they are not limited.`;
 
-const cells = (one) => [
+const cells = (limit) => [
 	[
-		rowLink(["tasks"], one.name, { needs_limit: one.name }),
-		one.owners.length > 0 && h("div.detail", `declared in ${one.owners.join(", ")}`),
-		one.pauses > 0 && paused(one),
+		rowLink(["tasks"], limit.name, { needs_limit: limit.name }),
+		limit.owners.length > 0 && h("div.detail", `declared in ${limit.owners.join(", ")}`),
+		limit.pauses > 0 && paused(limit),
 	],
-	one.waiting
+	limit.waiting
 		? h(
 				"a.tag.accent",
-				{ href: to(["tasks"], { needs_limit: one.name, status: "pending" }) },
-				counted(one.waiting, "task"),
+				{ href: to(["tasks"], { needs_limit: limit.name, status: "pending" }) },
+				counted(limit.waiting, "task"),
 			)
-		: none(one.waiting),
-	used(one),
-	one.rate ? [rated(one.rate), one.per && h("div.detail", `for each ${one.per}`)] : none(),
+		: none(limit.waiting),
+	used(limit),
+	limit.rate ? [rated(limit.rate), limit.per && h("div.detail", `for each ${limit.per}`)] : none(),
 	[
-		one.pauses > 0 && rowButton("Resume", one.name, () => resume(one.name)),
-		rowButton("Change", one.name, () => set(one.name, one)),
-		rowButton("Delete", one.name, () => remove(one)),
+		limit.pauses > 0 && rowButton("Resume", limit.name, () => resume(limit.name)),
+		rowButton("Change", limit.name, () => set(limit.name, limit)),
+		rowButton("Delete", limit.name, () => remove(limit)),
 	],
 ];
 
@@ -116,7 +116,7 @@ function used({ in_use: count, concurrency: most, per }) {
 export const rated = ({ count, seconds, burst }) =>
 	`${number(count)} in ${duration(seconds)}${burst > 1 ? `, ${number(burst)} at once` : ""}`;
 
-const written = (rate) => (rate ? `${rate.count}/${rate.seconds}s` : "");
+const formatRate = (rate) => (rate ? `${rate.count}/${rate.seconds}s` : "");
 
 /** The dialog fields for the concurrency and the rate. */
 export const asked = (concurrency, rate) => [
@@ -128,7 +128,14 @@ export const asked = (concurrency, rate) => [
 		concurrency,
 		checked(wholeIn, "a whole number, such as 1000"),
 	],
-	["rate", STARTS, "10/minute", false, written(rate), checked(rateIn, "a rate, such as 10/minute")],
+	[
+		"rate",
+		STARTS,
+		"10/minute",
+		false,
+		formatRate(rate),
+		checked(rateIn, "a rate, such as 10/minute"),
+	],
 ];
 
 const checked = (convert, what) => (text) =>

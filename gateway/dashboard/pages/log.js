@@ -108,10 +108,12 @@ export const log = {
 
 	view({ page, chosen, names, isLive }) {
 		const entries = page.entries.toReversed();
-		const submitted = entries.flatMap((each) => each.commands.flatMap(({ tasks }) => tasks ?? []));
+		const submitted = entries.flatMap((logEntry) =>
+			logEntry.commands.flatMap(({ tasks }) => tasks ?? []),
+		);
 		const types = new Map(submitted.map(({ id, type }) => [id, type]));
-		const shown = folded(entries, chosen).slice(0, ROWS);
-		const oldest = shown.at(-1)?.at(-1).index;
+		const visible = folded(entries, chosen).slice(0, ROWS);
+		const oldest = visible.at(-1)?.at(-1).index;
 		const entry = entries.find(({ index }) => index === chosen);
 		return [
 			titled(
@@ -139,11 +141,11 @@ export const log = {
 				),
 			),
 			chosen && (entry ? details(entry) : missing(chosen, page)),
-			shown.length > 0 &&
+			visible.length > 0 &&
 				table(
 					"Entries",
 					COLUMNS,
-					shown.map((group) => row(group, { chosen, names, types })),
+					visible.map((group) => row(group, { chosen, names, types })),
 				),
 			h(
 				"p.pages",
@@ -209,7 +211,7 @@ function row(group, { chosen, names, types }) {
 	const [entry] = group;
 	const { index, term, commands, wall_time: at } = entry;
 	const oldest = group.at(-1).index;
-	const all = group.flatMap((each) => each.commands);
+	const all = group.flatMap((logEntry) => logEntry.commands);
 	const leads = entry.events?.some(({ kind }) => kind === "leader_changed");
 	return {
 		key: oldest, // The key stays the same when new heartbeats are added to the row.
@@ -235,7 +237,7 @@ const worker = (id, names) => link(["workers", id], brief(names.get(id) ?? short
 function unchanged({ events }, commands, names) {
 	return [...Map.groupBy(commands, ({ op }) => op)].map(([op, group]) => {
 		const [{ members, offset_ms: offset, types, version, count, action }] = group;
-		const ids = [...new Set(group.map((each) => each.worker_id))].filter(Boolean);
+		const ids = [...new Set(group.map((command) => command.worker_id))].filter(Boolean);
 		const who = listed(ids.map((id) => worker(id, names)));
 		const words = {
 			no_op: "The first entry of a new leader",
@@ -252,7 +254,9 @@ function unchanged({ events }, commands, names) {
 			more: `${counted(count, "more command")}`,
 		};
 		// The events of old entries are no longer kept, but the commands name the tasks.
-		const tasks = group.flatMap((each) => each.task_id ?? each.tasks?.map(({ id }) => id) ?? []);
+		const tasks = group.flatMap(
+			(command) => command.task_id ?? command.tasks?.map(({ id }) => id) ?? [],
+		);
 		const about = tasks.length ? listed(tasks.map((id) => taskLink(id))) : who;
 		return h("span.what.quiet", words[op] ?? [events && "No task changed. ", about]);
 	});
@@ -263,10 +267,13 @@ const taskLink = (id, types) =>
 
 /** Format a shortened list, such as `a, b, c and 7 more`. */
 function listed(items, left = 0) {
-	const shown = items.slice(0, IDS);
-	const more = items.length - shown.length + left;
+	const visible = items.slice(0, IDS);
+	const more = items.length - visible.length + left;
 	return [
-		shown.map((item, at) => [at > 0 && (at === shown.length - 1 && !more ? " and " : ", "), item]),
+		visible.map((item, at) => [
+			at > 0 && (at === visible.length - 1 && !more ? " and " : ", "),
+			item,
+		]),
 		more > 0 && ` and ${number(more)} more`,
 	];
 }
@@ -290,7 +297,7 @@ function changes({ events, term }, names, types) {
 			term,
 			error, // In events about a limit, this field has the limit's name.
 		};
-		const links = ids.slice(0, IDS + 1).map((each) => taskLink(each, types));
+		const links = ids.slice(0, IDS + 1).map((taskId) => taskLink(taskId, types));
 		return h(
 			"span",
 			{ class: `what ${kind}` },

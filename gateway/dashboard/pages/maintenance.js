@@ -98,13 +98,15 @@ const running = (listed) =>
 			? table(
 					"Bulk operations",
 					OPERATIONS,
-					listed.map((one) => ({
-						key: one.id,
+					listed.map((operation) => ({
+						key: operation.id,
 						cells: [
-							[inWords(one), " ", one.held && h("span.tag.warn", "held")],
-							number(one.done),
-							one.by ?? none(),
-							rowButton("Stop", inWords(one), () => stop(one), { queue: one.queue }),
+							[inWords(operation), " ", operation.held && h("span.tag.warn", "held")],
+							number(operation.done),
+							operation.by ?? none(),
+							rowButton("Stop", inWords(operation), () => stop(operation), {
+								queue: operation.queue,
+							}),
 						],
 					})),
 				)
@@ -150,10 +152,10 @@ const accept = (type) =>
 		done: `${type} is accepted again.`,
 	});
 
-const stop = (one) =>
+const stop = (operation) =>
 	ask({
 		question: "Stop this operation?",
-		detail: `${inWords(one)}. The tasks that it has changed stay changed.`,
-		run: () => change("POST", `operations/${part(one.id)}/cancel`),
+		detail: `${inWords(operation)}. The tasks that it has changed stay changed.`,
+		run: () => change("POST", `operations/${part(operation.id)}/cancel`),
 		done: "The operation has ended.",
 	});

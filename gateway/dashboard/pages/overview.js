@@ -65,13 +65,14 @@ export const overview = {
 	view(loaded, route) {
 		const { verdicts, work, found, queues, workers, history, range, flow, types } = loaded;
 		const isNew = !queues.length && !flow?.totals.submitted;
-		const said = ({ colour, text, path, query }) => callout(colour, rowLink(path, text, query));
+		const toCallout = ({ colour, text, path, query }) =>
+			callout(colour, rowLink(path, text, query));
 		const cards = [
-			...verdicts.filter(({ count }) => !count).map(said),
+			...verdicts.filter(({ count }) => !count).map(toCallout),
 			...work.problems.map(problemCard),
-			...verdicts.filter(({ count }) => count).map(said),
+			...verdicts.filter(({ count }) => count).map(toCallout),
 		];
-		const folded = cards.slice(CARDS).flatMap((each) => each.attributes["data-kind"] ?? []);
+		const folded = cards.slice(CARDS).flatMap((element) => element.attributes["data-kind"] ?? []);
 		const kinds = [...new Set(folded)].join(", ").replaceAll("_", " ");
 		return [
 			titled(["Overview", summary(found)], flow && rangeChoice(range, route)),
@@ -102,8 +103,10 @@ export const overview = {
 function summary(found) {
 	if (!found.length) return status("active", "Healthy");
 	const problems = found.filter(({ colour }) => colour !== "accent");
-	const colour = ["bad", "warn", "accent"].find((one) => found.some((each) => each.colour === one));
-	const count = sum(problems.length ? problems : found, (each) => each.count ?? 1);
+	const colour = ["bad", "warn", "accent"].find((level) =>
+		found.some((finding) => finding.colour === level),
+	);
+	const count = sum(problems.length ? problems : found, (finding) => finding.count ?? 1);
 	return h(
 		"span",
 		{ class: `tag ${colour}` },
@@ -159,13 +162,13 @@ function notes({ listed, workers, queues }) {
 function busiestTypes(types, range) {
 	const rows = worseFirst(types)
 		.slice(0, ROWS)
-		.map((one) => ({
-			key: one.type,
+		.map((stats) => ({
+			key: stats.type,
 			cells: [
-				h("div.named", rowLink(["types", one.type], one.type, { range }), changeTag(one)),
-				compact(one.attempts),
-				failureRate(one),
-				one.run ? duration(one.run.p95_seconds) : none(),
+				h("div.named", rowLink(["types", stats.type], stats.type, { range }), changeTag(stats)),
+				compact(stats.attempts),
+				failureRate(stats),
+				stats.run ? duration(stats.run.p95_seconds) : none(),
 			],
 		}));
 	return card(
@@ -178,10 +181,10 @@ function busiestTypes(types, range) {
 }
 
 function busiestQueues({ queues, workers, flow }) {
-	const flows = new Map(flow?.queues.map((one) => [one.queue, one]));
+	const flows = new Map(flow?.queues.map((entry) => [entry.queue, entry]));
 	const work = ({ name, depth }) => depth.pending + (flows.get(name)?.totals.completed ?? 0);
 	const rows = queues
-		.toSorted((one, other) => work(other) - work(one))
+		.toSorted((a, b) => work(b) - work(a))
 		.slice(0, ROWS)
 		.map((queue) => {
 			const { totals, steps } = flows.get(queue.name) ?? {};

@@ -113,19 +113,19 @@ const limit = ({ name, settings, owners }) =>
 	});
 
 function reasonsOf({ reasons, reason_count: count }) {
-	const rows = reasons.map((each) => ({
-		key: each.reason,
+	const rows = reasons.map((wait) => ({
+		key: wait.reason,
 		cells: [
 			[
-				link(["tasks", each.task_id], brief(each.detail, 200)),
+				link(["tasks", wait.task_id], brief(wait.detail, 200)),
 				h(
 					"div.detail",
-					each.types.map(({ name, count: n }) => `${name}: ${number(n)}`).join(", "),
-					each.type_count > each.types.length && ", …",
+					wait.types.map(({ name, count: n }) => `${name}: ${number(n)}`).join(", "),
+					wait.type_count > wait.types.length && ", …",
 				),
 			],
-			number(each.count),
-			rough(each.oldest_seconds),
+			number(wait.count),
+			rough(wait.oldest_seconds),
 		],
 	}));
 	const columns = { Reason: "grow lead", Tasks: "n", Oldest: "n" };

@@ -95,7 +95,7 @@ export const taskCount = ({ name, depth }, status) =>
 
 function cells(queue, workers, flow) {
 	const { name, depth, oldest_seconds: oldest, dead_letters: dead = depth.failed } = queue;
-	const steps = flow?.queues.find((one) => one.queue === name)?.steps;
+	const steps = flow?.queues.find((entry) => entry.queue === name)?.steps;
 	return [
 		queueName(queue, workers),
 		taskCount(queue, "pending"),

@@ -40,12 +40,12 @@ const PROBLEMS_MAX = 3;
 const OPEN_MAX = 3; // How many unfinished tasks of each status are shown.
 // Each column's value for sorting, and how it is shown if it is no duration.
 const FIGURES = {
-	Runs: [(one) => one.attempts, (one) => number(one.attempts ?? "–")],
-	"Failure rate": [(one) => one.failure_rate, failureRate],
-	"Wait p50": [(one) => one.wait?.median_seconds],
-	"Wait p95": [(one) => one.wait?.p95_seconds],
-	"Run p50": [(one) => one.run?.median_seconds],
-	"Run p95": [(one) => one.run?.p95_seconds],
+	Runs: [(stats) => stats.attempts, (stats) => number(stats.attempts ?? "–")],
+	"Failure rate": [(stats) => stats.failure_rate, failureRate],
+	"Wait p50": [(stats) => stats.wait?.median_seconds],
+	"Wait p95": [(stats) => stats.wait?.p95_seconds],
+	"Run p50": [(stats) => stats.run?.median_seconds],
+	"Run p95": [(stats) => stats.run?.p95_seconds],
 };
 const COLUMNS = Object.fromEntries(
 	Object.keys(FIGURES).map((name) => [name, name.endsWith("p50") ? "n wide" : "n"]),
@@ -72,8 +72,8 @@ export const type = pageOf(TYPES);
 export const tenant = pageOf(TENANTS);
 
 const seconds = (value) => (value === undefined ? none() : duration(value));
-const cells = (one) =>
-	Object.values(FIGURES).map(([of, shown]) => shown?.(one) ?? seconds(of(one)));
+const cells = (stats) =>
+	Object.values(FIGURES).map(([of, format]) => format?.(stats) ?? seconds(of(stats)));
 const refusedTag = ({ refused_starts: count }) =>
 	count > 0 &&
 	h(
@@ -84,7 +84,7 @@ const refusedTag = ({ refused_starts: count }) =>
 const isWorse = ({ change }) => ["failing", "slower"].includes(change?.verdict);
 
 /** Types that a deployment has made worse come first. Otherwise the order stays. */
-export const worseFirst = (rows) => rows.toSorted((one, other) => isWorse(other) - isWorse(one));
+export const worseFirst = (rows) => rows.toSorted((a, b) => isWorse(b) - isWorse(a));
 
 export const unsupported = () => empty("There are no statistics yet", upgradeAdvice("They begin"));
 
@@ -97,27 +97,27 @@ function listOf(kind) {
 
 		async load({ query }) {
 			const range = await rangeOf(query, USUAL);
-			const [answer, backlog] = await Promise.all([
+			const [response, backlog] = await Promise.all([
 				readStatistics(`/${list}`, { range, limit: query.all ? LIMIT_MAX : ROWS }),
 				kind.readBacklog?.(LIMIT_MAX),
 			]);
-			return { range, answer, backlog };
+			return { range, response, backlog };
 		},
 
-		view({ range, answer, backlog }, route) {
-			if (!answer) return [titled(title), unsupported()];
+		view({ range, response, backlog }, route) {
+			if (!response) return [titled(title), unsupported()];
 			const open = (name) => name && go([list, name], { range: route.query.range });
 			return [
 				titled(title, finder(`Open a ${field}`, "", open), rangeChoice(range, route)),
-				answer[list].length || backlog?.tenant_count
+				response[list].length || backlog?.tenant_count
 					? [
-							listing(kind, { answer, backlog }, route),
+							listing(kind, { response, backlog }, route),
 							h(
 								"p.hint",
 								"Rates and times cover only runs that have ended. ",
 								link(["tasks"], "See the tasks that still wait", { status: "pending" }),
 							),
-							timeCharts(answer, marksOf(answer.types)),
+							timeCharts(response, marksOf(response.types)),
 						]
 					: empty(`No runs in the last ${rangeName(range)}`, p(hint)),
 			];
@@ -125,38 +125,38 @@ function listOf(kind) {
 	};
 }
 
-function listing({ title, column, field, list }, { answer, backlog }, { path, query }) {
+function listing({ title, column, field, list }, { response, backlog }, { path, query }) {
 	const of = FIGURES[query.sort]?.[0];
 	const sorted = of
-		? answer[list].toSorted((one, other) => (of(other) ?? 0) - (of(one) ?? 0))
-		: worseFirst(answer[list]);
-	const listed = new Set(sorted.map((one) => one[field]));
-	const waits = new Map(backlog?.tenants.map((each) => [each.tenant, each]));
+		? response[list].toSorted((a, b) => (of(b) ?? 0) - (of(a) ?? 0))
+		: worseFirst(response[list]);
+	const listed = new Set(sorted.map((stats) => stats[field]));
+	const waits = new Map(backlog?.tenants.map((wait) => [wait.tenant, wait]));
 	const unlisted = [...waits.keys()].filter((name) => !listed.has(name)).slice(0, ROWS);
 	const waiting = (name) => (backlog ? [name && backlogCell(name, waits.get(name), backlog)] : []);
 	const all = [...sorted, ...unlisted.map((name) => ({ [field]: name }))];
-	const countOf = (one) => waits.get(one[field])?.count ?? 0;
-	const rows = (of ? all : all.sort((one, other) => countOf(other) - countOf(one))).map((one) => ({
-		key: `of ${one[field]}`,
+	const countOf = (stats) => waits.get(stats[field])?.count ?? 0;
+	const rows = (of ? all : all.sort((a, b) => countOf(b) - countOf(a))).map((stats) => ({
+		key: `of ${stats[field]}`,
 		cells: [
 			h(
 				"div.named",
-				rowLink([list, one[field]], one[field], { range: query.range }),
-				changeTag(one),
-				refusedTag(one),
+				rowLink([list, stats[field]], stats[field], { range: query.range }),
+				changeTag(stats),
+				refusedTag(stats),
 			),
-			...waiting(one[field]),
-			...cells(one),
-			one.steps &&
-				spark(one.steps.run_mean_seconds, "Mean run time", isWorse(one) ? "warn" : "busy"),
+			...waiting(stats[field]),
+			...cells(stats),
+			stats.steps &&
+				spark(stats.steps.run_mean_seconds, "Mean run time", isWorse(stats) ? "warn" : "busy"),
 		],
 	}));
 	const isCut = !query.all && sorted.length === ROWS;
 	const more = isCut && [" ", link(path, "Show more", { ...query, all: true })];
-	if (answer.other)
+	if (response.other)
 		rows.push({
 			key: "other",
-			cells: [[none("all others"), more], ...waiting(), ...cells(answer.other), ""],
+			cells: [[none("all others"), more], ...waiting(), ...cells(response.other), ""],
 		});
 	const sorting = (sort) =>
 		sort in FIGURES &&
@@ -189,7 +189,7 @@ function pageOf({ title, field, list }) {
 
 		async load({ path, query }, before, show) {
 			const [range, filter] = [await rangeOf(query, USUAL), { [field]: path[1] }];
-			const [answer, work, ...pages] = await Promise.all([
+			const [response, work, ...pages] = await Promise.all([
 				readStatistics(`/${list}`, { range, ...filter }),
 				field === "type" && readProblems(),
 				...OPEN.map((status) => read("tasks", { ...filter, status, limit: OPEN_MAX })),
@@ -198,7 +198,7 @@ function pageOf({ title, field, list }) {
 			const data = {
 				range,
 				filter,
-				answer,
+				response,
 				isPartial,
 				// A broken worker, and not a release, may be the cause of what the figures show.
 				problems: (work.problems ?? []).filter(
@@ -211,20 +211,20 @@ function pageOf({ title, field, list }) {
 			return { ...data, errors: await readErrors({ ...filter, limit: ERRORS_MAX }) };
 		},
 
-		view({ range, filter, answer, isPartial, problems, unfinished, errors }, route) {
-			const one = answer?.[list][0];
+		view({ range, filter, response, isPartial, problems, unfinished, errors }, route) {
+			const stats = response?.[list][0];
 			const blamesWorker = problems.some(({ kind }) => kind === "failing_worker");
 			return [
 				crumbs(link([list], title)),
 				titled(
-					[filter[field], one && !blamesWorker && changeTag(one), one && refusedTag(one)],
+					[filter[field], stats && !blamesWorker && changeTag(stats), stats && refusedTag(stats)],
 					h("a.button", { href: to(["tasks"], filter) }, "All its tasks"),
-					answer && rangeChoice(range, route),
+					response && rangeChoice(range, route),
 				),
 				h("div.problems", problems.slice(0, PROBLEMS_MAX).map(problemCard)),
-				one && totals(one, answer, filter),
+				stats && totals(stats, response, filter),
 				errorsCard(errors, filter),
-				one?.versions && versions(one),
+				stats?.versions && versions(stats),
 				unfinished.length > 0 &&
 					card("Unfinished tasks", "the newest of each status", taskTable(unfinished)),
 				isPartial &&
@@ -233,10 +233,10 @@ function pageOf({ title, field, list }) {
 						"Only the newest tasks were searched. ",
 						link(["tasks"], "Search all", filter),
 					),
-				!answer && unsupported(),
-				answer &&
-					(one
-						? timeCharts(answer, marksOf(answer.types))
+				!response && unsupported(),
+				response &&
+					(stats
+						? timeCharts(response, marksOf(response.types))
 						: empty(`No run has ended in the last ${rangeName(range)}`)),
 			];
 		},
@@ -249,29 +249,29 @@ function errorsCard(errors, filter) {
 	return errors.count > 0 && card("Errors", all, errorTable("Failures", errors, filter));
 }
 
-function totals(one, answer, filter) {
+function totals(stats, response, filter) {
 	const timed = (name, part, colour) => ({
 		name,
-		value: seconds(one[part]?.median_seconds),
-		note: ["95 % within ", seconds(one[part]?.p95_seconds)],
-		values: answer.steps.map((step) => step?.[part]?.median_seconds ?? null),
+		value: seconds(stats[part]?.median_seconds),
+		note: ["95 % within ", seconds(stats[part]?.p95_seconds)],
+		values: response.steps.map((step) => step?.[part]?.median_seconds ?? null),
 		colour,
 	});
 	return tiles(
 		{
 			name: "Runs",
-			value: compact(one.attempts),
-			note: `${counted(one.completed, "task")} completed`,
+			value: compact(stats.attempts),
+			note: `${counted(stats.completed, "task")} completed`,
 			href: to(["tasks"], { ...filter, status: "completed" }),
-			values: perSecond(one.steps.attempts, answer),
+			values: perSecond(stats.steps.attempts, response),
 			colour: "good",
 		},
 		{
 			name: "Failure rate",
-			value: failureRate(one),
-			note: `${counted(one.failed_attempts, "run")} failed`,
+			value: failureRate(stats),
+			note: `${counted(stats.failed_attempts, "run")} failed`,
 			href: to(["tasks"], { ...filter, status: "failed" }),
-			values: answer.steps.map((step) => step?.failure_rate ?? null),
+			values: response.steps.map((step) => step?.failure_rate ?? null),
 			colour: "bad",
 		},
 		timed("Median run", "run", "busy"),
@@ -280,19 +280,19 @@ function totals(one, answer, filter) {
 }
 
 function versions({ type: name, versions: all }) {
-	if (!all.some((each) => each.code_version))
+	if (!all.some((entry) => entry.code_version))
 		return h("p.hint", "To compare deployments, start the workers with --code-version.");
-	const rows = all.map(({ code_version: version, ...one }) => ({
+	const rows = all.map(({ code_version: version, ...stats }) => ({
 		key: version ?? "",
 		cells: [
 			h(
 				"div.named",
 				version ? rowLink(["tasks"], version, { type: name, code_version: version }) : "no version",
-				refusedTag(one),
+				refusedTag(stats),
 			),
-			...cells(one),
-			age(one.first_seen),
-			age(one.last_seen),
+			...cells(stats),
+			age(stats.first_seen),
+			age(stats.last_seen),
 		],
 	}));
 	const columns = {

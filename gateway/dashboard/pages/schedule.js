@@ -58,7 +58,7 @@ export const schedule = {
 						"dl.facts.rows",
 						fact(
 							"Next, in your time",
-							next.length ? next.map((each) => h("div", moment(each, one))) : "–",
+							next.length ? next.map((dueTime) => h("div", moment(dueTime, one))) : "–",
 						),
 						fact("Last task", lastTask(one)),
 						fact("Tasks", number(submitted)),

@@ -52,7 +52,7 @@ export const schedules = {
 			table(
 				"Schedules",
 				COLUMNS,
-				listed.map((one) => ({ key: one.name, cells: cells(one) })),
+				listed.map((schedule) => ({ key: schedule.name, cells: cells(schedule) })),
 			),
 			h(
 				"p.pages",
@@ -74,17 +74,23 @@ const none = () =>
 		),
 	);
 
-const cells = (one) => [
+const cells = (schedule) => [
 	[
-		h("div.named", rowLink(["schedules", one.name], one.name), one.paused && pausedTag()),
-		h("div.detail", when(one)),
+		h(
+			"div.named",
+			rowLink(["schedules", schedule.name], schedule.name),
+			schedule.paused && pausedTag(),
+		),
+		h("div.detail", when(schedule)),
 	],
-	one.next.length ? [moment(one.next[0], one), h("div.detail", relative(since(one.next[0])))] : "–",
-	lastTask(one),
-	link(["tasks"], number(one.submitted), { schedule: one.name }),
-	number(one.missed),
-	number(one.skipped),
-	buttons(one),
+	schedule.next.length
+		? [moment(schedule.next[0], schedule), h("div.detail", relative(since(schedule.next[0])))]
+		: "–",
+	lastTask(schedule),
+	link(["tasks"], number(schedule.submitted), { schedule: schedule.name }),
+	number(schedule.missed),
+	number(schedule.skipped),
+	buttons(schedule),
 ];
 
 /** Describe when a schedule runs, such as `every day at 09:00 (Europe/Berlin)` or `every 5 min`. */
@@ -100,17 +106,17 @@ export function when({ cron, every, timezone }) {
 
 export function lastTask({ last }) {
 	if (!last) return "–";
-	const shown = status(last.status);
-	return last.status === "gone" ? shown : link(["tasks", last.task_id], shown);
+	const badge = status(last.status);
+	return last.status === "gone" ? badge : link(["tasks", last.task_id], badge);
 }
 
 /** The buttons that run, pause, resume and delete a schedule. */
-export const buttons = (one) =>
-	[["Run", run], one.paused ? ["Resume", resume] : ["Pause", pause], ["Delete", remove]].map(
-		([verb, does, options]) =>
-			rowButton(verb, one.name, () => does(one), {
+export const buttons = (schedule) =>
+	[["Run", run], schedule.paused ? ["Resume", resume] : ["Pause", pause], ["Delete", remove]].map(
+		([verb, action, options]) =>
+			rowButton(verb, schedule.name, () => action(schedule), {
 				key: verb,
-				queue: queuesOf(one)[0],
+				queue: queuesOf(schedule)[0],
 				...options,
 			}),
 	);
@@ -127,14 +133,14 @@ const run = ({ name, task }) =>
 
 const resume = ({ name }) => act(() => change("POST", path(name, "resume")), `${name} runs again.`);
 
-const pause = (one) =>
+const pause = (schedule) =>
 	ask({
-		question: `Pause ${one.name}?`,
+		question: `Pause ${schedule.name}?`,
 		detail: "It submits no tasks until you resume it.",
 		fields: [["note", "Why (optional)", "holidays", false]],
-		run: ({ note }) => change("POST", path(one.name, "pause"), { note: note || null }),
-		done: `${one.name} is paused.`,
-		undo: { label: "Resume", run: () => resume(one) },
+		run: ({ note }) => change("POST", path(schedule.name, "pause"), { note: note || null }),
+		done: `${schedule.name} is paused.`,
+		undo: { label: "Resume", run: () => resume(schedule) },
 	});
 
 const remove = ({ name }) =>
@@ -149,8 +155,9 @@ const remove = ({ name }) =>
 		done: `${name} is deleted.`,
 	});
 
-const isActive = (one) => !one.paused && one.next.length > 0 && mayInGroup("operate", one);
-const isTogether = (one) => one.note === TOGETHER && mayInGroup("operate", one);
+const isActive = (schedule) =>
+	!schedule.paused && schedule.next.length > 0 && mayInGroup("operate", schedule);
+const isTogether = (schedule) => schedule.note === TOGETHER && mayInGroup("operate", schedule);
 
 const pauseAll = () =>
 	changeAll("Pause", isActive, "They submit no tasks until you resume them.", { note: TOGETHER });

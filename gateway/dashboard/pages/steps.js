@@ -29,20 +29,20 @@ const LEGEND = {
  * Read the steps that have changed since `before`, and the tasks whose steps the user has opened.
  * `opened` has the keys of the open rows, and `lengths` the number of rows of each extended list.
  */
-export async function loadSteps(one, before) {
+export async function loadSteps(task, before) {
 	const { opened = new Set(), lengths = new Map() } = before ?? {};
-	const tree = { one, opened, lengths, steps: new Map(), below: new Map(), children: new Map() };
-	if (!one.step_counts) return tree;
+	const tree = { task, opened, lengths, steps: new Map(), below: new Map(), children: new Map() };
+	if (!task.step_counts) return tree;
 	Object.assign(tree, { steps: new Map(before?.steps), next: before?.next });
 	for (let pages = 0; pages < PAGES_MAX; pages++) {
-		const page = await read(`tasks/${one.id}/steps`, { cursor: tree.next });
+		const page = await read(`tasks/${task.id}/steps`, { cursor: tree.next });
 		if (page.after === null) tree.steps.clear(); // A retry or a restart has discarded steps.
 		for (const step of page.steps) tree.steps.set(step.name, step);
 		Object.assign(tree, { next: page.next, restarts: page.restarts });
 		if (!page.more) break;
 	}
 	const load = async ({ task_id: id }) => {
-		const other = read(`tasks/${id}`).then((each) => loadSteps(each, before?.below.get(id)));
+		const other = read(`tasks/${id}`).then((child) => loadSteps(child, before?.below.get(id)));
 		tree.below.set(id, await other.catch(unlessGone));
 	};
 	const wanted = [...tree.steps.values()].filter((step) => step.task_id && opened.has(keyOf(step)));
@@ -53,11 +53,11 @@ export async function loadSteps(one, before) {
 }
 
 /** The tasks that this one comes from. One that is gone has only its id. */
-export async function loadRelatives(one) {
+export async function loadRelatives(task) {
 	const [ancestors, origin, dependencies] = await Promise.all([
-		loadAncestors(one),
-		one.origin && one.origin !== one.parent && loadTask(one.origin),
-		Promise.all(one.depends_on.slice(0, DEPENDENCIES).map(loadTask)),
+		loadAncestors(task),
+		task.origin && task.origin !== task.parent && loadTask(task.origin),
+		Promise.all(task.depends_on.slice(0, DEPENDENCIES).map(loadTask)),
 	]);
 	return { ancestors, origin, dependencies };
 }
@@ -67,8 +67,8 @@ export const loadTask = async (id) => (await read(`tasks/${part(id)}`).catch(unl
 /** The oldest ancestor comes first. */
 async function loadAncestors({ parent }, known = []) {
 	if (!parent || known.some(({ id }) => id === parent)) return known;
-	const one = await loadTask(parent);
-	return loadAncestors(one, [one, ...known]);
+	const task = await loadTask(parent);
+	return loadAncestors(task, [task, ...known]);
 }
 
 function unlessGone(problem) {
@@ -78,16 +78,16 @@ function unlessGone(problem) {
 
 /** `resumeFrom` takes a step's name; leave it out if the task cannot be retried. */
 export function stepsPart(tree, { phases, draw, resumeFrom }) {
-	const { one, restarts } = tree;
+	const { task, restarts } = tree;
 	const steps = inOrder(tree);
-	const began = restarts && steps.length ? steps[0].created_at : one.created_at;
+	const began = restarts && steps.length ? steps[0].created_at : task.created_at;
 	const ends = [
-		one.finished_at ?? ago(0),
+		task.finished_at ?? ago(0),
 		...steps.map((step) => step.finished_at ?? step.created_at),
 	];
 	const [start, end] = [Date.parse(began), Math.max(...ends.map(Date.parse))];
 	const hasChildren = steps.some((step) => step.task_id && !isDependency(step));
-	const place = {
+	const layout = {
 		tree,
 		key: "",
 		depth: 0,
@@ -105,7 +105,7 @@ export function stepsPart(tree, { phases, draw, resumeFrom }) {
 			restarts > 0 && `, after ${counted(restarts, "restart")}`,
 		),
 		steps.some(isOfModel) && h("span", usage(steps.filter(isOfModel))),
-		hasChildren && link(["tasks"], "List the children", { parent: one.id }),
+		hasChildren && link(["tasks"], "List the children", { parent: task.id }),
 	];
 	const seconds = Math.max(1, end - start) / 1000;
 	const tick = roundSeconds(seconds / 6);
@@ -114,7 +114,7 @@ export function stepsPart(tree, { phases, draw, resumeFrom }) {
 		"div",
 		ticks.map((at) => h("span", { style: { left: share(at / seconds) } }, duration(at))),
 	);
-	const rows = [...runRows(phases, place), ...rowsOf(place)];
+	const rows = [...runRows(phases, layout), ...rowsOf(layout)];
 	return card(
 		"Timeline",
 		about,
@@ -133,20 +133,20 @@ export function stepsPart(tree, { phases, draw, resumeFrom }) {
 }
 
 /** The first row has the task's whole life. If it has a few runs and no steps, each gets a row. */
-function runRows({ runs, waits }, place) {
-	const { one, steps } = place.tree;
+function runRows({ runs, waits }, layout) {
+	const { task, steps } = layout.tree;
 	const all = [...waits, ...runs]
-		.filter(({ until }) => until >= place.start)
+		.filter(({ until }) => until >= layout.start)
 		.sort((a, b) => a.from - b.from);
 	const first = row(
 		"task",
-		place,
-		[h("b", "This task"), none(counted(one.deliveries, "run"))],
-		status(one.status),
-		...bars(all, place),
+		layout,
+		[h("b", "This task"), none(counted(task.deliveries, "run"))],
+		status(task.status),
+		...bars(all, layout),
 	);
 	if (steps.size || runs.length < 2 || runs.length > RUNS_MAX) return [first];
-	const each = runs.map((run, at) => {
+	const runDetails = runs.map((run, at) => {
 		const { kind = "processing", error } = run.ending ?? {};
 		const name = [
 			h("span", `Run\u00a0${at + 1}`),
@@ -154,13 +154,13 @@ function runRows({ runs, waits }, place) {
 		];
 		return row(
 			`run ${at}`,
-			{ ...place, depth: 1 },
+			{ ...layout, depth: 1 },
 			name,
 			status(kind === "retrying" ? "failed" : kind),
-			...bars([run], place),
+			...bars([run], layout),
 		);
 	});
-	return [first, ...each];
+	return [first, ...runDetails];
 }
 
 /**
@@ -195,7 +195,7 @@ export const failedStep = (tree) =>
 	inOrder(tree).findLast(
 		({ name, status: state }) =>
 			state === "failed" &&
-			tree.one.error
+			tree.task.error
 				?.replaceAll("\\", "")
 				.split(name.replaceAll("\\", ""))
 				.slice(1)
@@ -210,7 +210,7 @@ export const undoingFrom = (tree, name) =>
 
 const undoes = ({ compensates }) => compensates && compensates !== "cleanup";
 const keyOf = ({ name }) => `step ${name}`;
-const inOrder = ({ steps }) => [...steps.values()].sort((one, other) => one.added - other.added);
+const inOrder = ({ steps }) => [...steps.values()].sort((a, b) => a.added - b.added);
 export const isDependency = ({ name }) => name.startsWith("dependency:");
 export const groupOf = (step) =>
 	isDependency(step) ? "dependencies" : step.name.replace(/#([0-9a-f]+-)?\d+$/, "");
@@ -219,69 +219,71 @@ const urgency = (steps) => Math.min(...steps.map((step) => URGENT_FIRST.indexOf(
 export const mostUrgent = (steps) => URGENT_FIRST[urgency(steps)];
 export const groupsOf = (tree) => [...Map.groupBy(inOrder(tree), groupOf).values()];
 
-const rowsOf = (place) => listed(groupsOf(place.tree), "", place);
+const rowsOf = (layout) => groupRows(groupsOf(layout.tree), "", layout);
 
 /** The rows of these groups of steps. If they are too many, failed and open ones are preferred. */
-function listed(groups, key, place) {
-	const { lengths } = place.tree;
+function groupRows(groups, key, layout) {
+	const { lengths } = layout.tree;
 	const length = lengths.get(key) ?? ROWS;
 	const ranked = Map.groupBy(groups, urgency);
 	const chosen = new Set(URGENT_FIRST.flatMap((_, at) => ranked.get(at) ?? []).slice(0, length));
 	const rows = groups
 		.filter((group) => chosen.has(group))
-		.flatMap((group) => (group.length > 1 ? folded(group, place) : single(group[0], place)));
+		.flatMap((group) =>
+			group.length > 1 ? foldedRows(group, layout) : stepRows(group[0], layout),
+		);
 	if (groups.length <= length) return rows;
 	const extend = () => {
 		lengths.set(key, 4 * length);
-		place.draw();
+		layout.draw();
 	};
 	const hint = h("span.hint", ` ${number(length)} of ${number(groups.length)} are shown.`);
 	const more = button("Show more", extend, { "data-row": true });
-	return [...rows, row(`more ${key}`, place, [more, hint])];
+	return [...rows, row(`more ${key}`, layout, [more, hint])];
 }
 
-function folded(steps, place) {
+function foldedRows(steps, layout) {
 	const name = groupOf(steps[0]);
 	const key = `group ${name}`;
 	const byStatus = Map.groupBy(steps, (step) => step.status);
 	const states = URGENT_FIRST.filter((state) => byStatus.has(state));
 	const first = row(
 		key,
-		place,
+		layout,
 		[
-			toggle(key, [name, h("span.quiet", ` ×\u00a0${number(steps.length)}`)], place),
+			toggle(key, [name, h("span.quiet", ` ×\u00a0${number(steps.length)}`)], layout),
 			states.length > 1 &&
 				h(
 					"span.detail",
 					states.map((state) => `${number(byStatus.get(state).length)} ${state}`).join(", "),
 				),
-			h("span.detail", whyOpen(steps, place)),
+			h("span.detail", whyOpen(steps, layout)),
 		],
 		status(states[0]),
-		...timed(steps, place),
+		...timeCells(steps, layout),
 	);
-	if (!place.tree.opened.has(key)) return first;
+	if (!layout.tree.opened.has(key)) return first;
 	const others = steps.filter((step) => step.status !== "failed");
-	const each = [...(byStatus.get("failed") ?? []), ...others].map((step) => [step]);
-	return [first, ...listed(each, key, { ...place, depth: place.depth + 1 })];
+	const singleGroups = [...(byStatus.get("failed") ?? []), ...others].map((step) => [step]);
+	return [first, ...groupRows(singleGroups, key, { ...layout, depth: layout.depth + 1 })];
 }
 
-function single(step, place) {
+function stepRows(step, layout) {
 	const key = keyOf(step);
 	const name = isDependency(step) ? `dependency …${step.task_id.slice(-4)}` : step.name;
-	const cells = [status(step.status), ...timed([step], place)];
+	const cells = [status(step.status), ...timeCells([step], layout)];
 	const first = row(
 		key,
-		place,
-		[toggle(key, name, place), h("span.detail", outcome(step), whyOpen([step], place))],
+		layout,
+		[toggle(key, name, layout), h("span.detail", outcome(step), whyOpen([step], layout))],
 		...cells,
 	);
-	if (!place.tree.opened.has(key)) return first;
-	const tree = place.tree.below.get(step.task_id);
-	const inner = { ...place, key: first.key, depth: place.depth + 1 };
+	if (!layout.tree.opened.has(key)) return first;
+	const tree = layout.tree.below.get(step.task_id);
+	const inner = { ...layout, key: first.key, depth: layout.depth + 1 };
 	return [
 		first,
-		row("details", inner, details(step, tree, place)),
+		row("details", inner, details(step, tree, layout)),
 		...(tree ? rowsOf({ ...inner, tree, resumeFrom: null }) : []),
 	];
 }
@@ -289,16 +291,16 @@ function single(step, place) {
 /** What keeps the first of these children or dependencies from ending, unless it simply runs. */
 function whyOpen(steps, { tree }) {
 	const tasks = steps.map((step) => step.status === "open" && tree.children.get(step.task_id));
-	const failing = tasks.find((one) => one?.error);
+	const failing = tasks.find((task) => task?.error);
 	const why = failing
 		? [`${failing.status} after `, h("span.bad", brief(failing.error, 120))]
-		: brief(tasks.find((one) => one?.waiting_detail)?.waiting_detail, 120);
+		: brief(tasks.find((task) => task?.waiting_detail)?.waiting_detail, 120);
 	return why && h("span.wrapping", why);
 }
 
-const row = (key, place, first, ...cells) => ({
-	key: `${place.key}\n${key}`,
-	style: { "--depth": place.depth },
+const row = (key, layout, first, ...cells) => ({
+	key: `${layout.key}\n${key}`,
+	style: { "--depth": layout.depth },
 	cells: [h("div.indented", first), ...cells],
 });
 
@@ -340,18 +342,18 @@ function usage(steps) {
 	return `${brief(models, 60)}: ${counted(sum("input_tokens"), "token")} in, ${number(sum("output_tokens"))} out`;
 }
 
-function timed(steps, place) {
+function timeCells(steps, layout) {
 	const spans = steps.map((step) => ({
-		from: place.starts.get(step) ?? Date.parse(step.created_at),
+		from: layout.starts.get(step) ?? Date.parse(step.created_at),
 		until: Date.parse(step.finished_at) || Infinity,
 		state: step.until ? "idle" : step.status,
 	}));
-	const [drawn] = bars(withFailuresAsMarks(spans), place);
-	const [, took] = bars(spans, place);
+	const [drawn] = bars(withFailuresAsMarks(spans), layout);
+	const [, took] = bars(spans, layout);
 	return [
 		drawn,
 		[
-			place.starts.has(steps[0]) && h("span.quiet", { title: "Since the step before it" }, "≈ "),
+			layout.starts.has(steps[0]) && h("span.quiet", { title: "Since the step before it" }, "≈ "),
 			took,
 		],
 	];
@@ -393,27 +395,27 @@ function bars(spans, { start, end }) {
 /** `other` has the step's task. It is null if that is gone, and undefined until it is loaded. */
 function details(step, other, { tree, resumeFrom }) {
 	const { name, error, result } = step;
-	const one = other?.one;
+	const task = other?.task;
 	const text = error ?? (result === null ? "" : json(result));
 	return [
 		h(
 			"dl.facts",
-			one
-				? fact("Task", link(["tasks", one.id], one.type), " ", status(one.status))
+			task
+				? fact("Task", link(["tasks", task.id], task.type), " ", status(task.status))
 				: fact("Kind", step.kind, other === null && ", which was removed or is hidden from you"),
 			fact("Added", time(step.created_at)),
 			step.finished_at && fact("Ended", time(step.finished_at)),
 			step.failed_attempts && fact("Retries", number(step.failed_attempts)),
 			step.code_version && fact("Version", step.code_version),
-			one?.waiting_detail && fact("Why it waits", one.waiting_detail),
+			task?.waiting_detail && fact("Why it waits", task.waiting_detail),
 		),
 		text && h("pre", { tabindex: "0", class: error && "bad" }, text),
 		step.result_bytes &&
-			!tree.one.content_hidden &&
-			!tree.one.content_hidden &&
-			download(tree.one.id, "result", step.result_bytes, name),
+			!tree.task.content_hidden &&
+			!tree.task.content_hidden &&
+			download(tree.task.id, "result", step.result_bytes, name),
 		step.exception && exception(step.exception),
 		resumeFrom &&
-			rowButton("Resume from this step", name, () => resumeFrom(name), { queue: tree.one.queue }),
+			rowButton("Resume from this step", name, () => resumeFrom(name), { queue: tree.task.queue }),
 	];
 }

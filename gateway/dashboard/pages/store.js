@@ -36,7 +36,8 @@ export const store = {
 			: read(urlOf(path), { cursor: query.cursor, values: path.length === 2 ? "false" : null }),
 
 	view({ buckets, entries, next, value, version, isEarly }, { path }) {
-		const rows = buckets?.map(bucketRow) ?? entries?.map((one) => keyRow([...path, one.key], one));
+		const rows =
+			buckets?.map(bucketRow) ?? entries?.map((entry) => keyRow([...path, entry.key], entry));
 		return [
 			path[1] &&
 				crumbs(
@@ -60,22 +61,22 @@ export const store = {
 	},
 };
 
-const bucketRow = (one) => ({
-	key: one.name,
-	cells: [rowLink(["store", one.name], one.name), number(one.count), bytes(one.bytes)],
+const bucketRow = (entry) => ({
+	key: entry.name,
+	cells: [rowLink(["store", entry.name], entry.name), number(entry.count), bytes(entry.bytes)],
 });
 
-const keyRow = (path, one) => ({
-	key: one.key,
+const keyRow = (path, entry) => ({
+	key: entry.key,
 	cells: [
 		[
-			rowLink(path, one.key),
-			["final", "evictable"].map((tag) => one[tag] && h("span.tag.wide", tag)),
+			rowLink(path, entry.key),
+			["final", "evictable"].map((tag) => entry[tag] && h("span.tag.wide", tag)),
 		],
-		String(one.version),
-		bytes(one.bytes),
-		one.expires_at ? time(one.expires_at) : "never",
-		rowButton("Delete", one.key, () => remove(path), { role: "store", queue: path[1] }),
+		String(entry.version),
+		bytes(entry.bytes),
+		entry.expires_at ? time(entry.expires_at) : "never",
+		rowButton("Delete", entry.key, () => remove(path), { role: "store", queue: path[1] }),
 	],
 });
 

@@ -52,61 +52,61 @@ const WORDS = {
 	failed: "failed permanently",
 };
 
-export const task = {
+export const taskPage = {
 	title: ({ path }) => `Task ${path[1].slice(0, 8)}`,
 	events: ({ path }) => (/^[0-9a-f-]{36}$/i.test(path[1]) ? { task: path[1] } : null),
 	pauseMax: 500, // Reading one task is cheap, and its clock must not run on after its end.
-	hasClock: ({ one }) => one.status === "processing", // Its duration grows between requests.
+	hasClock: ({ task }) => task.status === "processing", // Its duration grows between requests.
 
 	async load({ path }, before) {
 		const id = part(path[1]);
-		const [one, events, output, logs] = await Promise.all([
+		const [task, events, output, logs] = await Promise.all([
 			read(`tasks/${id}`),
 			read(`tasks/${id}/events`),
 			loadOutput(id, before?.output),
 			loadLogs(id),
 		]);
 		const ids = events.events.map((event) => event.worker_id).filter(Boolean);
-		const tree = await loadSteps(one, before?.tree);
+		const tree = await loadSteps(task, before?.tree);
 		return {
-			one,
+			task,
 			events,
 			output,
 			logs,
-			queue: one.status === "pending" ? await read(`queues/${part(one.queue)}`) : null,
+			queue: task.status === "pending" ? await read(`queues/${part(task.queue)}`) : null,
 			tree,
 			children: await loadChildren(tree),
-			relatives: await loadRelatives(one),
+			relatives: await loadRelatives(task),
 			path: before?.path ?? askPath(id),
-			workers: await named(ids, before?.workers),
+			workers: await loadWorkers(ids, before?.workers),
 		};
 	},
 
 	view(
-		{ one, events, output, logs, queue, tree, children, relatives, path, workers },
+		{ task, events, output, logs, queue, tree, children, relatives, path, workers },
 		_route,
 		draw,
 	) {
 		// The retry of a child changes its parent too.
-		const changed = [one.queue, relatives.ancestors.at(-1)?.queue ?? one.queue];
-		const mayRetry = canRetry(one) && changed.every((each) => may("operate", each));
-		const resumeFrom = mayRetry && ((name) => resume(one, name));
-		const anew = stoppedBy(one);
-		const step = one.status === "failed" && anew.length === 0 && failedStep(tree);
+		const changed = [task.queue, relatives.ancestors.at(-1)?.queue ?? task.queue];
+		const mayRetry = canRetry(task) && changed.every((entry) => may("operate", entry));
+		const resumeFrom = mayRetry && ((name) => resume(task, name));
+		const anew = stoppedBy(task);
+		const step = task.status === "failed" && anew.length === 0 && failedStep(tree);
 		const undoing = step && undoingFrom(tree, step.name);
-		const failing = [...tree.steps.values()].find((each) => each.until && each.failed_attempts);
-		const approvals = approvalsOf(one, output, tree);
-		const isLive = one.status === "processing";
+		const failing = [...tree.steps.values()].find((entry) => entry.until && entry.failed_attempts);
+		const approvals = approvalsOf(task, output, tree);
+		const isLive = task.status === "processing";
 		return [
-			crumbs(link(["tasks"], "Tasks"), link(["types", one.type], brief(one.type, 40))),
-			titled([one.type, status(one.status)], actions(one, { mayRetry, approvals, failing })),
+			crumbs(link(["tasks"], "Tasks"), link(["types", task.type], brief(task.type, 40))),
+			titled([task.type, status(task.status)], actions(task, { mayRetry, approvals, failing })),
 			step
 				? callout("bad", [
 						"It failed at the step ",
 						h("b", step.name),
 						`: ${brief(step.error, 200)}`,
 					])
-				: h("p.why", isUndoing(one) && "It is being cancelled. ", why(one, queue, workers)),
+				: h("p.why", isUndoing(task) && "It is being cancelled. ", why(task, queue, workers)),
 			anew.length > 0 &&
 				callout(
 					"bad",
@@ -115,7 +115,7 @@ export const task = {
 						link(["tasks", anew[0]], "a child"),
 						" that cannot continue.",
 					],
-					mayRetry && button("Start it anew", () => retryAnew(one, anew)),
+					mayRetry && button("Start it anew", () => retryAnew(task, anew)),
 				),
 			undoing &&
 				mayRetry &&
@@ -136,68 +136,68 @@ export const task = {
 					h("b", "Resume"),
 					" keeps all completed steps, and runs the failed ones again.",
 				),
-			approvals.map((each) => approvalPart(one, each)),
-			one.warnings.map((text) => callout("warn", [h("b", "Warning: "), text])),
-			one.waiting_for === "worker" && h("div.remedy", startWorker(one.queue, one.requires)),
-			one.status !== "completed" && progressBar(one.last_progress),
-			childrenBar(one),
+			approvals.map((entry) => approvalPart(task, entry)),
+			task.warnings.map((text) => callout("warn", [h("b", "Warning: "), text])),
+			task.waiting_for === "worker" && h("div.remedy", startWorker(task.queue, task.requires)),
+			task.status !== "completed" && progressBar(task.last_progress),
+			childrenBar(task),
 			childrenPart(tree, children),
-			stepsPart(tree, { phases: phasesOf(one, events), draw, resumeFrom }),
+			stepsPart(tree, { phases: phasesOf(task, events), draw, resumeFrom }),
 			graphPart(tree, relatives, draw),
 			h(
 				"div.split",
 				{ key: "split" },
 				h(
 					"div",
-					failure(one),
+					failure(task),
 					outputPart(output, isLive),
 					logsPart(logs, isLive),
-					!one.content_hidden && values(one),
-					card("What happened", null, timeline(one, events, { path, workers })),
+					!task.content_hidden && values(task),
+					card("What happened", null, timeline(task, events, { path, workers })),
 				),
-				card("Details", null, facts(one, workers, failing)),
+				card("Details", null, facts(task, workers, failing)),
 			),
 		];
 	},
 };
 
 /** Whether the task's error is its present state. Otherwise it is only among its events. */
-const isFailing = (one) =>
-	Boolean(one.error) &&
-	!["completed", "processing", "blocked"].includes(one.status) &&
-	one.waiting_for !== "snooze";
+const isFailing = (task) =>
+	Boolean(task.error) &&
+	!["completed", "processing", "blocked"].includes(task.status) &&
+	task.waiting_for !== "snooze";
 
-function failure(one) {
-	if (!isFailing(one)) return null;
-	const latest = one.exceptions.find((each) => each.lease_token === one.lease_token);
-	const [name, kind] = one.status === "failed" ? ["Error", "error"] : ["Last error", "text"];
+function failure(task) {
+	if (!isFailing(task)) return null;
+	const latest = task.exceptions.find((report) => report.lease_token === task.lease_token);
+	const [name, kind] = task.status === "failed" ? ["Error", "error"] : ["Last error", "text"];
 	return block(
 		name,
-		one.error,
+		task.error,
 		kind,
-		latest && exception(latest, { open: !one.step_counts?.failed }),
+		latest && exception(latest, { open: !task.step_counts?.failed }),
 	);
 }
 
-function values(one) {
-	const { id, last_progress: told, checkpoint } = one;
+function values(task) {
+	const { id, last_progress: reported, checkpoint } = task;
 	const isInBar =
-		progressBar(told) &&
-		Object.keys(rounded(told)).every((name) => /^(done|total|percent)$/.test(name));
+		progressBar(reported) &&
+		Object.keys(rounded(reported)).every((name) => /^(done|total|percent)$/.test(name));
 	return [
 		h(
 			"div.columns",
 			{ key: "values" },
-			valueBlock("Data", id, dataOf(one), one.data_bytes),
-			one.result !== null || one.status === "completed"
-				? valueBlock("Result", id, one.result, one.result_bytes)
+			valueBlock("Data", id, dataOf(task), task.data_bytes),
+			task.result !== null || task.status === "completed"
+				? valueBlock("Result", id, task.result, task.result_bytes)
 				: [
-						told !== null && !isInBar && block("Progress", told),
+						reported !== null && !isInBar && block("Progress", reported),
 						checkpoint !== null && block("Checkpoint", checkpoint),
 					],
 		),
-		one.data?.celery?.envelope &&
-			h("details.exception", h("summary", "Celery's message"), block("Message", one.data.celery)),
+		task.data?.celery?.envelope &&
+			h("details.exception", h("summary", "Celery's message"), block("Message", task.data.celery)),
 	];
 }
 
@@ -206,56 +206,59 @@ const searchLink = ({ queue }, filter, value) =>
 		? link(["tasks"], value, { [filter]: value })
 		: value;
 
-const facts = (one, workers, failing) =>
+const facts = (task, workers, failing) =>
 	h(
 		"dl.facts.rows",
-		fact("Id", h("code", one.id)),
-		fact("Queue", link(["queues", one.queue], one.queue)),
-		one.schedule && fact("Schedule", link(["schedules", one.schedule], one.schedule)),
-		celeryEnding(one) &&
+		fact("Id", h("code", task.id)),
+		fact("Queue", link(["queues", task.queue], task.queue)),
+		task.schedule && fact("Schedule", link(["schedules", task.schedule], task.schedule)),
+		celeryEnding(task) &&
 			fact(
 				"Went on as",
-				link(["tasks"], "Later attempts", { "meta.celery_id": one.meta.celery_id ?? one.id }),
+				link(["tasks"], "Later attempts", { "meta.celery_id": task.meta.celery_id ?? task.id }),
 			),
-		one.notify?.on.length > 0 &&
-			fact("Notifies", link(["tasks"], one.notify.type, { type: one.notify.type, origin: one.id })),
-		one.origin &&
-			one.origin !== one.parent &&
-			fact("Origin", link(["tasks", one.origin], `Task …${one.origin.slice(-6)}`)),
-		one.next_task_id &&
+		task.notify?.on.length > 0 &&
+			fact(
+				"Notifies",
+				link(["tasks"], task.notify.type, { type: task.notify.type, origin: task.id }),
+			),
+		task.origin &&
+			task.origin !== task.parent &&
+			fact("Origin", link(["tasks", task.origin], `Task …${task.origin.slice(-6)}`)),
+		task.next_task_id &&
 			fact(
 				"Unread messages",
-				link(["tasks", one.next_task_id], `Went to task …${one.next_task_id.slice(-6)}`),
+				link(["tasks", task.next_task_id], `Went to task …${task.next_task_id.slice(-6)}`),
 			),
-		one.deliveries > 0 &&
-			fact("Origin of", link(["tasks"], "Tasks that it submitted", { origin: one.id })),
-		one.tenant && fact("Tenant", link(["tenants", one.tenant], one.tenant)),
-		one.key && fact("Ordering key", searchLink(one, "key", one.key)),
-		Object.entries(one.limits ?? {}).map(([name, share]) =>
+		task.deliveries > 0 &&
+			fact("Origin of", link(["tasks"], "Tasks that it submitted", { origin: task.id })),
+		task.tenant && fact("Tenant", link(["tenants", task.tenant], task.tenant)),
+		task.key && fact("Ordering key", searchLink(task, "key", task.key)),
+		Object.entries(task.limits ?? {}).map(([name, share]) =>
 			fact("Limit", link(["limits"], share > 1 ? `${share} of ${name}` : name)),
 		),
-		fact("Priority", one.priority),
-		fact("Submitted", time(one.created_at)),
-		fact("Last run took", took(one)),
+		fact("Priority", task.priority),
+		fact("Submitted", time(task.created_at)),
+		fact("Last run took", took(task)),
 		failing
 			? fact("Failed attempts", `${failing.failed_attempts}, of the step ${failing.name}`)
 			: fact(
 					"Failed attempts",
-					one.status === "failed" && one.attempts < one.max_attempts
-						? `${one.attempts}; this error is not retried`
-						: `${one.attempts} of ${one.max_attempts}`,
+					task.status === "failed" && task.attempts < task.max_attempts
+						? `${task.attempts}; this error is not retried`
+						: `${task.attempts} of ${task.max_attempts}`,
 				),
-		one.worker_id && fact("Worker", workerLink(one.worker_id, workers)),
-		one.code_version && fact("Version", one.code_version),
-		one.timeout !== null && fact("Timeout", duration(one.timeout)),
-		one.requires.length > 0 && fact("Requires", one.requires.join(", ")),
-		Object.entries(one.meta).map(([name, value]) =>
-			fact(name, searchLink(one, `meta.${name}`, value)),
+		task.worker_id && fact("Worker", workerLink(task.worker_id, workers)),
+		task.code_version && fact("Version", task.code_version),
+		task.timeout !== null && fact("Timeout", duration(task.timeout)),
+		task.requires.length > 0 && fact("Requires", task.requires.join(", ")),
+		Object.entries(task.meta).map(([name, value]) =>
+			fact(name, searchLink(task, `meta.${name}`, value)),
 		),
 	);
 
 /** Read the workers with these ids. A worker that has left is null. `known` has earlier results. */
-async function named(ids, known = new Map()) {
+async function loadWorkers(ids, known = new Map()) {
 	if (ids.every((id) => known.has(id))) return known;
 	const { workers } = await readAll("workers");
 	const present = new Map(workers.map((worker) => [worker.id, worker]));
@@ -275,79 +278,79 @@ const workerLink = (id, workers) =>
 function askPath(id) {
 	const path = {};
 	get(`tasks/${id}/path`)
-		.then((told) => Object.assign(path, told))
+		.then((reported) => Object.assign(path, reported))
 		.then(() => document.dispatchEvent(new Event("changed")))
 		.catch(() => {});
 	return path;
 }
 
-const isUndoing = (one) => one.cancel_requested && one.step_counts && !one.finished_at;
+const isUndoing = (task) => task.cancel_requested && task.step_counts && !task.finished_at;
 
 /** Why the task has its status, in a sentence. */
-function why(one, queue, workers) {
-	const on = one.worker_id ? ` on ${nameOf(one.worker_id, workers)}` : "";
+function why(task, queue, workers) {
+	const on = task.worker_id ? ` on ${nameOf(task.worker_id, workers)}` : "";
 	const tried = (at) => [time(at), `, in ${duration(Math.max(0, -since(at)))}.`];
 	const others = (queue?.depth.pending ?? 0) - 1;
-	switch (one.status) {
+	switch (task.status) {
 		case "pending":
 			return [
 				"It waits, because ",
-				reasonOf(one),
+				reasonOf(task),
 				". ",
-				one.waiting_for?.startsWith("limit:") &&
+				task.waiting_for?.startsWith("limit:") &&
 					link(["tasks"], "See the tasks that use the limit", {
-						needs_limit: one.waiting_for.slice(6),
+						needs_limit: task.waiting_for.slice(6),
 						status: "processing",
 					}),
-				one.waiting_for === "worker" && link(["workers"], "See the workers"),
-				queue?.paused && [" ", link(["queues", one.queue], "Go to the paused queue")],
-				one.waiting_for === "slot" &&
+				task.waiting_for === "worker" && link(["workers"], "See the workers"),
+				queue?.paused && [" ", link(["queues", task.queue], "Go to the paused queue")],
+				task.waiting_for === "slot" &&
 					others > 0 &&
 					`${counted(others, "other task waits", "other tasks wait")} in its queue.`,
 			];
 		case "blocked":
-			return ["It ", waitOf(one), "."];
+			return ["It ", waitOf(task), "."];
 		case "scheduled":
-			if (one.debounce)
-				return ["It is debounced. Unless newer data arrives, it runs at ", tried(one.run_at)];
-			return ["It is not due yet. It runs at ", tried(one.run_at)];
+			if (task.debounce)
+				return ["It is debounced. Unless newer data arrives, it runs at ", tried(task.run_at)];
+			return ["It is not due yet. It runs at ", tried(task.run_at)];
 		case "retrying":
-			if (one.waiting_for === "snooze")
-				return [`It waits, because ${one.waiting_detail}. It runs at `, tried(one.retry_at)];
-			return ["The last attempt failed. The next one is at ", tried(one.retry_at)];
+			if (task.waiting_for === "snooze")
+				return [`It waits, because ${task.waiting_detail}. It runs at `, tried(task.retry_at)];
+			return ["The last attempt failed. The next one is at ", tried(task.retry_at)];
 		case "processing":
-			return one.cancel_requested && !one.step_counts
+			return task.cancel_requested && !task.step_counts
 				? `It was cancelled, and its worker was asked to stop it.`
-				: `It ${one.deliveries > 1 ? "started again, and " : ""}has run${on} for ${duration(since(one.started_at))}.`;
+				: `It ${task.deliveries > 1 ? "started again, and " : ""}has run${on} for ${duration(since(task.started_at))}.`;
 		case "completed":
-			return celeryEnding(one) === "Retry"
+			return celeryEnding(task) === "Retry"
 				? `This attempt ended${on}. Celery retries it as a new task.`
 				: `It completed${on}.`;
 		case "failed":
-			if (one.parent)
+			if (task.parent)
 				return [
 					"It failed. ",
-					link(["tasks", one.parent], "Its parent"),
+					link(["tasks", task.parent], "Its parent"),
 					" may handle the failure. Resuming this child leaves its siblings as they are.",
 				];
-			return `It failed, and is not retried${may("operate", one.queue) ? " unless you ask for it" : ""}.`;
+			return `It failed, and is not retried${may("operate", task.queue) ? " unless you ask for it" : ""}.`;
 		case "expired":
-			return `It waited for more than ${duration(one.ttl)}, which is its limit, so it will not run.`;
+			return `It waited for more than ${duration(task.ttl)}, which is its limit, so it will not run.`;
 		default:
-			return `It is ${one.status}.`;
+			return `It is ${task.status}.`;
 	}
 }
 
 /** Only a request opens a task that has ended. */
 const isRetry = (event, before) => before && canRetry(before) && OPEN.includes(event.status);
 
-function timeline(one, { events, dropped }, { path, workers }) {
-	const at = (event) => event.date ?? new Date(timeOf(event, one, events)).toISOString();
-	const raised = new Map(one.exceptions.map((each) => [each.lease_token, each]));
+function timeline(task, { events, dropped }, { path, workers }) {
+	const at = (event) => event.date ?? new Date(timeOf(event, task, events)).toISOString();
+	const raised = new Map(task.exceptions.map((report) => [report.lease_token, report]));
 	const versionOf = ({ lease_token: token, worker_id: id }) =>
-		(token === one.lease_token ? one : (raised.get(token) ?? workers.get(id)))?.code_version;
+		(token === task.lease_token ? task : (raised.get(token) ?? workers.get(id)))?.code_version;
 	const earlier = ({ lease_token: token }) =>
-		(token !== one.lease_token || !isFailing(one)) && raised.get(token);
+		(token !== task.lease_token || !isFailing(task)) && raised.get(token);
 	const rows = events.map((event, number) => ({
 		key: `${event.index}-${event.kind}-${number}`,
 		cells: [
@@ -358,7 +361,7 @@ function timeline(one, { events, dropped }, { path, workers }) {
 			[
 				isRetry(event, events[number - 1]) &&
 					h("b", `retried ${event.by ? `by ${event.by}` : "on request"}: `),
-				what(event, workers, versionOf(event), earlier(event)),
+				describeEvent(event, workers, versionOf(event), earlier(event)),
 				event.by && !isRetry(event, events[number - 1]) && ` (by ${event.by})`,
 			],
 			event.attempt ?? "",
@@ -392,7 +395,7 @@ function submission({ received_by: receiver, appended_by: leader, commit_seconds
 	return ["submitted", steps.length > 0 && `: ${steps.join(" → ")}`];
 }
 
-function what(event, workers, version, reported) {
+function describeEvent(event, workers, version, reported) {
 	const { kind, worker_id: id, error } = event;
 	const isHanded = kind === "leased" || kind === "released";
 	return [

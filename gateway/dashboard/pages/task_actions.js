@@ -13,63 +13,64 @@ import { agreedResume } from "../resumes.js";
 import { go, to } from "../route.js";
 import { toolOf } from "./approvals.js";
 
-export const canRetry = (one) => ["failed", "cancelled", "expired"].includes(one.status);
+export const canRetry = (task) => ["failed", "cancelled", "expired"].includes(task.status);
 
 /** Retry is last, so that no button that cancels appears under the pointer after a click on it. */
-export const actions = (one, { mayRetry, approvals, failing }) => [
-	(one.status === "retrying" || (one.status === "blocked" && failing)) &&
-		actionButton("Run now", () => runNow(one), { queue: one.queue, title: "End its backoff" }),
-	changes(one, approvals.length > 0 ? undefined : awaited(one)),
+export const actions = (task, { mayRetry, approvals, failing }) => [
+	(task.status === "retrying" || (task.status === "blocked" && failing)) &&
+		actionButton("Run now", () => runNow(task), { queue: task.queue, title: "End its backoff" }),
+	changes(task, approvals.length > 0 ? undefined : awaited(task)),
 	// The data of a Celery task is only a description of its message.
-	!one.data_bytes &&
-		!one.data?.celery?.envelope &&
-		actionButton("Run again with other data", () => runAgain(one), {
+	!task.data_bytes &&
+		!task.data?.celery?.envelope &&
+		actionButton("Run again with other data", () => runAgain(task), {
 			role: "submit",
-			queue: one.queue,
+			queue: task.queue,
 		}),
-	mayRetry && (hasSteps(one) ? repairs(one) : actionButton("Retry", () => retry(one), main(one))),
+	mayRetry &&
+		(hasSteps(task) ? repairs(task) : actionButton("Retry", () => retry(task), main(task))),
 ];
 
 const main = ({ queue }) => ({ queue, key: "retry", class: "main" });
-const hasSteps = (one) => Boolean(one.step_counts || one.parent);
+const hasSteps = (task) => Boolean(task.step_counts || task.parent);
 
-const repairs = (one) => [
-	actionButton("Retry…", () => retry(one), { queue: one.queue, title: "For new step keys" }),
-	actionButton("Resume", () => resume(one), main(one)),
+const repairs = (task) => [
+	actionButton("Retry…", () => retry(task), { queue: task.queue, title: "For new step keys" }),
+	actionButton("Resume", () => resume(task), main(task)),
 ];
 
-function changes(one, name) {
-	const { queue } = one;
+function changes(task, name) {
+	const { queue } = task;
 	return (
-		OPEN.includes(one.status) && [
-			one.step_counts &&
-				actionButton(name ? `Send ${brief(name, 24)}` : "Signal", () => signal(one, name), {
+		OPEN.includes(task.status) && [
+			task.step_counts &&
+				actionButton(name ? `Send ${brief(name, 24)}` : "Signal", () => signal(task, name), {
 					role: "submit",
 					queue,
 					class: name && "main",
 				}),
-			one.status === "blocked" &&
-				!one.blocked_on[0].startsWith("dependency:") &&
-				actionButton("Wake", () => wake(one), {
+			task.status === "blocked" &&
+				!task.blocked_on[0].startsWith("dependency:") &&
+				actionButton("Wake", () => wake(task), {
 					queue,
 					title: "Replay it, for example with new code",
 				}),
-			!one.cancel_requested && actionButton("Cancel", () => cancel(one), { queue }),
-			(one.cancel_requested || isWorkflow(one)) &&
-				actionButton("Cancel by force", () => force(one), { ...DANGER, queue }),
+			!task.cancel_requested && actionButton("Cancel", () => cancel(task), { queue }),
+			(task.cancel_requested || isWorkflow(task)) &&
+				actionButton("Cancel by force", () => force(task), { ...DANGER, queue }),
 		]
 	);
 }
 
 /** `from` is the step from which it starts over. */
-export async function resume(one, from) {
-	const preview = (options) => get(`${path(one)}/resume-preview`, options);
+export async function resume(task, from) {
+	const preview = (options) => get(`${path(task)}/resume-preview`, options);
 	const options = await agreedResume(preview, { options: from && { from } }).catch(tellFailure);
-	if (options) await act(() => change("POST", `${path(one)}/resume`, options), RETRIED);
+	if (options) await act(() => change("POST", `${path(task)}/resume`, options), RETRIED);
 }
 
-export async function retryAnew(one, anew) {
-	const found = await previewOf(one, { anew: anew.join(",") });
+export async function retryAnew(task, anew) {
+	const found = await previewOf(task, { anew: anew.join(",") });
 	if (!found) return;
 	await ask({
 		question: `Start ${anew.length > 1 ? `${anew.length} children` : "that child"} anew?`,
@@ -80,14 +81,14 @@ export async function retryAnew(one, anew) {
 		verb: "Retry",
 		isDangerous: true,
 		choice: { ...KEYS, legend: "All other failed steps run again with" },
-		run: (answers) =>
-			change("POST", `${path(one)}/retry`, { anew, ...keysIn(answers), ...aloneIf(found) }),
+		run: (values) =>
+			change("POST", `${path(task)}/retry`, { anew, ...keysIn(values), ...aloneIf(found) }),
 		done: RETRIED,
 	});
 }
 
 /** What the retry would do. If it would be refused, this says why, and resolves to nothing. */
-const previewOf = (one, query) => get(`${path(one)}/retry-preview`, query).catch(tellFailure);
+const previewOf = (task, query) => get(`${path(task)}/retry-preview`, query).catch(tellFailure);
 
 const aloneIf = (found) => (found.needs_alone ? { alone: true } : {});
 
@@ -111,34 +112,35 @@ function withPreview({ summary, children, others, needs_alone: refusal }, detail
 }
 
 function fateOf({ step, type, tenant, status, action, completed_steps: count }) {
-	const about = [type, tenant, status].filter(Boolean).map((each) => brief(each, 30));
+	const about = [type, tenant, status].filter(Boolean).map((label) => brief(label, 30));
 	const repeats = action === "anew" && count ? `, and repeats ${counted(count, "step")}` : "";
 	return `${brief(step, 40)} (${about.join(", ")}) ${FATES[action]}${repeats}`;
 }
 
 const RETRIED = "The task was put back into its queue.";
 
-const path = (one) => `tasks/${part(one.id)}`;
+const path = (task) => `tasks/${part(task.id)}`;
 
 /** A task that has never run may have steps too: its dependencies, and early signals. */
-const isWorkflow = (one) => one.deliveries > 0 && Boolean(one.step_counts);
+const isWorkflow = (task) => task.deliveries > 0 && Boolean(task.step_counts);
 
 /** The name of the first signal that the task waits for. */
-export const awaited = (one) =>
-	one.blocked_on.map((name) => /^signal:([^#]+)/.exec(name)?.[1]).find(Boolean);
+export const awaited = (task) =>
+	task.blocked_on.map((name) => /^signal:([^#]+)/.exec(name)?.[1]).find(Boolean);
 
 /** Cancelling a workflow runs its compensation, so a retry and a cancellation are no opposites. */
-const undo = (one, label, run) => !isWorkflow(one) && !one.parent && { label, run: () => run(one) };
+const undo = (task, label, run) =>
+	!isWorkflow(task) && !task.parent && { label, run: () => run(task) };
 
-const reachOf = async (action, one) =>
-	one.children || one.parent ? (await preview(action, [one.id])).reach : undefined;
+const reachOf = async (action, task) =>
+	task.children || task.parent ? (await preview(action, [task.id])).reach : undefined;
 
-export async function retry(one) {
-	const found = hasSteps(one) ? await previewOf(one) : {};
-	const answers = found && (await confirmedRetry(found));
-	if (!answers) return;
-	const run = () => change("POST", `${path(one)}/retry`, { ...keysIn(answers), ...aloneIf(found) });
-	await act(run, RETRIED, undo(one, "Cancel it", stop));
+export async function retry(task) {
+	const found = hasSteps(task) ? await previewOf(task) : {};
+	const values = found && (await confirmedRetry(found));
+	if (!values) return;
+	const run = () => change("POST", `${path(task)}/retry`, { ...keysIn(values), ...aloneIf(found) });
+	await act(run, RETRIED, undo(task, "Cancel it", stop));
 }
 
 /** Ask only if there is something to decide. `new_keys` covers only the first children. */
@@ -154,59 +156,59 @@ function confirmedRetry(found) {
 	});
 }
 
-const stop = (one) =>
+const stop = (task) =>
 	act(
-		() => change("DELETE", path(one)),
-		isWorkflow(one) ? "The task is being cancelled." : "The task is cancelled.",
-		undo(one, "Retry it", retry),
+		() => change("DELETE", path(task)),
+		isWorkflow(task) ? "The task is being cancelled." : "The task is cancelled.",
+		undo(task, "Retry it", retry),
 	);
 
-function effectOfCancel(one) {
-	if (isWorkflow(one))
+function effectOfCancel(task) {
+	if (isWorkflow(task))
 		return "Its sleeps and children are cancelled, except compensations. Then its handler may undo what it has done.";
-	if (one.status === "processing")
+	if (task.status === "processing")
 		return "Its worker is asked to stop it. What it has done so far stays done.";
-	return `It will not run unless you ${one.parent ? "resume" : "retry"} it.`;
+	return `It will not run unless you ${task.parent ? "resume" : "retry"} it.`;
 }
 
-async function cancel(one) {
-	const detail = withReach(await reachOf("cancel", one), effectOfCancel(one));
+async function cancel(task) {
+	const detail = withReach(await reachOf("cancel", task), effectOfCancel(task));
 	if (await agreed({ question: "Cancel this task?", detail, verb: "Cancel the task" }))
-		await stop(one);
+		await stop(task);
 }
 
-const force = async (one) =>
+const force = async (task) =>
 	ask({
 		question: "Cancel this task by force?",
 		detail: withReach(
-			await reachOf("cancel", one),
+			await reachOf("cancel", task),
 			"It ends at once, with all its descendants. No handler undoes what was done so far.",
 		),
 		verb: "Cancel by force",
 		isDangerous: true,
-		run: () => change("DELETE", `${path(one)}?force=true`),
+		run: () => change("DELETE", `${path(task)}?force=true`),
 		done: "The task is cancelled.",
 	});
 
-const runNow = (one) =>
-	act(() => change("POST", `${path(one)}/run-now`), "The next attempt is due now.");
+const runNow = (task) =>
+	act(() => change("POST", `${path(task)}/run-now`), "The next attempt is due now.");
 
-const wake = (one) => act(() => change("POST", `${path(one)}/wake`), "The task replays.");
+const wake = (task) => act(() => change("POST", `${path(task)}/wake`), "The task replays.");
 
 /** An agent's approval is answered on the task's page, which shows the call. */
-export function sendButton(one, name) {
-	const task = `…${one.id.slice(-6)}`;
+export function sendButton(task, name) {
+	const idSuffix = `…${task.id.slice(-6)}`;
 	if (toolOf(name)) {
-		const label = `Review ${brief(toolOf(name), 60)} of ${task}`;
-		return h("a.button", { href: to(["tasks", one.id]), "aria-label": label }, "Review");
+		const label = `Review ${brief(toolOf(name), 60)} of ${idSuffix}`;
+		return h("a.button", { href: to(["tasks", task.id]), "aria-label": label }, "Review");
 	}
-	return rowButton("Send", `${brief(name, 60)} to ${task}`, () => signal(one, name), {
+	return rowButton("Send", `${brief(name, 60)} to ${idSuffix}`, () => signal(task, name), {
 		role: "submit",
-		queue: one.queue,
+		queue: task.queue,
 	});
 }
 
-const signal = (one, usual) =>
+const signal = (task, usual) =>
 	ask({
 		question: "Send a signal",
 		detail: "The task keeps the signal until its handler asks for it.",
@@ -218,16 +220,16 @@ const signal = (one, usual) =>
 		run: ({ name, data }) =>
 			change(
 				"POST",
-				`${path(one)}/signals/${part(name)}`,
+				`${path(task)}/signals/${part(name)}`,
 				`{"id": "${newId()}", "data": ${data || null}}`,
 			),
 		done: "The signal was sent.",
 	});
 
-async function runAgain(one) {
+async function runAgain(task) {
 	let text;
 	try {
-		text = indented(await dataText(one));
+		text = indented(await dataText(task));
 	} catch (problem) {
 		return tell(`The data cannot be read: ${problem.message}.`, { isError: true });
 	}
@@ -239,7 +241,7 @@ async function runAgain(one) {
 		fields: [["data", "Data, as JSON", "null", true, text, mistakeInJson, 8]],
 		verb: "Submit",
 		async run({ data }) {
-			await submitLike(one, id, data);
+			await submitLike(task, id, data);
 			go(["tasks", id]);
 		},
 		done: "The new task was submitted.",

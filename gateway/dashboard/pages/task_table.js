@@ -141,10 +141,16 @@ export const childrenBar = ({ children: total, child_counts: counts }) =>
 
 /** A bar for a report such as `0.4`, `{percent: 40}` or `{done: 2, total: 5}`, or else null. */
 export function progressBar(report, suffix = "") {
-	const told = rounded(report);
-	const [hundredths, done, total] = [told?.percent, told?.done, told?.total].map(rounded);
+	const progress = rounded(report);
+	const [hundredths, done, total] = [progress?.percent, progress?.done, progress?.total].map(
+		rounded,
+	);
 	const value =
-		typeof told === "number" ? told : hundredths === undefined ? done / total : hundredths / 100;
+		typeof progress === "number"
+			? progress
+			: hundredths === undefined
+				? done / total
+				: hundredths / 100;
 	if (!(value >= 0 && value <= 1)) return null;
 	const count =
 		[done, total].every(Number.isInteger) &&

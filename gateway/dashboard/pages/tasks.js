@@ -229,12 +229,12 @@ function all(query) {
 
 /** The filters as members of a request's body, where `meta` and `arguments` are objects. */
 function body(query) {
-	const members = {};
+	const fields = {};
 	for (const [name, value] of Object.entries(given(query))) {
 		const [, field, member] = /^(meta|arguments)\.(.*)$/s.exec(name) ?? [];
-		members[field ?? name] = field ? { ...members[field], [member]: value } : value;
+		fields[field ?? name] = field ? { ...fields[field], [member]: value } : value;
 	}
-	return members;
+	return fields;
 }
 
 function nothing(query, isFiltered) {

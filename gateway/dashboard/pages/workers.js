@@ -54,12 +54,12 @@ export const workers = {
 	load: () => readAll("workers"),
 
 	view({ workers: all }, { path: [, chosen], query }) {
-		const one = all.find(({ id }) => id === chosen);
-		if (one) return single(one);
+		const worker = all.find(({ id }) => id === chosen);
+		if (worker) return workerPage(worker);
 		if (chosen || !all.length) return [titled("Workers"), chosen ? gone() : absent()];
 		const versions = byVersion(all);
 		const rows = all
-			.filter((worker) => matches(worker, query))
+			.filter((candidate) => matches(candidate, query))
 			.sort(byStatus)
 			.map(row);
 		const filters = ["version", "queue"].filter((name) => query[name]);
@@ -79,25 +79,30 @@ export const workers = {
 };
 
 /** A worker that drains takes no more tasks, and a handler that does not stop blocks its slot. */
-const freeSlots = (one) =>
-	one.status === "active" ? Math.max(0, one.slots - one.blocked_slots - one.slots_used) : 0;
+const freeSlots = (worker) =>
+	worker.status === "active"
+		? Math.max(0, worker.slots - worker.blocked_slots - worker.slots_used)
+		: 0;
 
 /** The slots that run a task, or could. */
-export const usableSlots = (listed) => sum(listed, (one) => one.slots_used + freeSlots(one));
+export const usableSlots = (listed) =>
+	sum(listed, (worker) => worker.slots_used + freeSlots(worker));
 
-const matches = (one, { version, queue, text = "" }) =>
-	(!version || versionOf(one) === version) &&
-	(!queue || one.queues.includes(queue)) &&
-	[one.name, one.queues, one.types, one.tags].flat().some((name) => name.includes(text));
+const matches = (worker, { version, queue, text = "" }) =>
+	(!version || versionOf(worker) === version) &&
+	(!queue || worker.queues.includes(queue)) &&
+	[worker.name, worker.queues, worker.types, worker.tags]
+		.flat()
+		.some((name) => name.includes(text));
 
 function totals(listed, first) {
 	const total = (of) => sum(present(listed), of);
-	const slots = total((one) => one.slots);
+	const slots = total((worker) => worker.slots);
 	return tiles(
 		first,
 		{
 			name: "Busy slots",
-			value: number(total((one) => one.slots_used)),
+			value: number(total((worker) => worker.slots_used)),
 			note: `of ${number(slots)}`,
 		},
 		{ name: "Free slots", value: number(total(freeSlots)), note: "can take a task" },
@@ -110,14 +115,14 @@ function totals(listed, first) {
 }
 
 const ORDER = ["lost", "draining", "active"];
-const byStatus = (one, other) =>
-	ORDER.indexOf(one.status) - ORDER.indexOf(other.status) ||
-	other.blocked_slots - one.blocked_slots ||
-	one.name.localeCompare(other.name, "en", { numeric: true });
+const byStatus = (a, b) =>
+	ORDER.indexOf(a.status) - ORDER.indexOf(b.status) ||
+	b.blocked_slots - a.blocked_slots ||
+	a.name.localeCompare(b.name, "en", { numeric: true });
 
 const present = (listed) => listed.filter((worker) => worker.status !== "lost");
 const busy = (listed) =>
-	`${number(sum(present(listed), (one) => one.slots_used))} of ${number(sum(present(listed), (one) => one.slots))}`;
+	`${number(sum(present(listed), (worker) => worker.slots_used))} of ${number(sum(present(listed), (worker) => worker.slots))}`;
 const versionOf = (worker) => worker.code_version ?? UNSTATED;
 
 /** Count the workers by status, such as `34 active, 6 draining`. */
@@ -138,7 +143,7 @@ function byVersion(listed) {
 		group.members.push(worker);
 		if (worker.started_at < group.began) group.began = worker.started_at;
 	}
-	return [...groups.values()].sort((one, other) => (one.began < other.began ? 1 : -1));
+	return [...groups.values()].sort((a, b) => (a.began < b.began ? 1 : -1));
 }
 
 const drains = (members) => members.some((worker) => worker.status === "draining");
@@ -151,7 +156,7 @@ const failedShare = (members) =>
 
 /** One row for each version, to see whether a new one fails more often. */
 function comparison(versions) {
-	const least = Math.min(...versions.map((each) => failedShare(each.members)));
+	const least = Math.min(...versions.map((group) => failedShare(group.members)));
 	return table(
 		"Versions",
 		COLUMNS,
@@ -159,7 +164,7 @@ function comparison(versions) {
 			const runs = sum(members, (worker) => worker.tasks_processed);
 			const failed = sum(members, (worker) => worker.attempts_failed);
 			const share = failedShare(members);
-			const isLeaving = drains(members) && !versions.every((each) => drains(each.members));
+			const isLeaving = drains(members) && !versions.every((group) => drains(group.members));
 			return {
 				key: version,
 				cells: [
@@ -202,33 +207,35 @@ const absent = () =>
 const nameOf = ({ id, name }) => name || id.slice(0, 8);
 // The names of pods and processes differ only at their ends.
 const shortened = (name) => name.replace(/^(.{16}).{2,}(.{12})$/u, "$1…$2");
-const drainButton = (one) =>
-	one.status === "active" &&
-	one.queues.every((queue) => may("operate", queue)) &&
-	rowButton("Drain", nameOf(one), () => drain(one), { queue: SOME });
+const drainButton = (worker) =>
+	worker.status === "active" &&
+	worker.queues.every((queue) => may("operate", queue)) &&
+	rowButton("Drain", nameOf(worker), () => drain(worker), { queue: SOME });
 
-const row = (one) => ({
-	key: one.id,
+const row = (worker) => ({
+	key: worker.id,
 	cells: [
-		rowLink(["workers", one.id], h("span", { title: one.name }, shortened(nameOf(one)))),
-		status(one.status),
-		slots(one),
-		one.status === "lost" ? none(["last heard ", age(one.last_heartbeat)]) : kinds(one.running),
-		one.code_version ?? none(),
-		number(one.tasks_processed),
-		one.attempts_failed ? number(one.attempts_failed) : none("0"),
-		drainButton(one),
+		rowLink(["workers", worker.id], h("span", { title: worker.name }, shortened(nameOf(worker)))),
+		status(worker.status),
+		slots(worker),
+		worker.status === "lost"
+			? none(["last heard ", age(worker.last_heartbeat)])
+			: runningTypes(worker.running),
+		worker.code_version ?? none(),
+		number(worker.tasks_processed),
+		worker.attempts_failed ? number(worker.attempts_failed) : none("0"),
+		drainButton(worker),
 	],
 });
 
-function single(one) {
+function workerPage(worker) {
 	const tags = (label, names, page) =>
 		names.length > 0 &&
 		fact(
 			label,
 			names.map((name) => h(page ? "a.tag" : "span.tag", { href: page && to([page, name]) }, name)),
 		);
-	const rows = one.running.map(({ id, type, started_at: started }) => ({
+	const rows = worker.running.map(({ id, type, started_at: started }) => ({
 		key: id,
 		cells: [
 			h("div.named", rowLink(["tasks", id], type)),
@@ -237,17 +244,17 @@ function single(one) {
 	}));
 	return [
 		crumbs(link(["workers"], "Workers")),
-		titled([nameOf(one), status(one.status)], drainButton(one)),
-		totals([one], {
+		titled([nameOf(worker), status(worker.status)], drainButton(worker)),
+		totals([worker], {
 			name: "Runs",
-			value: number(one.tasks_processed),
-			note: `${number(one.attempts_failed)} failed`,
+			value: number(worker.tasks_processed),
+			note: `${number(worker.attempts_failed)} failed`,
 		}),
 		h(
 			"div.pair",
 			card(
 				"Runs now",
-				link(["tasks"], "All its tasks", { worker: one.id }),
+				link(["tasks"], "All its tasks", { worker: worker.id }),
 				rows.length
 					? table("Running", { Task: "grow lead", For: "n state" }, rows)
 					: h("p.inside.quiet", "No task."),
@@ -257,15 +264,15 @@ function single(one) {
 				null,
 				h(
 					"dl.facts.rows",
-					fact("Slots", slots(one)),
-					fact("Version", versionOf(one)),
-					fact("Started", age(one.started_at)),
-					fact("Last heard", age(one.last_heartbeat)),
-					fact("Node", one.node),
-					tags("Queues", one.queues, "queues"),
-					one.round_robin && fact("Order", "Round robin: its queues take turns"),
-					tags("Types", one.types, "types"),
-					tags("Tags", one.tags),
+					fact("Slots", slots(worker)),
+					fact("Version", versionOf(worker)),
+					fact("Started", age(worker.started_at)),
+					fact("Last heard", age(worker.last_heartbeat)),
+					fact("Node", worker.node),
+					tags("Queues", worker.queues, "queues"),
+					worker.round_robin && fact("Order", "Round robin: its queues take turns"),
+					tags("Types", worker.types, "types"),
+					tags("Tags", worker.tags),
 				),
 			),
 		),
@@ -273,25 +280,25 @@ function single(one) {
 }
 
 /** List the types of the running tasks, most frequent first: `3 × send-mail, resize-image`. */
-function kinds(running) {
+function runningTypes(running) {
 	const counts = new Map();
 	for (const { type } of running) counts.set(type, (counts.get(type) ?? 0) + 1);
-	const sorted = [...counts].sort(([, one], [, other]) => other - one);
+	const sorted = [...counts].sort(([, a], [, b]) => b - a);
 	const text = sorted.map(([type, count]) => (count > 1 ? `${count} × ${type}` : type)).join(", ");
 	return text ? h("span.clamped", { title: text }, text) : none("idle");
 }
 
-function slots(one) {
+function slots(worker) {
 	const {
 		slots: total,
 		blocked_slots: blocked,
 		running: { length: taken },
-	} = one;
+	} = worker;
 	return [
 		gauge(
 			total,
 			[taken, "busy"],
-			[Math.max(0, total - taken - freeSlots(one)), `striped ${blocked ? "bad" : "quiet"}`],
+			[Math.max(0, total - taken - freeSlots(worker)), `striped ${blocked ? "bad" : "quiet"}`],
 		),
 		`${taken} of ${total}`,
 		blocked > 0 &&

@@ -52,8 +52,11 @@ export const workflows = {
 			];
 		const byType = [...Map.groupBy(waits, ({ type }) => type).values()];
 		const rows = byType
-			.toSorted((one, other) => tasksIn(other) - tasksIn(one))
-			.flatMap((groups) => [ofType(groups, filter), ...groups.map((one) => ofStep(one, filter))]);
+			.toSorted((a, b) => tasksIn(b) - tasksIn(a))
+			.flatMap((groups) => [
+				ofType(groups, filter),
+				...groups.map((group) => ofStep(group, filter)),
+			]);
 		return [
 			titled(["Workflows", h("small", `${number(tasksIn(waits) + others)} blocked`)]),
 			filters,
