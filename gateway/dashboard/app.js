@@ -21,10 +21,10 @@ import { limits } from "./pages/limits.js";
 import { log } from "./pages/log.js";
 import { maintenance } from "./pages/maintenance.js";
 import { overview } from "./pages/overview.js";
-import { queue } from "./pages/queue.js";
+import { queuePage } from "./pages/queue.js";
 import { queues } from "./pages/queues.js";
 import { tenant, tenants, type, types } from "./pages/runs.js";
-import { schedule } from "./pages/schedule.js";
+import { schedulePage } from "./pages/schedule.js";
 import { schedules } from "./pages/schedules.js";
 import { store } from "./pages/store.js";
 import { taskPage } from "./pages/task.js";
@@ -45,14 +45,14 @@ let openView = { live: null, page: null, path: null };
 const pageOf = ([first, second]) =>
 	({
 		undefined: overview,
-		queues: second ? queue : queues,
+		queues: second ? queuePage : queues,
 		failures,
 		workflows,
 		types: second ? type : types,
 		tenants: second ? tenant : tenants,
 		topics,
 		tasks: second ? taskPage : tasks,
-		schedules: second ? schedule : schedules,
+		schedules: second ? schedulePage : schedules,
 		workers,
 		cluster,
 		limits,

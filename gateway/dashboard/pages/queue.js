@@ -25,7 +25,7 @@ import { buttons } from "./queues.js";
 import { statusTabs } from "./tasks.js";
 import { usableSlots } from "./workers.js";
 
-export const queue = {
+export const queuePage = {
 	title: ({ path }) => `Queue ${path[1]}`,
 	events: ({ path }) => ({ queue: path[1] }),
 
@@ -33,39 +33,45 @@ export const queue = {
 
 	async load({ path: [, name], query }) {
 		const range = await rangeOf(query);
-		const [one, { workers }, flow, runs, waits] = await Promise.all([
+		const [queue, { workers }, flow, runs, waits] = await Promise.all([
 			read(`queues/${part(name)}`),
 			readAll("workers"),
 			readStatistics("", { range, queue: name }),
 			readStatistics("/types", { range, queue: name }),
 			read("statistics/waiting", { queue: name }, SEARCH_MS),
 		]);
-		return { one, serving: workers.filter((worker) => isServed(one, [worker])), flow, runs, waits };
+		return {
+			queue,
+			serving: workers.filter((worker) => isServed(queue, [worker])),
+			flow,
+			runs,
+			waits,
+		};
 	},
 
-	view({ one, serving, flow, runs, waits }, route) {
-		const [filter, marks] = [{ queue: one.name }, marksOf(runs?.types)];
+	view({ queue, serving, flow, runs, waits }, route) {
+		const [filter, marks] = [{ queue: queue.name }, marksOf(runs?.types)];
 		const has = (...reasons) => waits.reasons.some(({ reason }) => reasons.includes(reason));
 		const lacksSlots = has("slot", "free_worker") || (has("worker") && !serving.length);
 		return [
 			crumbs(link(["queues"], "Queues")),
 			titled(
-				[one.name, one.paused && pausedTag()],
-				actionButton("Limit", () => limit(one), { queue: one.name }),
-				buttons(one, { hasPurge: true }),
+				[queue.name, queue.paused && pausedTag()],
+				actionButton("Limit", () => limit(queue), { queue: queue.name }),
+				buttons(queue, { hasPurge: true }),
 				flow && rangeChoice(flow.range, route),
 			),
 			h(
 				"p.why",
-				why(one, one.depth.pending),
+				why(queue, queue.depth.pending),
 				lacksSlots &&
-					one.wanted_slots > 0 &&
-					` The queue could use ${counted(one.wanted_slots, "slot")} now.`,
+					queue.wanted_slots > 0 &&
+					` The queue could use ${counted(queue.wanted_slots, "slot")} now.`,
 			),
-			has("worker") && one.wanted_slots !== 0 && h("div.remedy", startWorker(one.name)),
+			has("worker") && queue.wanted_slots !== 0 && h("div.remedy", startWorker(queue.name)),
 			waits.count > 0 && h("div.pair", reasonsOf(waits), tenantsOf(waits, filter)),
-			flowTiles([one], flow, { filter, slots: usableSlots(serving) }),
-			statusTabs(filter, [one]),
+			flowTiles([queue], flow, { filter, slots: usableSlots(serving) }),
+			statusTabs(filter, [queue]),
 			flow && runs && [flowCharts(flow, marks), timeCharts(runs, marks)],
 			card(
 				"Settings",
@@ -73,8 +79,8 @@ export const queue = {
 				h(
 					"dl.facts.inside",
 					fact("Served by", link(["workers"], counted(serving.length, "worker"), filter)),
-					limited(one.settings),
-					ownersFact(one),
+					limitFacts(queue.settings),
+					ownersFact(queue),
 				),
 			),
 		];
@@ -82,7 +88,7 @@ export const queue = {
 };
 
 /** The queue's limits, each with a label. */
-function limited(settings) {
+function limitFacts(settings) {
 	const facts = {
 		"Running at most": settings.max_concurrency,
 		"Starts at most": settings.rate && rated(settings.rate),
@@ -152,16 +158,16 @@ function tenantsOf({ tenants, tenant_count: count, count: all }, filter) {
 const largest = ({ length }, count) =>
 	count > length && `the largest ${length} of ${number(count)}`;
 
-function why(one, waiting) {
-	if (!waiting && one.depth.blocked && !one.paused) return "No task waits for a worker.";
+function why(queue, waiting) {
+	if (!waiting && queue.depth.blocked && !queue.paused) return "No task waits for a worker.";
 	if (!waiting)
-		return one.paused ? "It is paused, and no task waits in it." : "No task waits in it.";
-	const oldest = `the oldest for ${duration(one.oldest_seconds)}`;
+		return queue.paused ? "It is paused, and no task waits in it." : "No task waits in it.";
+	const oldest = `the oldest for ${duration(queue.oldest_seconds)}`;
 	const wait =
 		waiting === 1
-			? `1 task waits, for ${duration(one.oldest_seconds)}`
+			? `1 task waits, for ${duration(queue.oldest_seconds)}`
 			: `${number(waiting)} tasks wait, ${oldest}`;
-	if (one.paused) return `${wait}, because the queue is paused.`;
-	if (one.wanted_slots === 0) return `${wait}. More workers would not help now.`;
+	if (queue.paused) return `${wait}, because the queue is paused.`;
+	if (queue.wanted_slots === 0) return `${wait}. More workers would not help now.`;
 	return `${wait}.`;
 }

@@ -11,25 +11,25 @@ import { taskTable } from "./task_table.js";
 const RUNS = 10;
 const LATE_SECONDS = 10;
 
-export const schedule = {
+export const schedulePage = {
 	title: ({ path }) => `Schedule ${path[1]}`,
 	events: ({ path }) => ({ schedule: path[1] }),
 	pauseMax: 60_000, // To find the past runs, the node may have to examine all tasks.
 
 	async load({ path: [, name] }) {
-		const one = await read(`schedules/${part(name)}`);
-		const limit = Math.min(RUNS, one.submitted);
-		return { one, runs: limit ? (await read("tasks", { schedule: name, limit })).tasks : [] };
+		const schedule = await read(`schedules/${part(name)}`);
+		const limit = Math.min(RUNS, schedule.submitted);
+		return { schedule, runs: limit ? (await read("tasks", { schedule: name, limit })).tasks : [] };
 	},
 
-	view({ one, runs }) {
-		const { name, paused, note, next, queued, backlog, last, ...others } = one;
+	view({ schedule, runs }) {
+		const { name, paused, note, next, queued, backlog, last, ...others } = schedule;
 		const { submitted, missed, skipped, owners, queue, ...definition } = others;
-		const why = reasons(one).filter(Boolean);
+		const why = reasons(schedule).filter(Boolean);
 		return [
 			crumbs(link(["schedules"], "Schedules")),
-			titled([name, paused && pausedTag()], buttons(one)),
-			h("p.why", "Due ", when(one), "."),
+			titled([name, paused && pausedTag()], buttons(schedule)),
+			h("p.why", "Due ", when(schedule), "."),
 			why.length > 0 &&
 				card(
 					"Why did it not run?",
@@ -58,9 +58,9 @@ export const schedule = {
 						"dl.facts.rows",
 						fact(
 							"Next, in your time",
-							next.length ? next.map((dueTime) => h("div", moment(dueTime, one))) : "–",
+							next.length ? next.map((dueTime) => h("div", moment(dueTime, schedule))) : "–",
 						),
-						fact("Last task", lastTask(one)),
+						fact("Last task", lastTask(schedule)),
 						fact("Tasks", number(submitted)),
 						fact("Missed", number(missed)),
 						fact("Skipped", number(skipped)),
@@ -73,15 +73,15 @@ export const schedule = {
 	},
 };
 
-function reasons(one) {
-	const { paused, note, next, queued, backlog, last, overlap, missed, skipped } = one;
+function reasons(schedule) {
+	const { paused, note, next, queued, backlog, last, overlap, missed, skipped } = schedule;
 	return [
 		paused &&
 			`It is paused${note ? ` (${brief(note, 300)})` : ""}. It submits no tasks until it is resumed.`,
 		!paused && !next.length && "It has no further due times.",
-		since(next[0]) > one.jitter + LATE_SECONDS &&
+		since(next[0]) > schedule.jitter + LATE_SECONDS &&
 			"It is due, but gets no task: there is no leader, or the memory for tasks is full.",
-		queued && ["The task of ", moment(queued, one), " waits until the last one has ended."],
+		queued && ["The task of ", moment(queued, schedule), " waits until the last one has ended."],
 		backlog > 0 &&
 			`It is catching up on ${counted(backlog, "missed due time")}, one after the other.`,
 		last &&
@@ -91,7 +91,7 @@ function reasons(one) {
 				overlap === "skip" && " Until then, due times are skipped.",
 			],
 		missed > 0 &&
-			`${counted(missed, "due time")} passed during an outage or a pause (catch_up: ${one.catch_up}).`,
+			`${counted(missed, "due time")} passed during an outage or a pause (catch_up: ${schedule.catch_up}).`,
 		skipped > 0 &&
 			`${counted(skipped, "due time")} came before the last task had ended (overlap: ${overlap}).`,
 	];
