@@ -11,7 +11,7 @@ const RENEWAL_KEY = "renewal"; // Only after a login with an issuer.
 const RENEWAL_SHARE = 0.75; // A token is renewed after this part of its life.
 const RETRY_MS = 5_000; // After a renewal has failed.
 const TIMEOUT_MS = 10_000;
-const EXPIRY_MARGIN_MS = 2_000; // A token may expire on its way.
+const EXPIRY_MARGIN_MS = 2_000; // A token may expire while a request is in flight.
 
 export function stored(key) {
 	try {

@@ -23,13 +23,13 @@ export class Problem extends Error {
 	}
 }
 
-/** Read `path`. Members of `query` without a value are left out. */
+/** Read `path`. Fields of `query` without a value are left out. */
 export function get(path, query = {}, patience = PATIENCE_MS) {
 	return ask("GET", path, { query, patience });
 }
 
 /**
- * Read from the node's own state, which needs no quorum. The answer includes all changes that this
+ * Read from the node's own state, which needs no quorum. The response includes all changes that this
  * page has made.
  */
 export function read(path, query = {}, patience = PATIENCE_MS) {
@@ -63,7 +63,7 @@ export async function change(method, path, body, patience) {
 }
 
 /**
- * A UUIDv7 for a request that creates something. If the connection breaks before the answer, a
+ * A UUIDv7 for a request that creates something. If the connection breaks before the response, a
  * browser sends even a POST again by itself.
  */
 export function newId() {

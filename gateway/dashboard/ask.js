@@ -23,9 +23,10 @@ export function retell(notice, text) {
 	show();
 }
 
-/** Resolve to the result of `run(say)`. If that takes long, show `text`, or what it has said last. */
+/** Await `run(setText)`. If that takes long, show `text`, which `run` may replace meanwhile. */
 export async function waiting(text, run) {
-	let [notice, message] = [null, text];
+	let notice = null;
+	let message = text;
 	const timer = setInterval(() => {
 		notice ??= tell(message, { stays: true });
 		retell(notice, message);

@@ -1,5 +1,5 @@
-// New tasks with the options of ended ones. The ids are those of `quorate/client/copies.py`, so the
-// command line and this page can finish each other's work.
+// Copies finished tasks: submits new tasks with the same options. The ids are derived as in
+// `quorate/client/copies.py`, so the command line and this page can finish each other's work.
 
 import { change, get, LIMIT_MAX, part, readWhole } from "./api.js";
 import { agreed, tell, waiting } from "./ask.js";
@@ -29,7 +29,7 @@ const COPIED = [
 ];
 const PRIME = (1n << 80n) - 65n;
 const MARK = "-8c0b-a7e5-";
-const AT_ONCE = 4; // A browser has six connections.
+const AT_ONCE = 4; // A browser opens at most six connections to a host.
 
 /** The data of a task, exactly as the node writes it. */
 export const dataText = async ({ id }) => (await readWhole(`tasks/${part(id)}/data`)).text();

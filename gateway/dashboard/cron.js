@@ -28,7 +28,7 @@ export function inWords(expression) {
 const twoDigits = (digits) => digits.padStart(2, "0");
 const listed = (words) => words.join(", ").replace(/, ([^,]*)$/, " and $1");
 
-/** A step that does not divide `whole` gives uneven intervals, so it has no such words. */
+/** A step that does not divide `whole` gives uneven intervals, so the result is false. */
 function every(field, unit, whole) {
 	const step = field === "*" ? 1 : Number(/^\*\/(\d+)$/.exec(field)?.[1]);
 	return whole % step === 0 && (step === 1 ? `every ${unit}` : `every ${step} ${unit}s`);

@@ -19,7 +19,7 @@ export function h(name, ...content) {
 	};
 }
 
-/** A value as indented JSON, in which no string can turn the text that follows it around. */
+/** Format a value as indented JSON. Characters that change the text direction are escaped. */
 export const json = (value) =>
 	JSON.stringify(value, null, 2)?.replace(
 		BIDI_CONTROLS,

@@ -17,7 +17,7 @@ export const rounded = (value) => (JSON.isRawJSON?.(value) ? Number(value.rawJSO
 export const indented = (text) =>
 	JSON.rawJSON ? JSON.stringify(JSON.parse(text, keeping), null, 2) : text;
 
-/** A response of the node. Its own numbers are ordinary ones. */
+/** Parse a response of the node. Numbers stay exact only in the fields that match `VALUES`. */
 export const parsed = (text) =>
 	MAY_CHANGE.test(text) ? withOwnNumbers(JSON.parse(text, keeping)) : JSON.parse(text);
 

@@ -39,7 +39,7 @@ export const queuesOf = ({ queue = SOME, queues = [queue] }) => queues;
 /** Whether the user has this role for some of the tasks of a group. */
 export const mayInGroup = (role, group) => queuesOf(group).some((queue) => may(role, queue));
 
-/** The filters by members of `meta` that the operator allows, if the user is a monitor. */
+/** The filters by fields of `meta` that the operator allows, if the user is a monitor. */
 export const metaFilters = () =>
 	access.roles?.includes("monitor") && !may("read")
 		? access.monitor_meta.map((name) => `meta.${name}`)

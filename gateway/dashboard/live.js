@@ -73,12 +73,12 @@ export class Live {
 		);
 	}
 
-	/** Load again after the current request, because its answer may be too old. */
+	/** Load again after the current request, because its response may be too old. */
 	again() {
 		this.isStale = true;
 	}
 
-	/** The pause after an answer: at least `least`, and longer if the answer was slow. */
+	/** The pause after a response: at least `least`, and longer if the request was slow. */
 	pauseOf(least) {
 		return Math.max(least, Math.min(PAUSE_FACTOR * this.took, this.pauseMax));
 	}

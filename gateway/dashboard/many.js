@@ -11,7 +11,7 @@ import { agreedResume } from "./resumes.js";
 const POLL_MS = 500;
 const WERE = ["task was", "tasks were"];
 
-/** An old key can at worst repeat an error, while a new one can repeat a payment. */
+/** The choice of step keys. An old key can at worst repeat an error, a new one a payment. */
 export const KEYS = {
 	name: "keys",
 	legend: "Failed steps of workflows run again with",
@@ -98,7 +98,7 @@ const dryRun = (action, filter) =>
 /** A resume takes roots and children together, and only failed ones. */
 const resumed = ({ children, ...filter }) => filter;
 
-/** Resolves to nothing if a resume is no choice, as before the cluster's upgrade. */
+/** Resolves to undefined if the filter excludes failed tasks, or the cluster cannot resume yet. */
 async function previewOfResume(filter) {
 	if ((filter.status ?? "failed") !== "failed") return;
 	return dryRun("resume", resumed(filter)).catch((problem) => {
@@ -165,7 +165,7 @@ export async function changeEach(action, ids, { isPlain } = {}) {
 	return true;
 }
 
-/** What `action` on these ids would reach. If the node does not tell, the action still goes on. */
+/** Ask which tasks `action` on these ids would affect. A failed preview does not stop the action. */
 export const preview = (action, ids) =>
 	get("tasks/preview", { action, ids: ids.join(",") }).catch(() => ({}));
 

@@ -1,4 +1,4 @@
-// Shows the nodes' list of problems, and repairs an incident. It judges nothing by itself.
+// Shows the problems that the nodes report, and repairs incidents (groups of failing tasks).
 
 import { change, newId, part, read, SEARCH_MS } from "./api.js";
 import { agreed, ask, tell, tellFailure, waiting } from "./ask.js";
@@ -21,7 +21,7 @@ export const readProblems = (limit) =>
 		return { problems: [], omitted: [], unchecked: [], failure: problem.message };
 	});
 
-/** What the list lacks, as verdicts. */
+/** Verdicts (see `verdicts.js`) about the problems that were omitted or could not be checked. */
 export function gapsOf({ omitted, unchecked, failure }, query) {
 	const words = (kind) => kind.replaceAll("_", " ");
 	return [

@@ -32,8 +32,7 @@ async function confirmed(plan, options, about, queue) {
 	let chosen = null;
 	const what = isMany ? counted(plan.matching, "task") : "the workflow";
 	const choice = (label, outcome) =>
-		h(
-			"span.reach",
+		paragraph(
 			button(label, ({ target }) => {
 				chosen = outcome;
 				target.closest("dialog").close("no");
@@ -56,20 +55,18 @@ async function confirmed(plan, options, about, queue) {
 				!entry.resumed && choice(`Start ${these(entry)} over…`, { group: entry }),
 				!from && entry.forward_from && choice("Go forward instead…", forward(entry)),
 			]),
-			plan.other_groups > 0 && h("span.reach", `and ${counted(plan.other_groups, "more group")}`),
-			plan.reason && h("span.reach", `Left out, for example: ${plan.reason}`),
-			h("span.reach", plan.warning ?? "Failed steps run again with their old step keys."),
-			plan.signals_advice && h("span.reach", plan.signals_advice),
+			plan.other_groups > 0 && paragraph(`and ${counted(plan.other_groups, "more group")}`),
+			plan.reason && paragraph(`Left out, for example: ${plan.reason}`),
+			paragraph(plan.warning ?? "Failed steps run again with their old step keys."),
+			plan.signals_advice && paragraph(plan.signals_advice),
 			discards && choice("Keep the signals…", { options: { ...options, signals: "keep" } }),
 			plan.waiting_runs?.map(({ schedule, count }) =>
-				h(
-					"span.reach",
+				paragraph(
 					`The schedule ${schedule} allows no overlap. For its ${counted(count, "other failed run")}, resume again each time that a run has ended.`,
 				),
 			),
 			plan.dependants?.length > 0 &&
-				h(
-					"span.reach",
+				paragraph(
 					`These failures have cancelled ${counted(plan.dependants.length, "dependent task")}. Afterwards, bring them back: `,
 					h("code", `quorate resume ${plan.dependants.join(" ")}`),
 				),
@@ -97,6 +94,8 @@ async function chosenStep(group) {
 	return values?.from;
 }
 
+const paragraph = (...content) => h("span.reach", ...content);
+
 const line = (title, names) =>
 	h("span.listed", h("b", `${title}: `), names.map((name) => brief(name, 60)).join(", ") || "none");
 
@@ -106,8 +105,7 @@ const compensationsOf = (group) => [
 ];
 
 const listsOf = (group, isMany) =>
-	h(
-		"span.reach",
+	paragraph(
 		isMany && line(brief(group.type, 60), [counted(group.count, "task")]),
 		group.causes?.length > 0 && line("Cause", group.causes),
 		group.resumed && line("Run again", group.again),

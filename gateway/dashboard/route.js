@@ -23,7 +23,7 @@ export function search(query) {
 	return text && `?${text}`;
 }
 
-/** The link to a page. Members of `query` without a value are left out. */
+/** The link to a page. Fields of `query` without a value are left out. */
 export function to(path, query = {}) {
 	return `#/${path.map(encodeURIComponent).join("/")}${search(query)}`;
 }

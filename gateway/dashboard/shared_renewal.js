@@ -4,7 +4,8 @@
 // 2. Many providers take a refresh token once, and end the whole login if it comes again.
 // 3. So a tab renews under a lock, and leaves the newest tokens where the others look first.
 //
-// That place outlives the tabs. So its content is encrypted, with a key that only they have.
+// The tokens are shared through the Cache API, which outlives the tabs. So they are encrypted, with
+// a key that only these tabs have.
 
 const NAME = "quorate-logins";
 const LOGINS_MAX = 50;

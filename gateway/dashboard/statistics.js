@@ -1,11 +1,11 @@
-// Reads the statistics of a range of time. They change slowly, so answers are used for a while.
+// Reads the statistics of a range of time. They change slowly, so responses are cached.
 
 import { get, read } from "./api.js";
 import { brief } from "./format.js";
 import { tabs } from "./parts.js";
 import { given, search, to } from "./route.js";
 
-// `name` is for sentences. An answer is used for `keptSeconds`.
+// `name` is for sentences. A response is cached for `keptSeconds`.
 const RANGES = new Map([
 	["10m", { label: "10 min", name: "10 min", minutes: 10, keptSeconds: 5 }],
 	["1h", { label: "1 h", name: "hour", minutes: 60, keptSeconds: 10 }],
@@ -34,7 +34,7 @@ async function remembered(key, seconds, load) {
 	return response;
 }
 
-/** Read `/statistics` and then `ending`. The answer is null if the cluster has no statistics. */
+/** Read `/statistics` and then `ending`. Resolves to null if the cluster has no statistics. */
 export const readStatistics = (ending, query) =>
 	remembered(ending + search(query), RANGES.get(query.range).keptSeconds, () =>
 		read(`statistics${ending}`, query)

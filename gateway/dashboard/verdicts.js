@@ -1,5 +1,5 @@
-// Health checks for the nodes, which cannot say by themselves that they are missing. The nodes judge
-// the work (`problems.js`). A verdict is `{ colour, text, path }`; the colours are "good", "warn" and "bad".
+// Health checks of the nodes. Problems with tasks are found by the nodes (see `problems.js`).
+// A verdict is `{ colour, text, path }`, where the colour is "good", "warn" or "bad".
 
 import { counted, duration, since } from "./format.js";
 import { may, SOME } from "./grants.js";
@@ -20,7 +20,7 @@ const [good, warn, bad] = ["good", "warn", "bad"].map((colour) => (text, more = 
 	...more,
 }));
 
-/** Advice that takes a button, for those who have it. */
+/** Return `text` if the user has the role to follow this advice, and `otherwise` if not. */
 const advice = (text, otherwise = "", { role = "operate", queue } = {}) =>
 	may(role, queue) ? text : otherwise;
 

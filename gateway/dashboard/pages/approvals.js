@@ -6,10 +6,10 @@ import { h, json } from "../dom.js";
 import { brief } from "../format.js";
 import { actionButton } from "../parts.js";
 
-/** The tool, if `signal` looks like the answer to an agent's question. */
+/** The tool's name, if `signal` is one that approves a tool call of an agent. */
 export const toolOf = (signal) => /^approve-(.+)-[0-9a-f]{12}$/.exec(signal ?? "")?.[1];
 
-/** What the task waits for. One lacks its `arguments` if the output does not show them. */
+/** The approvals that the task waits for. They have `arguments` only if the output has them. */
 export function approvalsOf(task, output, tree) {
 	const hasAsked = [...tree.steps.keys()].some((name) => name.includes("/ask#"));
 	return task.blocked_on
@@ -52,7 +52,7 @@ export function approvalPart(task, approval) {
 	);
 }
 
-/** It asks first, because the agent's next question may appear under the pointer. */
+/** Confirm first, because the agent's next question may appear under the pointer. */
 function decide(task, { signal, tool }, isApproved) {
 	const verb = isApproved ? "Approve" : "Deny";
 	return ask({

@@ -20,7 +20,7 @@ import { given, refine } from "../route.js";
 
 const AUDIT_FROM = 5;
 const PATH = ["audit"];
-// Applications and people do these all day.
+// Frequent actions, which the user can hide.
 const ROUTINE = "cancel,signal,clear_bucket,read_task,list_tasks,read_log";
 const COLUMNS = {
 	When: "tight",

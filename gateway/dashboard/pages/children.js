@@ -53,7 +53,7 @@ export function childrenPart(tree, children) {
 	);
 }
 
-/** A child that is gone or hidden has only its id. One that ran alone is ahead of its step. */
+/** A child that is gone or hidden has only its id. One retried alone is newer than its step. */
 function rowOf({ step, task }, mayRetry) {
 	const name = brief(step.name, 40);
 	const error =

@@ -29,8 +29,7 @@ export const cluster = {
 	title: () => "Cluster",
 	events: () => ({ kind: KINDS }),
 	every: () => EVERY_MS,
-	// Do not pause longer after a slow answer. The node may only have waited for a node that is
-	// down.
+	// Do not back off after a slow response: the node may only have waited for one that is down.
 	pauseMax: EVERY_MS,
 
 	async load(_route, before) {

@@ -65,10 +65,7 @@ export const queues = {
 			];
 		}
 		const isPart = next || route.query.cursor;
-		const rows = listed.map((queue) => ({
-			key: queue.name,
-			cells: cells(queue, workers, flow),
-		}));
+		const rows = listed.map((queue) => ({ key: queue.name, cells: cells(queue, workers, flow) }));
 		return [
 			titled(
 				["Queues", h("small", `${number(listed.length)}${isPart ? " and more" : ""}`)],
@@ -140,10 +137,7 @@ const pause = (name, depth) =>
 		detail: `${counted(depth.pending, "waiting task")} will not start until you resume it. ${counted(depth.processing, "running task")} will continue.`,
 		run: () => change("POST", path(name, "pause")),
 		done: `${name} is paused.`,
-		undo: {
-			label: "Resume",
-			run: () => resume(name),
-		},
+		undo: { label: "Resume", run: () => resume(name) },
 	});
 
 function purge(name, depth) {

@@ -113,11 +113,10 @@ export function lastTask({ last }) {
 /** The buttons that run, pause, resume and delete a schedule. */
 export const buttons = (schedule) =>
 	[["Run", run], schedule.paused ? ["Resume", resume] : ["Pause", pause], ["Delete", remove]].map(
-		([verb, action, options]) =>
+		([verb, action]) =>
 			rowButton(verb, schedule.name, () => action(schedule), {
 				key: verb,
 				queue: queuesOf(schedule)[0],
-				...options,
 			}),
 	);
 

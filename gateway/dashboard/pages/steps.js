@@ -10,8 +10,8 @@ import { download } from "./values.js";
 
 const ROWS = 25; // For each list, until the user asks for more.
 const PAGES_MAX = 100; // For each refresh, because a busy task always has more.
-const BARS = 200; // A row has at most one bar for each of this many places and each status.
-const FEW = 0.25; // Of the steps in a row.
+const BARS = 200; // The positions on the time axis. A row has one bar per position and status.
+const FEW = 0.25; // Up to this fraction of a row's steps, failures are drawn as marks.
 const URGENT_FIRST = ["failed", "open", "cancelled", "completed"];
 const COLUMNS = { Step: "step lead", Status: "state", Time: "track", Took: "n wide" };
 const RUNS_MAX = 6; // More runs share a row.
@@ -52,7 +52,7 @@ export async function loadSteps(task, before) {
 	return tree;
 }
 
-/** The tasks that this one comes from. One that is gone has only its id. */
+/** Read the task's ancestors, origin and first dependencies. A deleted task has only its id. */
 export async function loadRelatives(task) {
 	const [ancestors, origin, dependencies] = await Promise.all([
 		loadAncestors(task),
@@ -411,7 +411,6 @@ function details(step, other, { tree, resumeFrom }) {
 		),
 		text && h("pre", { tabindex: "0", class: error && "bad" }, text),
 		step.result_bytes &&
-			!tree.task.content_hidden &&
 			!tree.task.content_hidden &&
 			download(tree.task.id, "result", step.result_bytes, name),
 		step.exception && exception(step.exception),

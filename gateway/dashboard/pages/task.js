@@ -32,12 +32,7 @@ import { actions, canRetry, resume, retryAnew } from "./task_actions.js";
 import { childrenBar, dataOf, progressBar, reasonOf, took, waitOf } from "./task_table.js";
 import { valueBlock } from "./values.js";
 
-const COLUMNS = {
-	When: "n state",
-	After: "n wide",
-	What: "grow lead",
-	Attempt: "n wide",
-};
+const COLUMNS = { When: "n state", After: "n wide", What: "grow lead", Attempt: "n wide" };
 const WORDS = {
 	ready: "due, waits for a worker",
 	leased: "given to",
@@ -341,7 +336,7 @@ function why(task, queue, workers) {
 	}
 }
 
-/** Only a request opens a task that has ended. */
+/** Whether the event is a manual retry: nothing else reopens a task that has ended. */
 const isRetry = (event, before) => before && canRetry(before) && OPEN.includes(event.status);
 
 function timeline(task, { events, dropped }, { path, workers }) {

@@ -128,7 +128,7 @@ const isWorkflow = (task) => task.deliveries > 0 && Boolean(task.step_counts);
 export const awaited = (task) =>
 	task.blocked_on.map((name) => /^signal:([^#]+)/.exec(name)?.[1]).find(Boolean);
 
-/** Cancelling a workflow runs its compensation, so a retry and a cancellation are no opposites. */
+/** Workflows get no undo button: a cancellation runs compensations, which a retry cannot undo. */
 const undo = (task, label, run) =>
 	!isWorkflow(task) && !task.parent && { label, run: () => run(task) };
 

@@ -98,7 +98,7 @@ const cells = (task, folding) => [
 	age(task.created_at),
 ];
 
-/** The role `monitor` gets no data, but may get some members of `meta`. */
+/** The role `monitor` gets no data, but may get some fields of `meta`. */
 function summary(task) {
 	if (!task.content_hidden)
 		return task.data_bytes ? bytes(task.data_bytes) : brief(dataOf(task) ?? "", 160);

@@ -156,7 +156,7 @@ async function childrenOf(tasks, opened, below = new Map()) {
 	return below;
 }
 
-/** A filter finds children like any other task. */
+/** Whether children are folded below their parents. With a filter, they are listed like others. */
 const isFolded = (query) => !query.children && !Object.values(filters(query)).some(Boolean);
 
 /** A link to the tasks of each status, with their number if the `queues` are given. */
@@ -227,7 +227,7 @@ function all(query) {
 	);
 }
 
-/** The filters as members of a request's body, where `meta` and `arguments` are objects. */
+/** The filters as fields of a request's body, where `meta` and `arguments` are objects. */
 function body(query) {
 	const fields = {};
 	for (const [name, value] of Object.entries(given(query))) {

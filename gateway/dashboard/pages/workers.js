@@ -133,17 +133,17 @@ const states = (listed) =>
 		.map(([count, state]) => `${number(count)} ${state}`)
 		.join(", ");
 
+const AFTER_ANY_TIME = "9"; // Times are compared as RFC 3339 strings.
+const earlier = (earliest, time) => (time < earliest ? time : earliest);
+
 /** The versions with their workers. The version that was started last comes first. */
 function byVersion(listed) {
-	const groups = new Map();
-	for (const worker of listed) {
-		const version = versionOf(worker);
-		if (!groups.has(version)) groups.set(version, { version, members: [], began: "9" });
-		const group = groups.get(version);
-		group.members.push(worker);
-		if (worker.started_at < group.began) group.began = worker.started_at;
-	}
-	return [...groups.values()].sort((a, b) => (a.began < b.began ? 1 : -1));
+	const groups = [...Map.groupBy(listed, versionOf)].map(([version, members]) => ({
+		version,
+		members,
+		began: members.map((worker) => worker.started_at).reduce(earlier, AFTER_ANY_TIME),
+	}));
+	return groups.sort((a, b) => (a.began < b.began ? 1 : -1));
 }
 
 const drains = (members) => members.some((worker) => worker.status === "draining");
