@@ -5,35 +5,36 @@ import { parsed } from "./exact.js";
 import { ago, compareClock } from "./format.js";
 import { search } from "./route.js";
 
-const PATIENCE_MS = 10_000;
+const TIMEOUT_MS = 10_000;
 export const SEARCH_MS = 70_000; // A node gives up a search of all tasks after a minute.
 export const LIMIT_MAX = 1_000; // The most items or groups that a node returns at once.
 
 /** Reads wait for this log entry, to show the user's own changes. */
-export const written = { index: 0 };
+export const lastWrite = { index: 0 };
 
 /** Seconds since the node last heard from a leader. The node's data is at least that old. */
 export const staleness = { seconds: 0 };
 
 /** An error response, or no response at all (`code` is "unreachable"). */
 export class Problem extends Error {
-	constructor({ detail, code, status = 0, title = "", ...members }) {
+	constructor({ detail, code, status = 0, title = "", ...fields }) {
 		super(detail || title || `the request failed with status ${status}`);
-		Object.assign(this, { code, status, members });
+		Object.assign(this, { code, status, fields });
 	}
 }
 
 /** Read `path`. Fields of `query` without a value are left out. */
-export function get(path, query = {}, patience = PATIENCE_MS) {
-	return ask("GET", path, { query, patience });
+export function get(path, query = {}, timeoutMs = TIMEOUT_MS) {
+	return request("GET", path, { query, timeoutMs });
 }
 
 /**
  * Read from the node's own state, which needs no quorum. The response includes all changes that this
  * page has made.
  */
-export function read(path, query = {}, patience = PATIENCE_MS) {
-	return get(path, { ...query, consistency: "stale", min_index: written.index || null }, patience);
+export function read(path, query = {}, timeoutMs = TIMEOUT_MS) {
+	const freshness = { consistency: "stale", min_index: lastWrite.index || null };
+	return get(path, { ...query, ...freshness }, timeoutMs);
 }
 
 /** Read all pages of the list `name`, as if it had only one. */
@@ -52,9 +53,9 @@ export async function readAll(name) {
  * Send a request that changes something. `body` is an object, or its text in JSON.
  * Unless the node has refused it, the problem's `mayHaveHappened` is true.
  */
-export async function change(method, path, body, patience) {
+export async function change(method, path, body, timeoutMs) {
 	try {
-		return await ask(method, path, { body, patience });
+		return await request(method, path, { body, timeoutMs });
 	} catch (problem) {
 		// A reverse proxy's error has no code, and may come after the node has got the request.
 		const isRefusal = problem.code && /^(4..|503)$/.test(problem.status);
@@ -81,9 +82,9 @@ export async function readWhole(path) {
 	return response.blob();
 }
 
-async function ask(method, path, { query = {}, body, patience = PATIENCE_MS }) {
+async function request(method, path, { query = {}, body, timeoutMs = TIMEOUT_MS }) {
 	const headers = { Accept: "application/json", ...(await authorization()) };
-	const options = { method, signal: AbortSignal.timeout(patience), headers };
+	const options = { method, signal: AbortSignal.timeout(timeoutMs), headers };
 	if (body !== undefined) {
 		options.body = typeof body === "string" ? body : JSON.stringify(body);
 		options.headers["Content-Type"] = "application/json";
@@ -93,15 +94,15 @@ async function ask(method, path, { query = {}, body, patience = PATIENCE_MS }) {
 		response = await fetch(path + search(query), options);
 		content = parsed(await response.text());
 	} catch (error) {
-		const why = options.signal.aborted ? `within ${patience / 1000} s` : `(${error.message})`;
+		const why = options.signal.aborted ? `within ${timeoutMs / 1000} s` : `(${error.message})`;
 		throw new Problem({ code: "unreachable", detail: `no answer from this node ${why}` });
 	}
 	compareClock(response.headers.get("Date"));
 	const age = response.headers.get("Quorate-Staleness");
 	if (age !== null) staleness.seconds = Number(age.replace("inf", "Infinity"));
 	if (!response.ok) throw new Problem({ ...content, status: response.status });
-	if (method !== "GET")
-		written.index = Math.max(written.index, Number(response.headers.get("Quorate-Applied-Index")));
+	const appliedIndex = Number(response.headers.get("Quorate-Applied-Index"));
+	if (method !== "GET") lastWrite.index = Math.max(lastWrite.index, appliedIndex);
 	return content;
 }
 

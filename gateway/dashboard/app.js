@@ -2,7 +2,7 @@
 
 import { token, use } from "./access.js";
 import { get, staleness } from "./api.js";
-import { tell } from "./ask.js";
+import { notify } from "./ask.js";
 import { finish, isReturning } from "./code_flow.js";
 import { h, paint } from "./dom.js";
 import { duration, local } from "./format.js";
@@ -10,7 +10,7 @@ import { access, hiddenContent } from "./grants.js";
 import { icon } from "./icons.js";
 import { help, listen } from "./keys.js";
 import { Live } from "./live.js";
-import { login, person, readIssuers, tellFailure } from "./login.js";
+import { login, notifyLoginFailure, person, readIssuers } from "./login.js";
 import { menu } from "./navigation.js";
 import { nodes, readNodes } from "./nodes.js";
 import { audit } from "./pages/audit.js";
@@ -36,7 +36,7 @@ import { button, empty, link, p } from "./parts.js";
 import { current, to } from "./route.js";
 import { searchField } from "./search.js";
 
-const LEARN_MS = 30_000;
+const NODES_REFRESH_MS = 30_000;
 const STALE_SECONDS = 5; // This is longer than an election takes.
 const main = document.getElementById("main");
 const prefersDark = matchMedia("(prefers-color-scheme: dark)");
@@ -76,7 +76,7 @@ function open() {
 	openView = view;
 	if (page) load(view, route); // Request the data first, and draw the rest in the meantime.
 	header();
-	if (!page) return missing();
+	if (!page) return showNotFound();
 	if (wasOpen && !isSame) {
 		main.focus({ preventScroll: true }); // For keyboard and screen reader users.
 		scrollTo(0, 0);
@@ -104,7 +104,7 @@ function load(view, route) {
 		events: page.events(route),
 		every: page.every?.(route),
 		pauseMax: page.pauseMax,
-		tell: header,
+		onConnectionChange: header,
 		load: async () => {
 			try {
 				// What a page asks for depends on the grants.
@@ -119,8 +119,9 @@ function load(view, route) {
 				clearInterval(view.clock);
 				if (problem.code === undefined) throw problem;
 				const issuers = problem.status === 401 && (await readIssuers());
+				// If the node is unreachable, keep the loaded page and only show a banner.
 				view.problem = view.isLoaded && problem.code === "unreachable" && problem;
-				if (openView === view && !view.problem) failed(problem, issuers);
+				if (openView === view && !view.problem) showFailure(problem, issuers);
 				header();
 				return !["unreachable", "starting", "stopping"].includes(problem.code);
 			}
@@ -129,43 +130,30 @@ function load(view, route) {
 	});
 }
 
-function failed(problem, issuers) {
+function showFailure(problem, issuers) {
 	main.ariaBusy = "false";
-	if (problem.status === 401) return paint(main, login(issuers, problem));
-	if (problem.status === 403)
-		return paint(
-			main,
-			empty(
-				"Your token does not allow this",
-				p(`The node says: ${problem.message}.`),
-				p(link([], "Go to the overview")),
-			),
-		);
-	paint(
-		main,
-		empty(
-			problem.status === 404
-				? "Not found"
-				: problem.code === "body_unavailable"
-					? "The data of this task cannot be read"
-					: "This page cannot be shown now",
-			p(`${problem.code === "unreachable" ? "There was" : "The node says:"} ${problem.message}.`),
-			problem.code === "body_unavailable" &&
-				p(
-					"Start any node that is down. If no node has the data, delete the task and submit it again from a backup.",
-				),
-			p(
-				problem.status === 404
-					? link([], "Go to the overview")
-					: problem.status === 422
-						? link(current().path, "Remove all filters")
-						: "The node is asked again every few seconds.",
-			),
-		),
-	);
+	if (problem.status === 401) paint(main, login(issuers, problem));
+	else paint(main, errorPage(problem));
 }
 
-function missing() {
+function errorPage({ status, code, message }) {
+	const reason = p(`${code === "unreachable" ? "There was" : "The node says:"} ${message}.`);
+	const overviewLink = p(link([], "Go to the overview"));
+	if (status === 403) return empty("Your token does not allow this", reason, overviewLink);
+	if (status === 404) return empty("Not found", reason, overviewLink);
+	const nextStep = p(
+		status === 422
+			? link(current().path, "Remove all filters")
+			: "The node is asked again every few seconds.",
+	);
+	if (code !== "body_unavailable") return empty("This page cannot be shown now", reason, nextStep);
+	const remedy = p(
+		"Start any node that is down. If no node has the data, delete the task and submit it again from a backup.",
+	);
+	return empty("The data of this task cannot be read", reason, remedy, nextStep);
+}
+
+function showNotFound() {
 	paint(main, empty("There is no such page", p(link([], "Go to the overview"))));
 }
 
@@ -173,7 +161,7 @@ function missing() {
 function arrive({ path, query }) {
 	const { left, theme, ...rest } = query;
 	history.replaceState(null, "", to(path, rest));
-	tell(
+	notify(
 		`${left} stopped answering at ${local(new Date())}. This page continues on ${location.host}. If you were changing something, check whether it has happened.`,
 		{ stays: true },
 	);
@@ -212,18 +200,20 @@ function header() {
 	);
 	paint(
 		document.getElementById("banners"),
-		nodes.isLost ? lost() : staleness.seconds > STALE_SECONDS && h("p.banner.warn", stale()),
+		nodes.isLost
+			? lostBanner()
+			: staleness.seconds > STALE_SECONDS && h("p.banner.warn", stalenessText()),
 		!nodes.isLost &&
 			openView.problem &&
 			h("p.banner.warn", `This page is out of date: ${openView.problem.message}. It asks again.`),
-		nodes.isHeld && held(),
+		nodes.isHeld && maintenanceBanner(),
 		hiddenContent() && h("p.banner.busy", hiddenContent()),
 		access.warning && h("p.banner.warn", `Warning: ${access.warning}.`),
 	);
 	document.body.classList.toggle("lost", nodes.isLost);
 }
 
-function stale() {
+function stalenessText() {
 	const since =
 		staleness.seconds === Infinity
 			? "since its start"
@@ -231,7 +221,7 @@ function stale() {
 	return `This node has heard no leader ${since}. Its data may be out of date, and nothing can be changed.`;
 }
 
-const held = () =>
+const maintenanceBanner = () =>
 	h(
 		"p.banner.warn",
 		"The cluster is in ",
@@ -239,9 +229,9 @@ const held = () =>
 		": no task is accepted or started.",
 	);
 
-const ownName = () => nodes.own ?? location.host;
+const ownName = () => nodes.ownId ?? location.host;
 
-const lost = () =>
+const lostBanner = () =>
 	h(
 		"p.banner.bad",
 		{ role: "alert" },
@@ -266,7 +256,7 @@ document.getElementById("skip").onclick = () => main.focus();
 document.addEventListener("changed", () => openView.live?.refresh());
 prefersDark.onchange = header;
 listen();
-if (isReturning()) finish().catch(tellFailure).then(start);
+if (isReturning()) finish().catch(notifyLoginFailure).then(start);
 else start();
 
 function start() {
@@ -281,7 +271,7 @@ function start() {
 		},
 		() => {}, // Without a valid token, the page shows the login.
 	);
-	const learn = () => document.hidden || readNodes().then(header, () => {});
-	learn();
-	setInterval(learn, LEARN_MS);
+	const refreshNodes = () => document.hidden || readNodes().then(header, () => {});
+	refreshNodes();
+	setInterval(refreshNodes, NODES_REFRESH_MS);
 }

@@ -8,7 +8,7 @@ const WAITING_MS = 700;
 const notices = [];
 
 /** Show a message for a while. `undo` is `{ label, run }`, if the action can be undone. */
-export function tell(text, { isError = false, undo, stays = false } = {}) {
+export function notify(text, { isError = false, undo, stays = false } = {}) {
 	const notice = { text, isError, undo, key: `${performance.now()}` };
 	notices.push(notice);
 	if (notices.length > 4) notices.shift();
@@ -17,8 +17,8 @@ export function tell(text, { isError = false, undo, stays = false } = {}) {
 	return notice;
 }
 
-/** Change the text of a message that `tell` has returned. */
-export function retell(notice, text) {
+/** Change the text of a message that `notify` has returned. */
+export function updateNotice(notice, text) {
 	notice.text = text;
 	show();
 }
@@ -28,8 +28,8 @@ export async function waiting(text, run) {
 	let notice = null;
 	let message = text;
 	const timer = setInterval(() => {
-		notice ??= tell(message, { stays: true });
-		retell(notice, message);
+		notice ??= notify(message, { stays: true });
+		updateNotice(notice, message);
 	}, WAITING_MS);
 	try {
 		return await run((newText) => {
@@ -42,13 +42,13 @@ export async function waiting(text, run) {
 }
 
 /** Say why an action has failed, and whether it is certain that it had no effect. */
-export function tellFailure({ mayHaveHappened, message, code }) {
+export function notifyFailure({ mayHaveHappened, message, code }) {
 	// For this code, the node advises programs to repeat the request with the same id.
 	const why = code === "outcome_unknown" ? "the cluster has not confirmed it" : message;
 	const outcome = mayHaveHappened
 		? "This change may have happened, so check before you repeat it"
 		: "Nothing was changed";
-	tell(`${outcome}: ${why}.`, { isError: true });
+	notify(`${outcome}: ${why}.`, { isError: true });
 }
 
 export function close(notice, then) {
@@ -75,13 +75,20 @@ function show() {
 
 /**
  * Ask for confirmation. Resolves to the values of the `fields` if the user agrees, and otherwise to
- * null. Each field is `[name, label, example, required, value, mistakeIn, rows]`; `mistakeIn`
- * returns a message or "".
+ * null. Each field is `{ name, label, example, required, value, mistakeIn, rows }`.
+ * `mistakeIn(text)` returns an error message, or "" if the text is valid.
  * A `choice` is `{ name, legend, options, chosen }`, with a label for each value. Only `chosen` is
  * preselected.
  * The button's label is `verb`, by default the first word of the question.
  */
-export function agreed({ question, detail, fields = [], choice, verb, isDangerous = false }) {
+export function confirmDialog({
+	question,
+	detail,
+	fields = [],
+	choice,
+	verb,
+	isDangerous = false,
+}) {
 	return new Promise((resolve) => {
 		const box = open("ask", [
 			h("h2", question),
@@ -89,23 +96,7 @@ export function agreed({ question, detail, fields = [], choice, verb, isDangerou
 			h(
 				"form",
 				{ method: "dialog" },
-				fields.map(([name, label, example, required = true, value = null, mistakeIn, rows], at) =>
-					h(
-						"label",
-						label,
-						h(rows ? "textarea" : "input", {
-							rows,
-							name,
-							placeholder: example,
-							value,
-							required,
-							oninput:
-								mistakeIn && (({ target }) => target.setCustomValidity(mistakeIn(target.value))),
-							autofocus: at === 0,
-							autocomplete: "off",
-						}),
-					),
-				),
+				fields.map(inputField),
 				choice && radios(choice),
 				button("Cancel", () => box.close("no"), { autofocus: isDangerous }),
 				h(
@@ -125,6 +116,22 @@ export function agreed({ question, detail, fields = [], choice, verb, isDangerou
 			box.remove();
 		};
 	});
+}
+
+function inputField(field, at) {
+	const { name, label, example, required = true, value = null, mistakeIn, rows } = field;
+	const validate = ({ target }) => target.setCustomValidity(mistakeIn(target.value));
+	const input = h(rows ? "textarea" : "input", {
+		rows,
+		name,
+		placeholder: example,
+		value,
+		required,
+		oninput: mistakeIn && validate,
+		autofocus: at === 0,
+		autocomplete: "off",
+	});
+	return h("label", label, input);
 }
 
 const radios = ({ name, legend, options, chosen }) =>
@@ -155,9 +162,9 @@ export function open(name, content) {
 	return box;
 }
 
-/** Ask as `agreed` does, and act if the user agrees. */
+/** Ask as `confirmDialog` does, and act if the user agrees. */
 export async function ask({ run, done, undo, ...question }) {
-	const values = await agreed(question);
+	const values = await confirmDialog(question);
 	if (values) await act(() => run(values), done, undo);
 }
 
@@ -166,8 +173,8 @@ export async function act(run, done, undo) {
 	try {
 		await run();
 	} catch (problem) {
-		return tellFailure(problem);
+		return notifyFailure(problem);
 	}
-	tell(done, { undo });
+	notify(done, { undo });
 	document.dispatchEvent(new Event("changed"));
 }

@@ -10,10 +10,10 @@ const MARKS = { deployment: "deployment", cluster: "cluster event" };
 /**
  * Each of the `lines` is `{ name, values, colour, isDashed, isPlain }`, with a value or null for
  * each step of `period`. A plain line has no area below it.
- * Each of the `marks` is `{ time, kind, text, label }`. `written` formats a value, and
+ * Each of the `marks` is `{ time, kind, text, label }`. `format` formats a value, and
  * `round` chooses the distance between the lines of the grid.
  */
-export function chart({ title, lines, marks, period, written, round = roundNumber }) {
+export function chart({ title, lines, marks, period, format, round = roundNumber }) {
 	const count = lines[0].values.length;
 	const step = period.step_seconds * 1000;
 	// A value is drawn at the end of its step and a mark at the start of its step, so that no line
@@ -29,7 +29,7 @@ export function chart({ title, lines, marks, period, written, round = roundNumbe
 	const most = levels.at(-1);
 	const visibleMarks = marks.filter(({ time }) => time >= start - step);
 	const labelled = visibleMarks.findLast(({ label }) => label);
-	const summaries = lines.map((line) => `${line.name}: ${written(highestOf(line))} at most`);
+	const summaries = lines.map((line) => `${line.name}: ${format(highestOf(line))} at most`);
 	const tip = (at) =>
 		h(
 			"div",
@@ -43,7 +43,7 @@ export function chart({ title, lines, marks, period, written, round = roundNumbe
 				"div.tip",
 				h("p.quiet", `until ${local(new Date(Math.min(now, start + at * step)))}`),
 				lines.map((line) =>
-					h("p", key(line), h("b", line.values[at] === null ? "–" : written(line.values[at]))),
+					h("p", key(line), h("b", line.values[at] === null ? "–" : format(line.values[at]))),
 				),
 				visibleMarks
 					.filter(({ time }) => Math.abs(time - start - at * step) < step)
@@ -67,7 +67,7 @@ export function chart({ title, lines, marks, period, written, round = roundNumbe
 			h("div.cursor", { opaque: true, "aria-live": "polite" }),
 			!drawn.length && h("p", "None in this time"),
 			(drawn.length ? levels : [0]).map((level) =>
-				h("div.level", { style: { bottom: share(level / most) } }, h("span", written(level))),
+				h("div.level", { style: { bottom: share(level / most) } }, h("span", format(level))),
 			),
 			h(
 				"svg",

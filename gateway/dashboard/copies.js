@@ -2,9 +2,9 @@
 // `quorate/client/copies.py`, so the command line and this page can finish each other's work.
 
 import { change, get, LIMIT_MAX, part, readWhole } from "./api.js";
-import { agreed, tell, waiting } from "./ask.js";
+import { confirmDialog, notify, waiting } from "./ask.js";
 import { counted, number } from "./format.js";
-import { given } from "./route.js";
+import { withoutEmpty } from "./route.js";
 
 // `make reference` writes this list from the table in `task_options.py`.
 const COPIED = [
@@ -35,7 +35,7 @@ const AT_ONCE = 4; // A browser opens at most six connections to a host.
 export const dataText = async ({ id }) => (await readWhole(`tasks/${part(id)}/data`)).text();
 
 const optionsOf = (task) => ({
-	...given(Object.fromEntries(COPIED.map((name) => [name, task[name]]))),
+	...withoutEmpty(Object.fromEntries(COPIED.map((name) => [name, task[name]]))),
 	...(task.schedule && { meta: { ...task.meta, quorate_scheduled_for: task.run_at } }),
 });
 
@@ -47,7 +47,7 @@ export const submitLike = (task, id, data) =>
 		`{"data": ${data}, ${JSON.stringify({ id, ...optionsOf(task) }).slice(1)}`,
 	);
 
-/** The id of the task's copies, without the round. */
+/** The start of the ids of the task's copies. The last four digits of an id are the round. */
 function stemOf({ id }) {
 	if (id.slice(13, 24) === MARK) return id.slice(0, 32);
 	const digits = (BigInt(`0x${id.replaceAll("-", "")}`) % PRIME).toString(16).padStart(20, "0");
@@ -68,18 +68,20 @@ export async function copyAll(filter) {
 		const left = skipped
 			? ` ${counted(skipped, "task is", "tasks are")} skipped: children, tasks of Celery, and those with large or unreadable data.`
 			: "";
-		if (!originals.length) return tell(`No task can be copied.${left}`);
+		if (!originals.length) return notify(`No task can be copied.${left}`);
 		const verb = `Copy ${counted(originals.length, "task")}`;
-		const values = await agreed({
+		const values = await confirmDialog({
 			question: `${verb}?`,
 			detail: `Each runs again as a new task, with all its steps and side effects. No task is copied twice in one round, so you can repeat this if it is interrupted.${left}`,
-			fields: [["round", "Round", "1", true, "1", mistakeInRound]],
+			fields: [
+				{ name: "round", label: "Round", example: "1", value: "1", mistakeIn: mistakeInRound },
+			],
 			verb,
 			isDangerous: true,
 		});
 		if (values) await copyEach(originals, values.round.padStart(4, "0"));
 	} catch (problem) {
-		tell(`Copying has stopped: ${problem.message}. You can repeat it.`, { isError: true });
+		notify(`Copying has stopped: ${problem.message}. You can repeat it.`, { isError: true });
 	}
 }
 
@@ -88,7 +90,8 @@ const mistakeInRound = (text) =>
 
 async function originalsOf(filter) {
 	const byStem = new Map();
-	let [skipped, cursor] = [0, null];
+	let skipped = 0;
+	let cursor = null;
 	do {
 		const page = await get("tasks", { ...filter, cursor, limit: LIMIT_MAX });
 		for (const task of page.tasks)
@@ -110,7 +113,7 @@ async function copyEach(originals, round) {
 	});
 	const rest = originals.length - copied;
 	const others = rest ? ` ${number(rest)} already had a copy in this round.` : "";
-	tell(`${counted(copied, "task was", "tasks were")} copied.${others}`, { stays: true });
+	notify(`${counted(copied, "task was", "tasks were")} copied.${others}`, { stays: true });
 	document.dispatchEvent(new Event("changed"));
 }
 

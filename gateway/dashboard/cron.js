@@ -26,7 +26,7 @@ export function inWords(expression) {
 }
 
 const twoDigits = (digits) => digits.padStart(2, "0");
-const listed = (words) => words.join(", ").replace(/, ([^,]*)$/, " and $1");
+const joinWithAnd = (words) => words.join(", ").replace(/, ([^,]*)$/, " and $1");
 
 /** A step that does not divide `whole` gives uneven intervals, so the result is false. */
 function every(field, unit, whole) {
@@ -44,7 +44,7 @@ function clockOf(second, minute, hour) {
 			: hour === "*" && often;
 	if (!/^\d+$/.test(minute)) return null;
 	const at = (hourText) => `${twoDigits(hourText)}:${twoDigits(minute)}`;
-	if (NUMBERS.test(hour)) return `at ${listed(hour.split(",").map(at))}`;
+	if (NUMBERS.test(hour)) return `at ${joinWithAnd(hour.split(",").map(at))}`;
 	if (from) return `every hour from ${at(from)} to ${at(until)}`;
 	const hourly = every(hour, "hour", 24);
 	return hourly && `${hourly} at :${twoDigits(minute)}`;
@@ -55,7 +55,7 @@ function datesOf(day, month, weekday) {
 	if (!months || (day !== "*" && weekday !== "*")) return null;
 	if (day === "l") return `on the last day of ${months}`;
 	if (day !== "*")
-		return NUMBERS.test(day) ? `on day ${listed(day.split(","))} of ${months}` : null;
+		return NUMBERS.test(day) ? `on day ${joinWithAnd(day.split(","))} of ${months}` : null;
 	const days = weekday === "*" ? "" : named(weekday, DAYS);
 	return days === null || month === "*" ? days : `${days} in ${months}`.trim();
 }
@@ -67,5 +67,5 @@ function named(field, names) {
 		.replace("0-7", "0-6")
 		.split(",")
 		.map((range) => range.split("-").map(nameOf));
-	return ranges.flat().every(Boolean) ? listed(ranges.map((ends) => ends.join(" to "))) : null;
+	return ranges.flat().every(Boolean) ? joinWithAnd(ranges.map((ends) => ends.join(" to "))) : null;
 }

@@ -62,8 +62,8 @@ function normalize(children) {
 function matching(child, next, keyed) {
 	if (typeof child === "string") return next?.nodeType === Node.TEXT_NODE ? next : null;
 	const { key } = child.attributes;
-	const found = key === undefined ? next : keyed.get(key);
-	return found?.localName === child.tag && found.key === key ? found : null;
+	const candidate = key === undefined ? next : keyed.get(key);
+	return candidate?.localName === child.tag && candidate.key === key ? candidate : null;
 }
 
 function createNode(child, parent) {
@@ -71,17 +71,17 @@ function createNode(child, parent) {
 	const space = child.tag === "svg" ? SVG : parent.namespaceURI;
 	const node = document.createElementNS(space, child.tag);
 	node.key = child.attributes.key;
-	node.given = {};
+	node.appliedAttributes = {};
 	return node;
 }
 
 function change(node, attributes) {
-	const given = node.given ?? {};
-	for (const name of Object.keys(given)) if (!(name in attributes)) set(node, name, null);
+	const applied = node.appliedAttributes ?? {};
+	for (const name of Object.keys(applied)) if (!(name in attributes)) set(node, name, null);
 	for (const [name, value] of Object.entries(attributes)) {
-		if (given[name] !== value) set(node, name, value);
+		if (applied[name] !== value) set(node, name, value);
 	}
-	node.given = attributes;
+	node.appliedAttributes = attributes;
 }
 
 function set(node, name, value) {
@@ -97,7 +97,7 @@ function set(node, name, value) {
 
 function styled(node, properties) {
 	// The content security policy forbids `style` attributes, but scripts may set style properties.
-	for (const name of Object.keys(node.given.style ?? {}))
+	for (const name of Object.keys(node.appliedAttributes.style ?? {}))
 		if (!(name in properties)) node.style.removeProperty(name);
 	for (const [name, value] of Object.entries(properties)) node.style.setProperty(name, value);
 }

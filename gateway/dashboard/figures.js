@@ -113,7 +113,7 @@ function ratesOf(flow) {
 }
 
 export function flowCharts(flow, marks) {
-	const common = { period: flow, marks, written: compact };
+	const common = { period: flow, marks, format: compact };
 	const { unit, rates } = ratesOf(flow);
 	const rate = (name) => rates(flow.steps[name]);
 	return h(
@@ -154,7 +154,7 @@ export function queueCharts(flow) {
 			isPlain: true,
 			values: valuesOf(steps),
 		}));
-		return chart({ title, lines, period: flow, marks: [], written: compact, round });
+		return chart({ title, lines, period: flow, marks: [], format: compact, round });
 	};
 	return (
 		busiest.length > 0 &&
@@ -174,7 +174,7 @@ export function timeCharts(period, marks) {
 			{ name: "median", colour, values: values("median_seconds") },
 			{ name: "95th percentile", colour, isDashed: true, values: values("p95_seconds") },
 		];
-		return chart({ title, lines, period, marks, written: duration, round: roundSeconds });
+		return chart({ title, lines, period, marks, format: duration, round: roundSeconds });
 	};
 	return h("div.pair", of("Run time", "run", "busy"), of("Wait before a run", "wait", "accent"));
 }

@@ -1,4 +1,4 @@
-// Keep the shown page up to date: at once when a matching event arrives, and every few seconds.
+// Keep the open page up to date: at once when a matching event arrives, and every few seconds.
 //
 // Two rules keep the load on the node low: slow requests are sent less often, and the event stream
 // is closed if it has too many events.
@@ -16,14 +16,17 @@ const WAIT_MS_MAX = 5_000;
 const EVENTS_MAX = 200;
 const REOPEN_MS = 30_000;
 
-/** Calls `load` repeatedly until `stop`; `events` is the query for `/events`, or null. */
+/**
+ * Calls `load` repeatedly until `stop`. `load` resolves to false if the node is unavailable.
+ * `events` is the query for `/events`, or null.
+ */
 export class Live {
 	took = 0; // Milliseconds.
 	loadedAt = 0;
 	isStopped = false;
 
-	constructor({ load, events, tell, every = EVERY_MS, pauseMax = WAIT_MS_MAX }) {
-		Object.assign(this, { load, events, tell, every, pauseMax });
+	constructor({ load, events, onConnectionChange, every = EVERY_MS, pauseMax = WAIT_MS_MAX }) {
+		Object.assign(this, { load, events, onConnectionChange, every, pauseMax });
 		this.onVisible = () => (document.hidden ? this.pause() : this.resume());
 		document.addEventListener("visibilitychange", this.onVisible);
 		this.resume();
@@ -52,17 +55,17 @@ export class Live {
 
 	async refresh() {
 		clearTimeout(this.timer);
-		if (this.isLoading) return this.again();
+		if (this.isLoading) return this.markStale();
 		this.isLoading = true;
 		this.isStale = false;
 		const started = performance.now();
-		const wentWell = await this.load();
+		const isAvailable = await this.load();
 		this.took = performance.now() - started;
 		this.loadedAt = performance.now();
 		this.isLoading = false;
 		if (this.isStopped || document.hidden) return;
-		if (!wentWell) {
-			await findLiving(this.tell);
+		if (!isAvailable) {
+			await findLiving(this.onConnectionChange);
 			if (this.isStopped) return;
 			if (!this.source) this.listen();
 		}
@@ -74,7 +77,7 @@ export class Live {
 	}
 
 	/** Load again after the current request, because its response may be too old. */
-	again() {
+	markStale() {
 		this.isStale = true;
 	}
 
@@ -85,7 +88,7 @@ export class Live {
 
 	/** Load again soon after a change. Several changes in a short time cause only one request. */
 	changed() {
-		if (this.isLoading) return this.again();
+		if (this.isLoading) return this.markStale();
 		if (this.isWaiting) return;
 		const next = this.loadedAt + this.pauseOf(SOON_MS);
 		this.isWaiting = true;
@@ -106,19 +109,19 @@ export class Live {
 		const onEvent = () => {
 			const now = performance.now();
 			if (now - second.began > 1000) Object.assign(second, { began: now, count: 0 });
-			if (++second.count > EVENTS_MAX) this.rest();
+			if (++second.count > EVENTS_MAX) this.suspendStream();
 			this.changed();
 		};
 		for (const kind of KINDS) source.addEventListener(kind, onEvent);
 		source.onerror = () => {
 			if (this.source !== source) return;
 			// CLOSED means that the node refused the stream: it has too many clients.
-			if (source.readyState === EventSource.CLOSED) this.rest();
+			if (source.readyState === EventSource.CLOSED) this.suspendStream();
 			if (!nodes.isLost) this.changed(); // The next request shows whether the node still answers.
 		};
 	}
 
-	rest() {
+	suspendStream() {
 		this.source?.close();
 		this.source = null;
 		setTimeout(() => this.listen(), REOPEN_MS);

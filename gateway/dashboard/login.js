@@ -1,7 +1,7 @@
 // The page that asks the user to log in. It replaces a page that the node refuses to send.
 
 import { askToLogIn, isFromIssuer, renewalFailure, token, use } from "./access.js";
-import { open, tell } from "./ask.js";
+import { notify, open } from "./ask.js";
 import { begin } from "./code_flow.js";
 import { h } from "./dom.js";
 import { button, command, empty, p } from "./parts.js";
@@ -13,9 +13,9 @@ export const readIssuers = () =>
 		() => [],
 	);
 
-export function tellFailure({ message, claims }) {
+export function notifyLoginFailure({ message, claims }) {
 	if (claims) showClaims("The login has failed", `The node says: ${message}.`, claims);
-	else tell(`The login has failed: ${message}.`, { isError: true });
+	else notify(`The login has failed: ${message}.`, { isError: true });
 }
 
 /** The user's name. For a signed token, it is a button that shows the claims. */
@@ -37,7 +37,7 @@ function showClaims(title, text, claims) {
 }
 
 const issuerButton = (name) =>
-	p(button(`Log in with ${name}`, () => begin(name).catch(tellFailure), { class: "main" }));
+	p(button(`Log in with ${name}`, () => begin(name).catch(notifyLoginFailure), { class: "main" }));
 
 export const login = (issuers, problem) =>
 	empty(

@@ -1,12 +1,12 @@
 // Actions on many tasks: count them, ask the user, and report the outcome.
 
 import { change, get, newId, part, readAll, SEARCH_MS } from "./api.js";
-import { act, agreed, close, retell, tell, tellFailure, waiting } from "./ask.js";
+import { act, close, confirmDialog, notify, notifyFailure, updateNotice, waiting } from "./ask.js";
 import { h } from "./dom.js";
 import { brief, counted } from "./format.js";
 import { may } from "./grants.js";
 import { PACE, paceIn } from "./pace.js";
-import { agreedResume } from "./resumes.js";
+import { confirmResume } from "./resumes.js";
 
 const POLL_MS = 500;
 const WERE = ["task was", "tasks were"];
@@ -22,7 +22,7 @@ export const KEYS = {
 	chosen: "keep",
 };
 
-/** The field of a retry for the answer to `KEYS`. */
+/** Convert the user's choice in `KEYS` to the field of a retry request. */
 export const keysIn = ({ keys }) => (keys === "keep" ? { keep_keys: true } : {});
 
 const ACTIONS = {
@@ -75,8 +75,8 @@ export async function changeAll(action, userFilter) {
 		if (failed && hasWorkflows(failed, filter)) return await resumeAll(filter, failed, queue);
 		const { matching, reach } = await dryRun(action, filter);
 		if (!matching)
-			return tell(reach ? `This reaches ${reach.summary}.` : "No task matches any more.");
-		const values = await confirmed(action, matching, reach, {
+			return notify(reach ? `This reaches ${reach.summary}.` : "No task matches any more.");
+		const values = await confirmAction(action, matching, reach, {
 			queue,
 			filter: userFilter,
 			isPlain: failed,
@@ -86,7 +86,7 @@ export async function changeAll(action, userFilter) {
 		const { operation } = await change("POST", `tasks/${action}`, body);
 		follow(operation, ACTIONS[action].past);
 	} catch (problem) {
-		tellFailure(problem);
+		notifyFailure(problem);
 	}
 }
 
@@ -95,13 +95,13 @@ const dryRun = (action, filter) =>
 		change("POST", `tasks/${action}`, { ...filter, dry_run: true }, SEARCH_MS),
 	);
 
-/** A resume takes roots and children together, and only failed ones. */
-const resumed = ({ children, ...filter }) => filter;
+/** The filter for a resume, which always covers both root tasks and children. */
+const resumeFilter = ({ children, ...filter }) => filter;
 
 /** Resolves to undefined if the filter excludes failed tasks, or the cluster cannot resume yet. */
 async function previewOfResume(filter) {
 	if ((filter.status ?? "failed") !== "failed") return;
-	return dryRun("resume", resumed(filter)).catch((problem) => {
+	return dryRun("resume", resumeFilter(filter)).catch((problem) => {
 		if (problem.code !== "upgrade_pending") throw problem;
 	});
 }
@@ -113,10 +113,10 @@ const hasWorkflows = ({ groups, other_groups }, { children, parent }) =>
 	groups.some((entry) => entry.group || entry.again.length + entry.stay.length > 0);
 
 async function resumeAll(filter, first, queue) {
-	const preview = (options) => dryRun("resume", { ...resumed(filter), ...options });
-	const options = await agreedResume(preview, { about: described(filter), first, queue });
+	const preview = (options) => dryRun("resume", { ...resumeFilter(filter), ...options });
+	const options = await confirmResume(preview, { about: describeFilter(filter), first, queue });
 	if (!options) return;
-	const body = { ...resumed(filter), ...options, id: newId() };
+	const body = { ...resumeFilter(filter), ...options, id: newId() };
 	follow((await change("POST", "tasks/resume", body, SEARCH_MS)).operation, "resumed");
 }
 
@@ -134,18 +134,18 @@ async function chooseQueue(action, filter) {
 		}
 	}
 	const [first, second] = Object.keys(options);
-	if (!first) tell("No task matches in the queues that you may change.");
+	if (!first) notify("No task matches in the queues that you may change.");
 	if (!second) return first;
 	const choice = { name: "queue", legend: "You may change these, one at a time", options };
 	const question = `${ACTIONS[action].verb} the tasks of which queue?`;
-	return (await agreed({ question, choice, verb: "Continue" }))?.queue;
+	return (await confirmDialog({ question, choice, verb: "Continue" }))?.queue;
 }
 
 /** If the user confirms, run `action` on the tasks with these ids. Resolves to whether it ran. */
 export async function changeEach(action, ids, { isPlain } = {}) {
 	const { matching, reach } = await preview(action, ids);
 	const count = reach ? matching : ids.length;
-	const values = await confirmed(action, count, reach, { isPlain });
+	const values = await confirmAction(action, count, reach, { isPlain });
 	if (!values) return false;
 	const { request, past } = ACTIONS[action];
 	const outcomes = await Promise.allSettled(ids.map((id) => change(...request(id, values))));
@@ -154,14 +154,14 @@ export async function changeEach(action, ids, { isPlain } = {}) {
 	const problems = outcomes.flatMap(({ reason }) => (reason && !isGone(reason) ? reason : []));
 	const unknown = problems.find((error) => error.mayHaveHappened);
 	if (unknown) {
-		tellFailure(unknown);
+		notifyFailure(unknown);
 		return true;
 	}
 	const rest = problems.length
 		? ` ${counted(problems.length, "was", "were")} not: ${problems[0].message}.`
 		: "";
 	const done = counted(problems.length ? ids.length - problems.length : count, ...WERE);
-	tell(`${done} ${past}.${rest}`, { isError: problems.length > 0 });
+	notify(`${done} ${past}.${rest}`, { isError: problems.length > 0 });
 	return true;
 }
 
@@ -174,19 +174,19 @@ export const withReach = (reach, detail) =>
 	reach ? [h("b.reach", `This reaches ${reach.summary}.`), detail] : detail;
 
 /** A line for each filter of an action. */
-const described = ({ children, all, ...filter }) =>
+const describeFilter = ({ children, all, ...filter }) =>
 	Object.entries(filter).map(
 		([name, value]) =>
 			value && h("span.reach", `${name.replaceAll("_", " ")}: ${brief(value, 120)}`),
 	);
 
 /** Only an action by a `filter` can have a pace. If it `isPlain`, no task has steps. */
-function confirmed(action, count, reach, { queue, filter, isPlain } = {}) {
+function confirmAction(action, count, reach, { queue, filter, isPlain } = {}) {
 	const verb = `${ACTIONS[action].verb} ${counted(count, "task")}`;
-	return agreed({
+	return confirmDialog({
 		question: queue ? `${verb} in ${queue}?` : `${verb}?`,
 		detail: [
-			described(filter ?? {}),
+			describeFilter(filter ?? {}),
 			withReach(reach, ACTIONS[action].detail + ((reach && ACTIONS[action].more) ?? "")),
 		],
 		fields: filter && count > 1 && ACTIONS[action].isPaced ? [PACE] : [],
@@ -203,21 +203,21 @@ export function follow(ids, past) {
 	const stop = () => act(cancel, "It has ended.");
 	let notice = null;
 	const timer = setInterval(async () => {
-		const operation = await Promise.all(paths.map((path) => get(path))).then(together, () => null);
+		const operation = await Promise.all(paths.map((path) => get(path))).then(combine, () => null);
 		if (operation && !operation.finished) {
-			notice ??= tell("", { undo: { label: "Stop", run: stop }, stays: true });
-			retell(notice, `The operation is running: ${counted(operation.done, "task")} so far.`);
+			notice ??= notify("", { undo: { label: "Stop", run: stop }, stays: true });
+			updateNotice(notice, `The operation is running: ${counted(operation.done, "task")} so far.`);
 			return;
 		}
 		clearInterval(timer);
 		if (notice) close(notice);
-		if (operation) tell(`${counted(operation.done, ...WERE)} ${past}.${remarks(operation)}`);
-		else tell("The operation has begun, but its outcome cannot be read now.", { stays: true });
+		if (operation) notify(`${counted(operation.done, ...WERE)} ${past}.${remarks(operation)}`);
+		else notify("The operation has begun, but its outcome cannot be read now.", { stays: true });
 		document.dispatchEvent(new Event("changed"));
 	}, POLL_MS);
 }
 
-const together = (all) => ({
+const combine = (all) => ({
 	...all.at(-1),
 	finished: all.every(({ finished }) => finished),
 	done: all.reduce((count, { done }) => count + done, 0),

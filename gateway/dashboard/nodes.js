@@ -9,7 +9,7 @@ const PAUSE_MS = 500;
 const TIMEOUT_MS = 1_500;
 
 export const nodes = {
-	own: null,
+	ownId: null,
 	others: [],
 	rules: 0,
 	isHeld: false,
@@ -17,11 +17,11 @@ export const nodes = {
 	lostAt: null,
 };
 
-/** Remember the nodes. `own` stays null if a gateway or a proxy serves this page. */
-function learn(listed) {
-	nodes.own = listed.find((node) => node.url && sameHost(node.url))?.id ?? null;
-	nodes.isHeld = isHeld(listed);
-	nodes.others = listed.filter(
+/** Remember the nodes. `ownId` stays null if a gateway or a proxy serves this page. */
+function remember(nodeList) {
+	nodes.ownId = nodeList.find((node) => node.url && sameHost(node.url))?.id ?? null;
+	nodes.isHeld = isHeld(nodeList);
+	nodes.others = nodeList.filter(
 		(node) => /^https?:\/\//.test(node.url ?? "") && !sameHost(node.url),
 	);
 }
@@ -39,15 +39,15 @@ const pause = (milliseconds) => new Promise((resolve) => setTimeout(resolve, mil
 
 let search = null;
 
-/** Wait until this node answers again, or continue on another one. `tell` is called on changes. */
-export function findLiving(tell) {
-	search ??= probeNodes(tell).finally(() => {
+/** Wait until this node answers again, or move to another. Calls `onChange` after setting `isLost`. */
+export function findLiving(onChange) {
+	search ??= probeNodes(onChange).finally(() => {
 		search = null;
 	});
 	return search;
 }
 
-async function probeNodes(tell) {
+async function probeNodes(onChange) {
 	for (let round = 1; ; round++) {
 		// While the node starts or stops, it answers with an error.
 		if (await isAlive("cluster", "same-origin")) break;
@@ -63,13 +63,13 @@ async function probeNodes(tell) {
 			if (living) return continueOn(living);
 			nodes.isLost = true;
 			nodes.lostAt ??= new Date();
-			tell();
+			onChange();
 		}
 		await pause(PAUSE_MS * Math.min(round, 6));
 	}
 	nodes.isLost = false;
 	nodes.lostAt = null;
-	tell();
+	onChange();
 	return true;
 }
 
@@ -90,7 +90,7 @@ async function isAlive(url, mode) {
 function continueOn(node) {
 	const [path, query] = (location.hash || "#/").split("?");
 	const parameters = new URLSearchParams(query);
-	parameters.set("left", nodes.own ?? location.host);
+	parameters.set("left", nodes.ownId ?? location.host);
 	const { theme } = document.documentElement.dataset;
 	if (theme) parameters.set("theme", theme);
 	location.replace(`${node.url}/${path}?${parameters}`);
@@ -102,9 +102,9 @@ let reading = null;
 /** Read each node's view of the cluster. */
 export function readNodes() {
 	reading ??= get("cluster/nodes")
-		.then(({ nodes: listed }) => {
-			learn(listed);
-			return listed;
+		.then(({ nodes: nodeList }) => {
+			remember(nodeList);
+			return nodeList;
 		})
 		.finally(() => {
 			reading = null;

@@ -14,7 +14,13 @@ function mistakeIn(text) {
 	return isValid ? "" : "Write a time from 1s to 7d, such as 90s, 10m or 2h.";
 }
 
-export const PACE = ["over", "Spread them over (optional)", "10m", false, null, mistakeIn];
+export const PACE = {
+	name: "over",
+	label: "Spread them over (optional)",
+	example: "10m",
+	required: false,
+	mistakeIn,
+};
 
-/** The field of a request for the answer to `PACE`. */
+/** Convert the value of `PACE` to the field of a request. */
 export const paceIn = ({ over }) => (over ? { over: secondsIn(over) } : {});

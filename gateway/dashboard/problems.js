@@ -1,7 +1,7 @@
 // Shows the problems that the nodes report, and repairs incidents (groups of failing tasks).
 
 import { change, newId, part, read, SEARCH_MS } from "./api.js";
-import { agreed, ask, tell, tellFailure, waiting } from "./ask.js";
+import { ask, confirmDialog, notify, notifyFailure, waiting } from "./ask.js";
 import { h } from "./dom.js";
 import { age, brief, counted, number, sentence } from "./format.js";
 import { may, SOME } from "./grants.js";
@@ -10,9 +10,12 @@ import { PACE, paceIn } from "./pace.js";
 import { actionButton, button, gauge, link, mark, p, rowLink } from "./parts.js";
 
 export const COLOURS = { error: "bad", warning: "warn", notice: "accent" };
+const UNPACED_MAX = 100; // By default, a repair of more tasks is spread over a minute.
 const STATUSES = { retrying: "Retrying tasks", blocked: "Workflows", failed: "Failed tasks" };
-const TWO_LINES = new Set(["stalled", "long_runs", "slow_runs", "failing_worker"]); // Their texts are long.
-const repaired = new Map(); // For each filter that this tab has repaired: the incident's count then.
+// The subjects of these kinds are long, so they get a line of their own.
+const TWO_LINES = new Set(["stalled", "long_runs", "slow_runs", "failing_worker"]);
+// For each filter that this tab has repaired, the incident's count at the time of the repair.
+const repaired = new Map();
 
 /** If the node does not answer, `failure` says why. */
 export const readProblems = (limit) =>
@@ -46,8 +49,9 @@ export function gapsOf({ omitted, unchecked, failure }, query) {
 }
 
 export function problemCard(problem) {
-	const { kind, level, summary, subject, advice, error, filters, since, task_id: id } = problem;
-	const [colour, isIncident] = [COLOURS[level], kind === "failing_tasks"];
+	const { kind, level, summary, subject, error, filters, since, task_id: id } = problem;
+	const colour = COLOURS[level];
+	const isIncident = kind === "failing_tasks";
 	const isLong = TWO_LINES.has(kind);
 	const tail = isLong ? "" : `: ${brief(subject, 200)}`;
 	const title = isIncident ? brief(error || "no reason given", 200) : `${summary}${tail}.`;
@@ -67,8 +71,9 @@ export function problemCard(problem) {
 			isIncident && p(`${sentence(summary)} The first failed `, age(since), "."),
 			isLong &&
 				p(brief(subject, 600), problem.key && [": ", h("code", brief(problem.key, 80))], "."),
-			(isIncident || problem.type_count > 1) && named("Types", problem.types, problem.type_count),
-			named("Tenants", problem.tenants, problem.tenant_count),
+			(isIncident || problem.type_count > 1) &&
+				nameList("Types", problem.types, problem.type_count),
+			nameList("Tenants", problem.tenants, problem.tenant_count),
 			before > problem.count &&
 				p(
 					gauge(before, [before - problem.count, "busy"]),
@@ -76,28 +81,27 @@ export function problemCard(problem) {
 				),
 			h(
 				"p.detail",
-				isIncident
-					? [...Map.groupBy(filters, ({ status }) => status)].flatMap(([status, [first]]) => [
-							link(["tasks"], STATUSES[status], first),
-							" · ",
-						])
-					: [
-							since && [
-								kind === "backlog" ? "The oldest became due " : "It began ",
-								age(since),
-								". ",
-							],
-							code(advice),
-							" ",
-						],
+				isIncident ? statusLinks(filters) : ageAndAdvice(problem),
 				id && link(["tasks", id], "An example"),
 			),
 		),
 		isIncident &&
 			requestsOf(problem).length > 0 &&
-			button("Repair…", () => repair(problem).catch(tellFailure)),
+			button("Repair…", () => repair(problem).catch(notifyFailure)),
 		kind === "failing_worker" && actionButton("Drain…", () => drain(problem), { queue: SOME }),
 	);
+}
+
+/** A link for each status among the `filters`, to the tasks of the first such filter. */
+const statusLinks = (filters) =>
+	[...Map.groupBy(filters, ({ status }) => status)].flatMap(([status, [first]]) => [
+		link(["tasks"], STATUSES[status], first),
+		" · ",
+	]);
+
+function ageAndAdvice({ kind, since, advice }) {
+	const label = kind === "backlog" ? "The oldest became due " : "It began ";
+	return [since && [label, age(since), ". "], code(advice), " "];
 }
 
 const drain = ({ filters: [{ worker }], subject }) =>
@@ -111,9 +115,9 @@ const drain = ({ filters: [{ worker }], subject }) =>
 const keyOf = ({ error_group, error_variant, type }) => `${error_group} ${error_variant} ${type}`;
 const code = (text) => text.split("`").map((part, at) => (at % 2 ? h("code", part) : part));
 
-function named(label, listed, count) {
-	const names = listed.map(({ name, count: tasks }) => `${brief(name, 40)} (${number(tasks)})`);
-	const more = count > listed.length ? ` and ${number(count - listed.length)} more` : "";
+function nameList(label, largest, count) {
+	const names = largest.map(({ name, count: tasks }) => `${brief(name, 40)} (${number(tasks)})`);
+	const more = count > largest.length ? ` and ${number(count - largest.length)} more` : "";
 	return count > 0 && p(`${label}: ${names.join(", ")}${more}`);
 }
 
@@ -129,34 +133,35 @@ function targetOf({ kind, filters: [filter], task_id: id }) {
 	return status === "failed" ? [["failures"], others] : [["tasks"], filter];
 }
 
-/** A resume also retries plain tasks. A user who may change only some queues needs a request for each. */
-const requestsOf = ({ filters, queues }) =>
-	filters.flatMap((filter) =>
-		(may("operate") ? [filter.queue] : queues.filter((name) => may("operate", name))).map(
-			(queue) => ({
-				path: filter.status === "failed" ? "tasks/resume" : "tasks/run-now",
-				body: { ...filter, queue },
-			}),
-		),
-	);
+/** The requests that repair an incident. A resume also retries tasks that are not workflows. */
+function requestsOf({ filters, queues }) {
+	return filters.flatMap((filter) => {
+		const path = filter.status === "failed" ? "tasks/resume" : "tasks/run-now";
+		// A user who may change only some queues needs a request for each.
+		const targets = may("operate") ? [filter.queue] : queues.filter((name) => may("operate", name));
+		return targets.map((queue) => ({ path, body: { ...filter, queue } }));
+	});
+}
+
+async function dryRun(request) {
+	const preview = await change("POST", request.path, { ...request.body, dry_run: true }, SEARCH_MS);
+	return { ...request, ...preview };
+}
 
 async function repair(problem) {
-	const ask = async (request) => ({
-		...request,
-		...(await change("POST", request.path, { ...request.body, dry_run: true }, SEARCH_MS)),
-	});
-	const found = await waiting("Counting the tasks…", () =>
-		Promise.all(requestsOf(problem).map(ask)),
+	const previews = await waiting("Counting the tasks…", () =>
+		Promise.all(requestsOf(problem).map(dryRun)),
 	);
 	const total = (field, path) =>
-		found.reduce((n, request) => n + (request.path === path ? (request[field] ?? 0) : 0), 0);
-	const [due, resumed] = [total("matching", "tasks/run-now"), total("matching", "tasks/resume")];
-	const [undone, skipped] = [
-		total("compensated", "tasks/resume"),
-		total("skipped", "tasks/resume"),
-	];
+		previews
+			.filter((request) => request.path === path)
+			.reduce((sum, request) => sum + (request[field] ?? 0), 0);
+	const due = total("matching", "tasks/run-now");
+	const resumed = total("matching", "tasks/resume");
+	const undone = total("compensated", "tasks/resume");
+	const skipped = total("skipped", "tasks/resume");
 	const notes = new Set(
-		found.flatMap((request) => [request.warning, request.signals_advice]).filter(Boolean),
+		previews.flatMap((request) => [request.warning, request.signals_advice]).filter(Boolean),
 	);
 	const lines = [
 		due &&
@@ -168,22 +173,18 @@ async function repair(problem) {
 		skipped && `${counted(skipped, "task")} cannot go on.`,
 		...notes,
 	].filter(Boolean);
-	if (!due && !resumed) return void tell(lines.join(" ") || "No task matches any more.");
-	const values = await agreed({
+	if (!due && !resumed) return notify(lines.join(" ") || "No task matches any more.");
+	const values = await confirmDialog({
 		question: "Is the cause mended?",
 		detail: [h("b.reach", brief(problem.error, 200)), lines.map((line) => h("span.reach", line))],
-		fields: [[...PACE.slice(0, 4), due + resumed > 100 ? "1m" : null, PACE[5]]],
+		fields: [{ ...PACE, value: due + resumed > UNPACED_MAX ? "1m" : null }],
 		verb: `Repair ${counted(due + resumed, "task")}`,
 	});
 	if (!values) return;
 	const operations = [];
-	for (const { path, body } of found.filter(({ matching }) => matching)) {
-		const { operation } = await change(
-			"POST",
-			path,
-			{ ...body, ...paceIn(values), id: newId() },
-			SEARCH_MS,
-		);
+	for (const { path, body } of previews.filter(({ matching }) => matching)) {
+		const request = { ...body, ...paceIn(values), id: newId() };
+		const { operation } = await change("POST", path, request, SEARCH_MS);
 		repaired.set(keyOf(body), problem.count);
 		operations.push(operation);
 	}

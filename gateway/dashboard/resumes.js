@@ -1,32 +1,45 @@
 // The dialogs that resume workflows. Each lists the steps that run again, those that stay, and the
 // compensations. Only the user knows which step was undone, so none is preselected.
 
-import { agreed, tell } from "./ask.js";
+import { confirmDialog, notify } from "./ask.js";
 import { h } from "./dom.js";
 import { brief, counted, sentence } from "./format.js";
 import { PACE, paceIn } from "./pace.js";
 import { button } from "./parts.js";
 
 /**
- * Ask until the user agrees to a resume, and resolve to its options, or else to nothing.
- * `preview(options)` resolves to a `ResumePreview`. A resume by filters has `about`, which describes them,
- * and may have its `first` preview, and the `queue` to which the user's rights limit it.
+ * Show dialogs until the user confirms a resume, and resolve to its options. If the user cancels
+ * or nothing can be resumed, the result is null. `preview(options)` resolves to a `ResumePreview`.
+ *
+ * A resume by filters also has `about` (a description of the filters), and may have `first` (a
+ * preview that is already loaded) and `queue` (the queue to which the user's rights limit it).
  */
-export async function agreedResume(preview, { about, queue, options = {}, first } = {}) {
+export async function confirmResume(preview, { about, queue, options = {}, first } = {}) {
 	const plan = first ?? (await preview(options));
-	const left = plan.groups.filter((entry) => !entry.resumed);
-	if (!plan.matching && !left.length) return void tell(sentence(plan.summary));
-	const isOnlyChoice = !plan.matching && left.length === 1 && !left[0].forward_from;
-	const values = isOnlyChoice ? { group: left[0] } : await confirmed(plan, options, about, queue);
-	if (values?.options) return agreedResume(preview, { about, queue, options: values.options });
-	if (!values?.group) return values && plan.matching && { ...options, ...paceIn(values) };
-	const from = await chosenStep(values.group);
-	const again = { from, ...(about && { group: values.group.group }) };
-	return from && agreedResume(preview, { about, queue, options: again });
+	const leftOut = plan.groups.filter((group) => !group.resumed);
+	if (!plan.matching && !leftOut.length) {
+		notify(sentence(plan.summary));
+		return null;
+	}
+	const askAgain = (newOptions) => confirmResume(preview, { about, queue, options: newOptions });
+	const mustStartOver = !plan.matching && leftOut.length === 1 && !leftOut[0].forward_from;
+	const reply = mustStartOver
+		? { group: leftOut[0] }
+		: await confirmPlan(plan, options, about, queue);
+	if (!reply) return null;
+	if (reply.options) return askAgain(reply.options);
+	if (reply.group) {
+		const from = await chooseStep(reply.group);
+		return from ? askAgain({ from, ...(about && { group: reply.group.group }) }) : null;
+	}
+	return plan.matching ? { ...options, ...paceIn(reply) } : null;
 }
 
-/** Resolves as `agreed` does, to the `group` that the user wants to start over, or to other `options`. */
-async function confirmed(plan, options, about, queue) {
+/**
+ * Show the plan. Resolves to `{ group }` if the user wants to start that group over, to
+ * `{ options }` if the user wants another plan, and otherwise to the result of `confirmDialog`.
+ */
+async function confirmPlan(plan, options, about, queue) {
 	const { from } = options;
 	const isMany = Boolean(about);
 	let chosen = null;
@@ -43,10 +56,10 @@ async function confirmed(plan, options, about, queue) {
 		options: { from: step, keep_keys: true, ...(isMany && { group }) },
 	});
 	const discards = plan.groups.some((entry) => entry.resumed && entry.discarded_signals.length > 0);
-	const values = await agreed({
-		question: plan.matching
-			? `Resume ${what}${queue ? ` in ${queue}` : ""}${from ? ` from ${from}` : ""}?`
-			: "All have compensated",
+	const inQueue = queue ? ` in ${queue}` : "";
+	const fromStep = from ? ` from ${from}` : "";
+	const values = await confirmDialog({
+		question: plan.matching ? `Resume ${what}${inQueue}${fromStep}?` : "All have compensated",
 		detail: [
 			about,
 			h("b.reach", sentence(plan.summary)),
@@ -78,11 +91,11 @@ async function confirmed(plan, options, about, queue) {
 	return chosen ?? values;
 }
 
-async function chosenStep(group) {
+async function chooseStep(group) {
 	const options = Object.fromEntries(
 		group.stay.filter((name) => name !== "…").map((name) => [name, brief(name, 60)]),
 	);
-	const values = await agreed({
+	const values = await confirmDialog({
 		question: "Start over from which step?",
 		detail: [
 			h("b.reach", `${counted(group.count, "workflow has", "workflows have")} compensated.`),

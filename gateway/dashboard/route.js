@@ -14,12 +14,12 @@ export function current() {
 }
 
 /** Copy an object without the properties that are null, undefined or an empty string. */
-export const given = (object) =>
+export const withoutEmpty = (object) =>
 	Object.fromEntries(Object.entries(object).filter(([, value]) => (value ?? "") !== ""));
 
 /** Build a query string such as `?status=failed`. It is empty if no parameter has a value. */
 export function search(query) {
-	const text = String(new URLSearchParams(given(query)));
+	const text = String(new URLSearchParams(withoutEmpty(query)));
 	return text && `?${text}`;
 }
 

@@ -54,25 +54,25 @@ export function argumentIn(text) {
 async function destination(text) {
 	const argument = may("read", SOME) && argumentIn(text);
 	if (argument) return [["tasks"], argument];
-	const listed = (name, query) =>
+	const readList = (name, query) =>
 		(query ? read(name, query) : readAll(name)).then(
 			(page) => page[name],
 			() => [],
 		);
-	const workers = await listed("workers");
+	const workers = await readList("workers");
 	const worker = workers.find(({ id, name }) => id === text || name === text);
 	if (worker) return [["workers", worker.id]];
 	if (/^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i.test(text)) return [["tasks", text]];
-	if ((await listed("queues")).some(({ name }) => name === text)) return [["queues", text]];
+	if ((await readList("queues")).some(({ name }) => name === text)) return [["queues", text]];
 	if (workers.some(({ types }) => types.includes(text))) return [["types", text]];
-	if ((await listed("tasks", { tenant: text, limit: 1 })).length) return [["tenants", text]];
+	if ((await readList("tasks", { tenant: text, limit: 1 })).length) return [["tenants", text]];
 	if (!hiddenContent()) return [["tasks"], { text }];
 	const filters = [...metaFilters(), "type"].map((name) => ({ [name]: text }));
-	const found = await Promise.all(
-		filters.map((filter) => listed("tasks", { ...filter, limit: 1 })),
+	const matches = await Promise.all(
+		filters.map((filter) => readList("tasks", { ...filter, limit: 1 })),
 	);
 	return [
 		["tasks"],
-		filters.find((_, at) => found[at].length) ?? (may("read", SOME) ? { text } : filters[0]),
+		filters.find((_, at) => matches[at].length) ?? (may("read", SOME) ? { text } : filters[0]),
 	];
 }

@@ -3,7 +3,7 @@
 import { get, read } from "./api.js";
 import { brief } from "./format.js";
 import { tabs } from "./parts.js";
-import { given, search, to } from "./route.js";
+import { search, to, withoutEmpty } from "./route.js";
 
 // `name` is for sentences. A response is cached for `keptSeconds`.
 const RANGES = new Map([
@@ -92,7 +92,7 @@ export const rangeChoice = (chosen, { path, query }) =>
 		"Range of time",
 		[...RANGES].map(([range, { label }]) => [
 			label,
-			to(path, given({ ...query, range })),
+			to(path, withoutEmpty({ ...query, range })),
 			range === chosen,
 		]),
 		"segments",

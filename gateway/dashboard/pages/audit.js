@@ -16,7 +16,7 @@ import {
 	titled,
 	upgradeAdvice,
 } from "../parts.js";
-import { given, refine } from "../route.js";
+import { refine, withoutEmpty } from "../route.js";
 
 const AUDIT_FROM = 5;
 const PATH = ["audit"];
@@ -31,7 +31,7 @@ const COLUMNS = {
 };
 
 const filtersOf = ({ action, without, by, target, after, before }) =>
-	given({ action, without, by, target, after, before });
+	withoutEmpty({ action, without, by, target, after, before });
 
 export const audit = {
 	title: () => "Audit trail",
@@ -55,12 +55,12 @@ export const audit = {
 			siblings("audit"),
 			page.isEarly
 				? empty("There is no audit trail yet", upgradeAdvice("It begins"))
-				: listed(page, filters),
+				: recordList(page, filters),
 		];
 	},
 };
 
-const listed = ({ records, next, retention_days: days, dropped }, filters) => [
+const recordList = ({ records, next, retention_days: days, dropped }, filters) => [
 	records.length
 		? table(
 				"Audit trail",

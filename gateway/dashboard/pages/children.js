@@ -13,9 +13,9 @@ const FAILED_ROWS = 10;
 const OPEN_ROWS = 5; // Each refresh reads these again.
 const COLUMNS = { Child: "name", Status: "state", "Error or wait": "grow lead", "": "actions" };
 
-const withStatus = ({ steps }, wanted) =>
+const withStatus = ({ steps }, state) =>
 	[...steps.values()].filter(
-		(step) => step.task_id && step.status === wanted && !isDependency(step),
+		(step) => step.task_id && step.status === state && !isDependency(step),
 	);
 
 /** The first failed children and the last open ones, such as those just retried, each with its step. */

@@ -1,7 +1,7 @@
 // Each node's own view of the cluster, side by side.
 
 import { change, part } from "../api.js";
-import { act, agreed, ask, tell } from "../ask.js";
+import { act, ask, confirmDialog, notify } from "../ask.js";
 import { h } from "../dom.js";
 import { bytes, duration, number } from "../format.js";
 import { logs, measured } from "../logs.js";
@@ -23,6 +23,7 @@ import { FILLING, isSlow, mayStop, ofCluster, upToDate } from "../verdicts.js";
 // Refresh often enough that the user can watch the logs grow.
 const EVERY_MS = 1_000;
 const ADD_MS = 65_000; // A node that has not caught up after a minute is not added.
+const HASHES_MAX = 200; // State hashes are kept for this many log indexes.
 const KINDS = "leader_changed,node_suspended,node_resumed";
 
 export const cluster = {
@@ -33,22 +34,22 @@ export const cluster = {
 	pauseMax: EVERY_MS,
 
 	async load(_route, before) {
-		const listed = await readNodes();
+		const nodeList = await readNodes();
 		const hashes = before?.hashes ?? new Map(); // For each log index, each node's state hash.
-		for (const { id, cluster: view } of listed) {
+		for (const { id, cluster: view } of nodeList) {
 			if (view)
 				hashes.set(view.applied_index, {
 					...hashes.get(view.applied_index),
 					[id]: view.state_hash,
 				});
 		}
-		for (const index of [...hashes.keys()].sort((a, b) => a - b).slice(0, -200))
+		for (const index of [...hashes.keys()].sort((a, b) => a - b).slice(0, -HASHES_MAX))
 			hashes.delete(index);
-		return { listed, hashes, ends: measured(listed, before?.ends) };
+		return { nodeList, hashes, ends: measured(nodeList, before?.ends) };
 	},
 
-	view({ listed, hashes, ends }) {
-		const verdict = ofCluster(listed);
+	view({ nodeList, hashes, ends }) {
+		const verdict = ofCluster(nodeList);
 		return [
 			titled(
 				"Cluster",
@@ -57,36 +58,29 @@ export const cluster = {
 			siblings("cluster"),
 			callout(verdict.colour, verdict.text),
 			logs(ends, hashes),
-			listed.length > 1 &&
+			nodeList.length > 1 &&
 				h(
 					"p.hint",
 					"Each column shows what one node reports. If the network fails, the reports can differ.",
 				),
 			h(
 				"div.views",
-				listed.map((node) => column(node, listed)),
+				nodeList.map((node) => column(node, nodeList)),
 			),
 		];
 	},
 };
 
-function column(node, listed) {
+function column(node, nodeList) {
 	const { id, cluster: view, error } = node;
-	const stop = mayStop(node, listed);
+	const stop = mayStop(node, nodeList);
 	const row = (name, ...value) => h("div.row", h("dt", name), h("dd", value));
 	const leads = view?.role === "leader";
 	return h(
 		"section",
 		{ key: id, class: `view ${view ? "" : "silent"}`, "aria-label": id },
-		h("h2", id, id === nodes.own && h("small", "serves this page")),
-		h(
-			"p.role",
-			view
-				? leads
-					? h("span.tag.accent", "★ leader")
-					: h("span.tag", view.role)
-				: [mark("bad"), " ", error],
-		),
+		h("h2", id, id === nodes.ownId && h("small", "serves this page")),
+		h("p.role", view ? roleTag(view) : [mark("bad"), " ", error]),
 		view &&
 			h(
 				"dl",
@@ -94,7 +88,7 @@ function column(node, listed) {
 				row("Term", number(view.term)),
 				view.members.some((member) => member.priority) &&
 					row("Priority", number(view.members.find((member) => member.id === id)?.priority ?? 0)),
-				listed.length > 1 &&
+				nodeList.length > 1 &&
 					row(
 						"Hears",
 						view.members
@@ -145,12 +139,15 @@ function column(node, listed) {
 				!leads &&
 				view.quorum &&
 				actionButton("Make leader", () => lead(id), { role: "admin" }),
-			listed.length > 1 &&
-				upToDate(listed).length > 0 &&
-				rowButton("Remove", id, () => remove(id, listed), { ...DANGER, role: "admin" }),
+			nodeList.length > 1 &&
+				upToDate(nodeList).length > 0 &&
+				rowButton("Remove", id, () => remove(id, nodeList), { ...DANGER, role: "admin" }),
 		),
 	);
 }
+
+const roleTag = ({ role }) =>
+	role === "leader" ? h("span.tag.accent", "★ leader") : h("span.tag", role);
 
 const disk = (view) =>
 	view.sync_seconds
@@ -175,28 +172,28 @@ const lead = (id) =>
 	});
 
 async function add() {
-	const member = await agreed({
+	const member = await confirmDialog({
 		question: "Add a node",
 		detail:
 			"First start it with an empty data directory. It votes as soon as it has caught up. An odd number of nodes is best.",
 		fields: [
-			["id", "Its id", "node4"],
-			["raft", "Its Raft address", "10.0.0.4:7600"],
+			{ name: "id", label: "Its id", example: "node4" },
+			{ name: "raft", label: "Its Raft address", example: "10.0.0.4:7600" },
 		],
 		verb: "Add",
 	});
 	if (!member) return;
-	tell(`${member.id} is being added. This can take a minute.`);
+	notify(`${member.id} is being added. This can take a minute.`);
 	await act(
 		() => change("POST", "cluster/members", member, ADD_MS),
 		`${member.id} is a member now.`,
 	);
 }
 
-const remove = (id, listed) =>
+const remove = (id, nodeList) =>
 	ask({
 		question: `Remove ${id} from the cluster?`,
-		detail: `${listed.length - 1} of ${listed.length} nodes are left, and ${Math.floor((listed.length - 2) / 2)} of them may then fail. To come back, ${id} has to be added again with an empty data directory.`,
+		detail: `${nodeList.length - 1} of ${nodeList.length} nodes are left, and ${Math.floor((nodeList.length - 2) / 2)} of them may then fail. To come back, ${id} has to be added again with an empty data directory.`,
 		verb: `Remove ${id}`,
 		isDangerous: true,
 		run: () => change("DELETE", `cluster/members/${part(id)}`),

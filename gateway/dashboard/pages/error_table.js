@@ -74,24 +74,24 @@ function labelOf(
 const cells = (figures, label, filter) => [
 	h("span.tag.bad", `${number(figures.count)} ×`),
 	label,
-	named(figures.types, figures.type_count, "type", filter),
-	named(figures.tenants, figures.tenant_count, "tenant", filter),
+	topName(figures.types, figures.type_count, "type", filter),
+	topName(figures.tenants, figures.tenant_count, "tenant", filter),
 	spark(figures.steps, `${number(figures.steps.at(-1))} in the newest interval`, "bad"),
 	time(figures.first_at),
 	time(figures.last_at),
 ];
 
 /** The type or tenant with the most tasks, and how many others there are. */
-function named(listed, count, field, filter) {
+function topName(largest, count, field, filter) {
 	if (!count) return none();
-	const title = listed.map((entry) => `${entry.name}: ${number(entry.count)}`).join("\n");
+	const title = largest.map((entry) => `${entry.name}: ${number(entry.count)}`).join("\n");
 	return [
-		link(["failures"], listed[0].name, { ...filter, [field]: listed[0].name }),
+		link(["failures"], largest[0].name, { ...filter, [field]: largest[0].name }),
 		count > 1 &&
 			h(
 				"div.detail",
 				{ title },
-				`and ${(count === 2 && listed[1]?.name) || `${number(count - 1)} more`}`,
+				`and ${(count === 2 && largest[1]?.name) || `${number(count - 1)} more`}`,
 			),
 	];
 }

@@ -19,7 +19,7 @@ import {
 	table,
 	titled,
 } from "../parts.js";
-import { given, to } from "../route.js";
+import { to, withoutEmpty } from "../route.js";
 import { errorTable, readErrors, totalOf } from "./error_table.js";
 import { lastSpans, textField, timeField } from "./task_filters.js";
 
@@ -38,30 +38,36 @@ const FILTERS = [
 const SORTS = { Tasks: "count", First: "first", Last: "last" };
 const CHILDREN_SPARED_FROM = 8; // The version of the rules.
 
-const filterOf = (query) => given(Object.fromEntries(FILTERS.map((name) => [name, query[name]])));
+const filterOf = (query) =>
+	withoutEmpty(Object.fromEntries(FILTERS.map((name) => [name, query[name]])));
 
 export const failures = {
 	title: () => "Failures",
 	events: () => ({ kind: "failed,ready,removed" }),
 	pauseMax: 60_000, // With a new filter or a text, the node examines all failed tasks.
 	async load({ query }) {
-		const wanted = { ...filterOf(query), sort: query.sort, limit: query.all ? LIMIT_MAX : ROWS };
+		const parameters = {
+			...filterOf(query),
+			sort: query.sort,
+			limit: query.all ? LIMIT_MAX : ROWS,
+		};
 		const [dead, children] = await Promise.all([
-			readErrors(wanted),
-			readErrors({ ...wanted, children: "true" }),
+			readErrors(parameters),
+			readErrors({ ...parameters, children: "true" }),
 		]);
 		return { dead, children };
 	},
 
 	view({ dead, children }, { query }) {
 		const filter = filterOf(query);
-		const [isFiltered, hasAny] = [Object.keys(filter).length > 0, dead.count + children.count > 0];
+		const isFiltered = Object.keys(filter).length > 0;
+		const hasAny = dead.count + children.count > 0;
 		const heading = (column) => sorting(column, query);
 		return [
 			filter.error_group && crumbs(link(PATH, "All failures")),
 			dead.count ? title(dead, filter) : titled("Failures"),
 			(hasAny || isFiltered) && form(query),
-			!hasAny && nothing(isFiltered),
+			!hasAny && emptyList(isFiltered),
 			dead.count > 0 && [errorTable("Failures", dead, filter, { heading }), rest(dead, query)],
 			children.count > 0 &&
 				card(
@@ -76,7 +82,8 @@ export const failures = {
 };
 
 function title(dead, filter) {
-	const [queue, all] = [filter.queue ?? SOME, { ...filter, status: "failed" }];
+	const queue = filter.queue ?? SOME;
+	const all = { ...filter, status: "failed" };
 	const groups = dead.others ? "" : ` in ${counted(dead.count, "group")}`;
 	const remove = async () => {
 		const isOld = await lacksRules(CHILDREN_SPARED_FROM).catch(() => false);
@@ -131,7 +138,7 @@ const rest = ({ others }, query) =>
 			: link(PATH, "Show more", { ...query, all: true }),
 	);
 
-const nothing = (isFiltered) =>
+const emptyList = (isFiltered) =>
 	empty(
 		isFiltered ? "No failed task matches" : "No task has failed permanently",
 		p(
@@ -149,7 +156,7 @@ function details({ groups: [group], until, step_seconds: step }, query) {
 			lines: [{ name: "failed", values: group.steps, colour: "bad" }],
 			marks: [],
 			period: { since, until, step_seconds: step },
-			written: compact,
+			format: compact,
 		}),
 		h("div.views", shares("Type", group, query), shares("Tenant", group, query)),
 	];
@@ -157,8 +164,8 @@ function details({ groups: [group], until, step_seconds: step }, query) {
 
 function shares(column, group, query) {
 	const field = column.toLowerCase();
-	const [listed, total] = [group[`${field}s`], group[`${field}_count`]];
-	const rows = listed.map(({ name, count }) => ({
+	const [largest, total] = [group[`${field}s`], group[`${field}_count`]];
+	const rows = largest.map(({ name, count }) => ({
 		key: name,
 		cells: [
 			link(PATH, name, { ...query, [field]: name }),
@@ -170,7 +177,7 @@ function shares(column, group, query) {
 		total > 0 &&
 		card(
 			counted(total, field),
-			total > listed.length && `the ${listed.length} with the most failures`,
+			total > largest.length && `the ${largest.length} with the most failures`,
 			table(`Failures by ${field}`, { [column]: "grow lead", Tasks: "n", Share: "n" }, rows),
 		)
 	);

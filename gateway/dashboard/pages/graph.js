@@ -1,4 +1,4 @@
-// A task among its relatives, from left to right: what it comes from, the task, and its steps.
+// A graph of a task. From left to right: its ancestors and dependencies, the task, and its steps.
 
 import { h } from "../dom.js";
 import { number, shortId } from "../format.js";
@@ -8,6 +8,7 @@ import { groupOf, groupsOf, isDependency, mostUrgent, reveal } from "./steps.js"
 
 const ROWS_MAX = 5;
 const STAGES_MAX = 10;
+const FIRST_STAGES = 2; // If there are too many stages, some after the first two are folded.
 const GAP = 0.16; // The part of a column that the edges use.
 
 /** `relatives` has the `ancestors`, the `origin` and the first `dependencies`, as tasks. */
@@ -28,21 +29,11 @@ export function graphPart(tree, { ancestors, origin, dependencies }, draw) {
 		[{ name: task.type, note: "this task", state: task.status, isOwn: true }],
 		...stages(tree, draw),
 	].filter(({ length }) => length);
-	// The timeline shows a row of steps just as well.
-	const isLinear =
-		columns[0][0].isOwn && columns.every(([first, second]) => !(second || first.isMany));
-	if (isLinear) return null;
+	// A plain chain of steps needs no graph, because the timeline shows it just as well.
+	const isSingleNode = (column) => column.length === 1 && !column[0].isMany;
+	if (columns[0][0].isOwn && columns.every(isSingleNode)) return null;
 	const rows = Math.max(...columns.map(({ length }) => length));
-	const y = (column, at) => (rows - column.length) / 2 + at + 0.5;
-	const edges = columns.slice(1).flatMap((column, x) =>
-		// An ancestor leads only to the next one, which is first in its column.
-		(x < above.length - 1 ? [column[0]] : column).flatMap((_, at) =>
-			columns[x].map((_, from) => {
-				const [y0, y1] = [y(columns[x], from), y(column, at)];
-				return `M${x + 1 - GAP / 2} ${y0}C${x + 1} ${y0} ${x + 1} ${y1} ${x + 1 + GAP / 2} ${y1}`;
-			}),
-		),
-	);
+	const edges = edgesOf(columns, rows, above.length);
 	const box = {
 		viewBox: `0 0 ${columns.length} ${rows}`,
 		preserveAspectRatio: "none",
@@ -63,6 +54,20 @@ export function graphPart(tree, { ancestors, origin, dependencies }, draw) {
 	);
 }
 
+/** SVG paths from each node to the nodes of the next column. A column and a row are 1 unit each. */
+function edgesOf(columns, rows, ancestorCount) {
+	const centre = (column, at) => (rows - column.length) / 2 + at + 0.5;
+	const curve = (x, y0, y1) => `M${x - GAP / 2} ${y0}C${x} ${y0} ${x} ${y1} ${x + GAP / 2} ${y1}`;
+	return columns.slice(1).flatMap((right, at) => {
+		const left = columns[at];
+		// An ancestor leads only to the next one, which is first in its column.
+		const targets = at < ancestorCount - 1 ? [right[0]] : right;
+		return targets.flatMap((_, target) =>
+			left.map((_, source) => curve(at + 1, centre(left, source), centre(right, target))),
+		);
+	});
+}
+
 const relativeNode = ({ id, type, status }, note) => ({
 	name: type ?? shortId(id),
 	note,
@@ -74,30 +79,33 @@ const more = (count) => ({ name: `${number(count)} more`, note: "in the timeline
 
 /** Steps that were open at the same time share a column. */
 function stages(tree, draw) {
-	const found = [];
+	const stageList = [];
 	let firstEnd = 0;
 	for (const steps of groupsOf(tree).filter(([step]) => !isDependency(step))) {
 		const end = Date.parse(steps[0].finished_at) || Infinity;
 		const isLater = Date.parse(steps[0].created_at) >= firstEnd;
-		if (isLater) found.push([]);
+		if (isLater) stageList.push([]);
 		firstEnd = isLater ? end : Math.min(firstEnd, end);
-		found.at(-1).push(stepNode(steps, () => reveal(tree, steps, draw)));
+		stageList.at(-1).push(stepNode(steps, () => reveal(tree, steps, draw)));
 	}
-	if (found.length > STAGES_MAX)
-		found.splice(2, 0, [more(found.splice(2, found.length - STAGES_MAX + 1).flat().length)]);
+	if (stageList.length > STAGES_MAX) {
+		const hidden = stageList.splice(FIRST_STAGES, stageList.length - STAGES_MAX + 1);
+		stageList.splice(FIRST_STAGES, 0, [more(hidden.flat().length)]);
+	}
+	return stageList.map(shorten);
+}
+
+/** Cut a column to `ROWS_MAX` nodes. Failed nodes are kept first. */
+function shorten(nodes) {
+	if (nodes.length <= ROWS_MAX) return nodes;
 	const hasFailed = ({ state }) => state === "failed";
-	return found.map((nodes) =>
-		nodes.length > ROWS_MAX
-			? [
-					...nodes.sort((a, b) => hasFailed(b) - hasFailed(a)).slice(0, ROWS_MAX - 1),
-					more(nodes.length - ROWS_MAX + 1),
-				]
-			: nodes,
-	);
+	const kept = nodes.sort((a, b) => hasFailed(b) - hasFailed(a)).slice(0, ROWS_MAX - 1);
+	return [...kept, more(nodes.length - kept.length)];
 }
 
 function stepNode(steps, onclick) {
-	const [[first], state] = [steps, mostUrgent(steps)];
+	const [first] = steps;
+	const state = mostUrgent(steps);
 	const name = groupOf(first);
 	if (steps.length > 1) {
 		const count = steps.filter((step) => step.status === state).length;

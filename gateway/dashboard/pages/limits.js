@@ -50,17 +50,17 @@ export const limits = {
 	events: () => ({}),
 	load: ({ query }) => read("limits", { cursor: query.cursor }),
 
-	view({ limits: listed, next, unknown }) {
+	view({ limits: rows, next, unknown }) {
 		return [
 			titled("Limits", actionButton("New limit", create, { class: "main" })),
 			unknown.map((use) =>
 				callout("warn", [`${unknownLimit(use)} Latest: `, taskLink(use.task_id)]),
 			),
-			listed.length
+			rows.length
 				? table(
 						"Limits",
 						COLUMNS,
-						listed.map((limit) => ({ key: limit.name, cells: cells(limit) })),
+						rows.map((limit) => ({ key: limit.name, cells: cells(limit) })),
 					)
 				: empty(
 						"There are no limits",
@@ -89,7 +89,9 @@ const cells = (limit) => [
 			)
 		: none(limit.waiting),
 	used(limit),
-	limit.rate ? [rated(limit.rate), limit.per && h("div.detail", `for each ${limit.per}`)] : none(),
+	limit.rate
+		? [describeRate(limit.rate), limit.per && h("div.detail", `for each ${limit.per}`)]
+		: none(),
 	[
 		limit.pauses > 0 && rowButton("Resume", limit.name, () => resume(limit.name)),
 		rowButton("Change", limit.name, () => set(limit.name, limit)),
@@ -113,32 +115,32 @@ function used({ in_use: count, concurrency: most, per }) {
 }
 
 /** Format a rate limit, such as `10 in 1 min`. */
-export const rated = ({ count, seconds, burst }) =>
+export const describeRate = ({ count, seconds, burst }) =>
 	`${number(count)} in ${duration(seconds)}${burst > 1 ? `, ${number(burst)} at once` : ""}`;
 
 const formatRate = (rate) => (rate ? `${rate.count}/${rate.seconds}s` : "");
 
 /** The dialog fields for the concurrency and the rate. */
-export const asked = (concurrency, rate) => [
-	[
-		"concurrency",
-		AT_ONCE,
-		"5",
-		false,
-		concurrency,
-		checked(wholeIn, "a whole number, such as 1000"),
-	],
-	[
-		"rate",
-		STARTS,
-		"10/minute",
-		false,
-		formatRate(rate),
-		checked(rateIn, "a rate, such as 10/minute"),
-	],
+export const limitFields = (concurrency, rate) => [
+	{
+		name: "concurrency",
+		label: AT_ONCE,
+		example: "5",
+		required: false,
+		value: concurrency,
+		mistakeIn: validator(wholeIn, "a whole number, such as 1000"),
+	},
+	{
+		name: "rate",
+		label: STARTS,
+		example: "10/minute",
+		required: false,
+		value: formatRate(rate),
+		mistakeIn: validator(rateIn, "a rate, such as 10/minute"),
+	},
 ];
 
-const checked = (convert, what) => (text) =>
+const validator = (convert, what) => (text) =>
 	!text.trim() || convert(text) !== null ? "" : `Write ${what}.`;
 
 const wholeIn = (text) => (/^\s*\d{1,15}\s*$/.test(text) ? Number(text) : null);
@@ -150,7 +152,7 @@ function rateIn(text) {
 }
 
 /** Convert the values of the dialog fields to the body of a request. */
-export function entered({ concurrency, rate }, before) {
+export function parseLimitFields({ concurrency, rate }, before) {
 	return {
 		concurrency: wholeIn(concurrency),
 		rate: rateIn(rate) && { ...before, ...rateIn(rate) },
@@ -161,8 +163,8 @@ const set = (name, { concurrency, rate, per, owners }) =>
 	ask({
 		question: `Change ${name}?`,
 		detail: `The limit applies at once. Running tasks continue.${declaredNote({ owners })}`,
-		fields: asked(concurrency, rate),
-		run: (values) => put(name, { ...entered(values, rate), per }),
+		fields: limitFields(concurrency, rate),
+		run: (values) => put(name, { ...parseLimitFields(values, rate), per }),
 		done: `${name} is changed.`,
 	});
 
@@ -170,8 +172,8 @@ const create = () =>
 	ask({
 		question: "Create a limit?",
 		detail: "The limit applies to the tasks that name it.",
-		fields: [["name", "Name", "openai"], ...asked()],
-		run: ({ name, ...values }) => put(name, entered(values)),
+		fields: [{ name: "name", label: "Name", example: "openai" }, ...limitFields()],
+		run: ({ name, ...values }) => put(name, parseLimitFields(values)),
 		done: "The limit is created.",
 	});
 

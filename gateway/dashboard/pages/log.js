@@ -95,11 +95,11 @@ export const log = {
 	events: ({ path, query }) => (path[1] || query.before ? null : {}),
 	every: ({ path, query }) => (path[1] || query.before ? STILL_MS : undefined),
 
-	async load({ path, query }, held) {
+	async load({ path, query }, previous) {
 		const chosen = /^[1-9]\d{0,14}$/.test(path[1]) ? Number(path[1]) : null;
 		const before = chosen ? chosen + AFTER + 1 : query.before;
 		const [page, { workers }] = await Promise.all([
-			!before && held?.isLive ? newer(held.page) : older(before),
+			!before && previous?.isLive ? newer(previous.page) : older(before),
 			readAll("workers"),
 		]);
 		const names = new Map(workers.map((worker) => [worker.id, worker.name]));
@@ -238,7 +238,7 @@ function unchanged({ events }, commands, names) {
 	return [...Map.groupBy(commands, ({ op }) => op)].map(([op, group]) => {
 		const [{ members, offset_ms: offset, types, version, count, action }] = group;
 		const ids = [...new Set(group.map((command) => command.worker_id))].filter(Boolean);
-		const who = listed(ids.map((id) => worker(id, names)));
+		const who = shortList(ids.map((id) => worker(id, names)));
 		const words = {
 			no_op: "The first entry of a new leader",
 			configure: members && `The members are ${members.map(({ id }) => id).join(", ")}`,
@@ -246,7 +246,7 @@ function unchanged({ events }, commands, names) {
 			offer: [who, " asked for tasks"],
 			set_type_options: types && [
 				"Options of the types ",
-				listed(types.map((type) => brief(type))),
+				shortList(types.map((type) => brief(type))),
 			],
 			set_calendar: `The calendar now differs from wall time by ${offset} ms`,
 			announce: link(["audit"], `${action} was requested`, { action }),
@@ -257,7 +257,7 @@ function unchanged({ events }, commands, names) {
 		const tasks = group.flatMap(
 			(command) => command.task_id ?? command.tasks?.map(({ id }) => id) ?? [],
 		);
-		const about = tasks.length ? listed(tasks.map((id) => taskLink(id))) : who;
+		const about = tasks.length ? shortList(tasks.map((id) => taskLink(id))) : who;
 		return h("span.what.quiet", words[op] ?? [events && "No task changed. ", about]);
 	});
 }
@@ -266,7 +266,7 @@ const taskLink = (id, types) =>
 	h("a", { href: to(["tasks", id]), title: id }, brief(types?.get(id), 40), " ", shortId(id));
 
 /** Format a shortened list, such as `a, b, c and 7 more`. */
-function listed(items, left = 0) {
+function shortList(items, left = 0) {
 	const visible = items.slice(0, IDS);
 	const more = items.length - visible.length + left;
 	return [
@@ -286,8 +286,8 @@ function changes({ events, term }, names, types) {
 		const [{ kind, worker_id: id, node, queue, schedule, error, count, by }] = group;
 		const ids = [...new Set(group.map((event) => event.task_id))];
 		const values = {
-			steps: listed([...new Set(group.map(({ step, error }) => brief(step ?? error, 40)))]),
-			keys: listed(group.map(({ key }) => brief(key, 40))),
+			steps: shortList([...new Set(group.map(({ step, error }) => brief(step ?? error, 40)))]),
+			keys: shortList(group.map(({ key }) => brief(key, 40))),
 			bucket: queue && link(["store", queue], queue),
 			was: ids.length > 1 ? "were" : "was",
 			worker: id && worker(id, names),
@@ -302,7 +302,7 @@ function changes({ events, term }, names, types) {
 			"span",
 			{ class: `what ${kind}` },
 			kind === "more" && `${counted(count, "more change")}`,
-			TASKS[kind] && [listed(links, ids.length - links.length), " "],
+			TASKS[kind] && [shortList(links, ids.length - links.length), " "],
 			filled(
 				TASKS[kind] ??
 					OTHERS[kind] ??

@@ -10,7 +10,12 @@ import { actionButton, callout, card, none, rowButton, table, titled } from "../
 
 const ADMIN = { role: "admin" };
 const KINDS = "maintenance_began,maintenance_ended,type_refused,type_accepted,operation_cancelled";
-const REASON = ["reason", "Reason, which refused clients are told", "a bad deployment", false];
+const REASON = {
+	name: "reason",
+	label: "Reason, which refused clients are told",
+	example: "a bad deployment",
+	required: false,
+};
 const TYPES = { Type: "lead", Reason: "grow", Since: "tight", By: "tight", "": "actions" };
 const OPERATIONS = { Operation: "grow lead", Changed: "n", By: "tight", "": "actions" };
 const VERBS = {
@@ -68,15 +73,15 @@ const mode = (stop) =>
 			)
 		: callout("good", "Maintenance mode is off.");
 
-const refusedTypes = (listed) =>
+const refusedTypes = (refusals) =>
 	card(
 		"Refused task types",
 		actionButton("Refuse a type", refuse, ADMIN),
-		listed.length
+		refusals.length
 			? table(
 					"Refused types",
 					TYPES,
-					listed.map(({ type, reason, since, by }) => ({
+					refusals.map(({ type, reason, since, by }) => ({
 						key: type,
 						cells: [
 							type,
@@ -90,15 +95,15 @@ const refusedTypes = (listed) =>
 			: h("p.inside", "All types are accepted."),
 	);
 
-const running = (listed) =>
+const running = (operations) =>
 	card(
 		"Bulk operations",
 		null,
-		listed.length
+		operations.length
 			? table(
 					"Bulk operations",
 					OPERATIONS,
-					listed.map((operation) => ({
+					operations.map((operation) => ({
 						key: operation.id,
 						cells: [
 							[inWords(operation), " ", operation.held && h("span.tag.warn", "held")],
@@ -139,7 +144,7 @@ const refuse = () =>
 	ask({
 		question: "Refuse a task type",
 		detail: "No new task of this type is created in any way. Existing tasks still run.",
-		fields: [["type", "Type", "send_invoice"], REASON],
+		fields: [{ name: "type", label: "Type", example: "send_invoice" }, REASON],
 		run: ({ type, reason }) =>
 			change("POST", "maintenance/refuse", { type, reason: reason || null }),
 		done: "The type is refused.",

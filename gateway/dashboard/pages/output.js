@@ -38,7 +38,7 @@ async function pageAfter(id, cursor) {
 	} catch (error) {
 		if (UNSUPPORTED.includes(error.code)) return { items: [], next: null };
 		if (error.code !== "output_gone") throw error;
-		return { ...error.members, items: [], next: error.members.oldest };
+		return { ...error.fields, items: [], next: error.fields.oldest };
 	}
 }
 

@@ -47,7 +47,7 @@ export const overview = {
 	every: () => EVERY_MS,
 
 	async load({ query }) {
-		const [listed, history, { queues }, { workers }, work, figures] = await Promise.all([
+		const [nodeList, history, { queues }, { workers }, work, figures] = await Promise.all([
 			readNodes(),
 			readHistory(),
 			readAll("queues"),
@@ -55,15 +55,18 @@ export const overview = {
 			readProblems(query.all && LIMIT_MAX),
 			readFigures(query),
 		]);
-		const verdicts = [ofCluster(listed), ...gapsOf(work, query)].filter(
+		const verdicts = [ofCluster(nodeList), ...gapsOf(work, query)].filter(
 			({ colour }) => colour !== "good",
 		);
-		const found = [...verdicts, ...work.problems.map(({ level }) => ({ colour: COLOURS[level] }))];
-		return { listed, history, queues, workers, work, verdicts, found, ...figures };
+		const findings = [
+			...verdicts,
+			...work.problems.map(({ level }) => ({ colour: COLOURS[level] })),
+		];
+		return { nodeList, history, queues, workers, work, verdicts, findings, ...figures };
 	},
 
 	view(loaded, route) {
-		const { verdicts, work, found, queues, workers, history, range, flow, types } = loaded;
+		const { verdicts, work, findings, queues, workers, history, range, flow, types } = loaded;
 		const isNew = !queues.length && !flow?.totals.submitted;
 		const toCallout = ({ colour, text, path, query }) =>
 			callout(colour, rowLink(path, text, query));
@@ -75,11 +78,11 @@ export const overview = {
 		const folded = cards.slice(CARDS).flatMap((element) => element.attributes["data-kind"] ?? []);
 		const kinds = [...new Set(folded)].join(", ").replaceAll("_", " ");
 		return [
-			titled(["Overview", summary(found)], flow && rangeChoice(range, route)),
+			titled(["Overview", summary(findings)], flow && rangeChoice(range, route)),
 			h("p.subtitle", notes(loaded)),
 			h(
 				"div.problems",
-				!found.length && allClear(loaded),
+				!findings.length && allClear(loaded),
 				cards.slice(0, CARDS),
 				cards.length > CARDS &&
 					h(
@@ -100,13 +103,13 @@ export const overview = {
 	},
 };
 
-function summary(found) {
-	if (!found.length) return status("active", "Healthy");
-	const problems = found.filter(({ colour }) => colour !== "accent");
+function summary(findings) {
+	if (!findings.length) return status("active", "Healthy");
+	const problems = findings.filter(({ colour }) => colour !== "accent");
 	const colour = ["bad", "warn", "accent"].find((level) =>
-		found.some((finding) => finding.colour === level),
+		findings.some((finding) => finding.colour === level),
 	);
-	const count = sum(problems.length ? problems : found, (finding) => finding.count ?? 1);
+	const count = sum(problems.length ? problems : findings, (finding) => finding.count ?? 1);
 	return h(
 		"span",
 		{ class: `tag ${colour}` },
@@ -145,11 +148,11 @@ function allClear({ queues, flow, types, range }) {
 }
 
 /** What is good to know, but no problem. */
-function notes({ listed, workers, queues }) {
+function notes({ nodeList, workers, queues }) {
 	const dead = sum(queues, (queue) => queue.dead_letters);
 	const paused = queues.filter((queue) => queue.paused);
 	return [
-		link(["cluster"], counted(listed.length, "node")),
+		link(["cluster"], counted(nodeList.length, "node")),
 		link(
 			["workers"],
 			counted(workers.filter((worker) => worker.status === "active").length, "worker"),

@@ -23,8 +23,8 @@ export function timeOf({ time }, task, events) {
  * lasts until Infinity. A run also has the `ending` event.
  */
 export function phasesOf(task, { events, dropped }) {
-	const known = dropped ? events.slice(1) : events; // The dropped events followed the first.
-	const changes = known.filter((event, at) => event.status !== known[at - 1]?.status);
+	const contiguous = dropped ? events.slice(1) : events; // The dropped events followed the first.
+	const changes = contiguous.filter((event, at) => event.status !== contiguous[at - 1]?.status);
 	const phases = { runs: [], waits: [] };
 	for (const [at, event] of changes.entries()) {
 		const ending = changes[at + 1];

@@ -20,7 +20,7 @@ import {
 } from "../parts.js";
 import { marksOf, rangeChoice, rangeOf, readStatistics } from "../statistics.js";
 import { isServed } from "../verdicts.js";
-import { asked, entered, rated } from "./limits.js";
+import { describeRate, limitFields, parseLimitFields } from "./limits.js";
 import { buttons } from "./queues.js";
 import { statusTabs } from "./tasks.js";
 import { usableSlots } from "./workers.js";
@@ -91,11 +91,11 @@ export const queuePage = {
 function limitFacts(settings) {
 	const facts = {
 		"Running at most": settings.max_concurrency,
-		"Starts at most": settings.rate && rated(settings.rate),
+		"Starts at most": settings.rate && describeRate(settings.rate),
 		"Waiting at most": settings.max_length,
 		Weight: settings.weight > 1 && settings.weight,
 		"Running at most, per tenant": settings.tenant_concurrency,
-		"Starts at most, per tenant": settings.tenant_rate && rated(settings.tenant_rate),
+		"Starts at most, per tenant": settings.tenant_rate && describeRate(settings.tenant_rate),
 	};
 	return Object.entries(facts).map(
 		([name, value]) => value !== null && value !== false && fact(name, number(value)),
@@ -106,9 +106,9 @@ const limit = ({ name, settings, owners }) =>
 	ask({
 		question: `Limit ${name}?`,
 		detail: `It applies at once. Running tasks continue.${declaredNote({ owners })}`,
-		fields: asked(settings.max_concurrency, settings.rate),
+		fields: limitFields(settings.max_concurrency, settings.rate),
 		run(values) {
-			const { concurrency, rate } = entered(values, settings.rate);
+			const { concurrency, rate } = parseLimitFields(values, settings.rate);
 			return change("PUT", `queues/${part(name)}`, {
 				...settings,
 				max_concurrency: concurrency,

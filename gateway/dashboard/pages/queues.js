@@ -45,16 +45,16 @@ export const queues = {
 	events: () => ({}),
 
 	async load({ query }) {
-		const [listed, { workers }, flow] = await Promise.all([
+		const [page, { workers }, flow] = await Promise.all([
 			read("queues", { cursor: query.cursor }),
 			readAll("workers"),
 			rangeOf(query).then((range) => readStatistics("", { range, limit: 100 })),
 		]);
-		return { ...listed, workers, flow };
+		return { ...page, workers, flow };
 	},
 
-	view({ queues: listed, next, workers, flow }, route) {
-		if (!listed.length) {
+	view({ queues: queueList, next, workers, flow }, route) {
+		if (!queueList.length) {
 			return [
 				titled("Queues"),
 				empty(
@@ -65,10 +65,13 @@ export const queues = {
 			];
 		}
 		const isPart = next || route.query.cursor;
-		const rows = listed.map((queue) => ({ key: queue.name, cells: cells(queue, workers, flow) }));
+		const rows = queueList.map((queue) => ({
+			key: queue.name,
+			cells: cells(queue, workers, flow),
+		}));
 		return [
 			titled(
-				["Queues", h("small", `${number(listed.length)}${isPart ? " and more" : ""}`)],
+				["Queues", h("small", `${number(queueList.length)}${isPart ? " and more" : ""}`)],
 				flow && rangeChoice(flow.range, route),
 			),
 			table("Queues", COLUMNS, rows),

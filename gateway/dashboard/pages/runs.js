@@ -1,4 +1,4 @@
-// The figures of runs, by task type or by tenant: the list of all, and the page of one.
+// Run statistics by task type or by tenant. Both have a list page and a detail page.
 
 import { LIMIT_MAX, read, SEARCH_MS } from "../api.js";
 import { spark } from "../chart.js";
@@ -34,18 +34,18 @@ import { taskTable } from "./task_table.js";
 
 const ROWS = 100;
 const EVERY_MS = 5_000;
-const USUAL = "24h"; // Long enough to include the last deployment.
+const DEFAULT_RANGE = "24h"; // Long enough to include the last deployment.
 const ERRORS_MAX = 5;
 const PROBLEMS_MAX = 3;
 const OPEN_MAX = 3; // How many unfinished tasks of each status are shown.
-// Each column's value for sorting, and how it is shown if it is no duration.
+// A column is sorted by its `value`. Without a `format`, that value is shown as a duration.
 const FIGURES = {
-	Runs: [(stats) => stats.attempts, (stats) => number(stats.attempts ?? "–")],
-	"Failure rate": [(stats) => stats.failure_rate, failureRate],
-	"Wait p50": [(stats) => stats.wait?.median_seconds],
-	"Wait p95": [(stats) => stats.wait?.p95_seconds],
-	"Run p50": [(stats) => stats.run?.median_seconds],
-	"Run p95": [(stats) => stats.run?.p95_seconds],
+	Runs: { value: (stats) => stats.attempts, format: (stats) => number(stats.attempts ?? "–") },
+	"Failure rate": { value: (stats) => stats.failure_rate, format: failureRate },
+	"Wait p50": { value: (stats) => stats.wait?.median_seconds },
+	"Wait p95": { value: (stats) => stats.wait?.p95_seconds },
+	"Run p50": { value: (stats) => stats.run?.median_seconds },
+	"Run p95": { value: (stats) => stats.run?.p95_seconds },
 };
 const COLUMNS = Object.fromEntries(
 	Object.keys(FIGURES).map((name) => [name, name.endsWith("p50") ? "n wide" : "n"]),
@@ -73,7 +73,7 @@ export const tenant = pageOf(TENANTS);
 
 const seconds = (value) => (value === undefined ? none() : duration(value));
 const cells = (stats) =>
-	Object.values(FIGURES).map(([of, format]) => format?.(stats) ?? seconds(of(stats)));
+	Object.values(FIGURES).map(({ value, format }) => format?.(stats) ?? seconds(value(stats)));
 const refusedTag = ({ refused_starts: count }) =>
 	count > 0 &&
 	h(
@@ -96,7 +96,7 @@ function listOf(kind) {
 		every: () => EVERY_MS,
 
 		async load({ query }) {
-			const range = await rangeOf(query, USUAL);
+			const range = await rangeOf(query, DEFAULT_RANGE);
 			const [response, backlog] = await Promise.all([
 				readStatistics(`/${list}`, { range, limit: query.all ? LIMIT_MAX : ROWS }),
 				kind.readBacklog?.(LIMIT_MAX),
@@ -125,18 +125,23 @@ function listOf(kind) {
 	};
 }
 
+/** Sort by the column `sort`, or else by waiting tasks. Tenants with only waiting tasks are added. */
+function sortedStats(withRuns, field, waits, sort) {
+	const value = FIGURES[sort]?.value;
+	const sorted = value
+		? withRuns.toSorted((a, b) => (value(b) ?? 0) - (value(a) ?? 0))
+		: worseFirst(withRuns);
+	const names = new Set(sorted.map((stats) => stats[field]));
+	const onlyWaiting = [...waits.keys()].filter((name) => !names.has(name)).slice(0, ROWS);
+	const all = [...sorted, ...onlyWaiting.map((name) => ({ [field]: name }))];
+	const waitingCount = (stats) => waits.get(stats[field])?.count ?? 0;
+	return value ? all : all.sort((a, b) => waitingCount(b) - waitingCount(a));
+}
+
 function listing({ title, column, field, list }, { response, backlog }, { path, query }) {
-	const of = FIGURES[query.sort]?.[0];
-	const sorted = of
-		? response[list].toSorted((a, b) => (of(b) ?? 0) - (of(a) ?? 0))
-		: worseFirst(response[list]);
-	const listed = new Set(sorted.map((stats) => stats[field]));
 	const waits = new Map(backlog?.tenants.map((wait) => [wait.tenant, wait]));
-	const unlisted = [...waits.keys()].filter((name) => !listed.has(name)).slice(0, ROWS);
 	const waiting = (name) => (backlog ? [name && backlogCell(name, waits.get(name), backlog)] : []);
-	const all = [...sorted, ...unlisted.map((name) => ({ [field]: name }))];
-	const countOf = (stats) => waits.get(stats[field])?.count ?? 0;
-	const rows = (of ? all : all.sort((a, b) => countOf(b) - countOf(a))).map((stats) => ({
+	const rows = sortedStats(response[list], field, waits, query.sort).map((stats) => ({
 		key: `of ${stats[field]}`,
 		cells: [
 			h(
@@ -151,7 +156,7 @@ function listing({ title, column, field, list }, { response, backlog }, { path, 
 				spark(stats.steps.run_mean_seconds, "Mean run time", isWorse(stats) ? "warn" : "busy"),
 		],
 	}));
-	const isCut = !query.all && sorted.length === ROWS;
+	const isCut = !query.all && response[list].length === ROWS;
 	const more = isCut && [" ", link(path, "Show more", { ...query, all: true })];
 	if (response.other)
 		rows.push({
@@ -170,14 +175,14 @@ function listing({ title, column, field, list }, { response, backlog }, { path, 
 	return table(title, { ...first, ...COLUMNS, "Run time": "wider" }, rows, sorting);
 }
 
-/** A tenant that is not listed has at most as many waiting tasks as the last one that is. */
-function backlogCell(tenant, found, { tenants: listed, tenant_count: count }) {
-	const label = found
-		? `${number(found.count)} (${rough(found.oldest_seconds)})`
-		: `≤ ${listed.at(-1)?.count}`;
-	return found || count > listed.length
-		? link(["tasks"], label, { tenant, status: "pending" })
-		: none("0");
+/** The backlog lists only the largest tenants. Any other has at most as many tasks as the last. */
+function backlogCell(tenant, wait, backlog) {
+	const isCut = backlog.tenant_count > backlog.tenants.length;
+	if (!wait && !isCut) return none("0");
+	const label = wait
+		? `${number(wait.count)} (${rough(wait.oldest_seconds)})`
+		: `≤ ${backlog.tenants.at(-1)?.count}`;
+	return link(["tasks"], label, { tenant, status: "pending" });
 }
 
 function pageOf({ title, field, list }) {
@@ -188,7 +193,8 @@ function pageOf({ title, field, list }) {
 		pauseMax: 60_000, // The node may have to examine all unfinished tasks.
 
 		async load({ path, query }, before, show) {
-			const [range, filter] = [await rangeOf(query, USUAL), { [field]: path[1] }];
+			const range = await rangeOf(query, DEFAULT_RANGE);
+			const filter = { [field]: path[1] };
 			const [response, work, ...pages] = await Promise.all([
 				readStatistics(`/${list}`, { range, ...filter }),
 				field === "type" && readProblems(),

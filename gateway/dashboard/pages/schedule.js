@@ -4,7 +4,7 @@ import { part, read } from "../api.js";
 import { h } from "../dom.js";
 import { brief, counted, moment, number, since } from "../format.js";
 import { block, card, crumbs, fact, link, OPEN, ownersFact, pausedTag, titled } from "../parts.js";
-import { given } from "../route.js";
+import { withoutEmpty } from "../route.js";
 import { buttons, lastTask, when } from "./schedules.js";
 import { taskTable } from "./task_table.js";
 
@@ -67,7 +67,7 @@ export const schedulePage = {
 						ownersFact({ owners }),
 					),
 				),
-				block("Definition", given(definition)),
+				block("Definition", withoutEmpty(definition)),
 			),
 		];
 	},

@@ -1,7 +1,7 @@
 // All schedules: when each runs next, the status of its last task, and a button to pause them all.
 
 import { change, newId, part, read, readAll } from "../api.js";
-import { act, agreed, ask, tell } from "../ask.js";
+import { act, ask, confirmDialog, notify } from "../ask.js";
 import { inWords } from "../cron.js";
 import { h } from "../dom.js";
 import { brief, counted, duration, moment, number, relative, since } from "../format.js";
@@ -41,18 +41,18 @@ export const schedules = {
 	events: () => ({}),
 	load: ({ query }) => read("schedules", { cursor: query.cursor, limit: ROWS }),
 
-	view({ schedules: listed, next }, { query }) {
-		if (!listed.length) return [titled("Schedules"), none()];
+	view({ schedules: scheduleList, next }, { query }) {
+		if (!scheduleList.length) return [titled("Schedules"), none()];
 		return [
 			titled(
 				"Schedules",
-				listed.some(isTogether) && button("Resume all", resumeAll),
-				listed.some(isActive) && button("Pause all", pauseAll),
+				scheduleList.some(isTogether) && button("Resume all", resumeAll),
+				scheduleList.some(isActive) && button("Pause all", pauseAll),
 			),
 			table(
 				"Schedules",
 				COLUMNS,
-				listed.map((schedule) => ({ key: schedule.name, cells: cells(schedule) })),
+				scheduleList.map((schedule) => ({ key: schedule.name, cells: cells(schedule) })),
 			),
 			h(
 				"p.pages",
@@ -136,7 +136,7 @@ const pause = (schedule) =>
 	ask({
 		question: `Pause ${schedule.name}?`,
 		detail: "It submits no tasks until you resume it.",
-		fields: [["note", "Why (optional)", "holidays", false]],
+		fields: [{ name: "note", label: "Why (optional)", example: "holidays", required: false }],
 		run: ({ note }) => change("POST", path(schedule.name, "pause"), { note: note || null }),
 		done: `${schedule.name} is paused.`,
 		undo: { label: "Resume", run: () => resume(schedule) },
@@ -164,22 +164,22 @@ const pauseAll = () =>
 const resumeAll = () =>
 	changeAll("Resume", isTogether, "Schedules that were paused individually stay paused.");
 
-/** Show how many schedules `isMeant` selects. If the user confirms, change them. */
-async function changeAll(verb, isMeant, detail, body) {
+/** Show how many schedules `isEligible` selects. If the user confirms, change them. */
+async function changeAll(verb, isEligible, detail, body) {
 	const changeOne = (name) => change("POST", path(name, verb.toLowerCase()), body);
 	try {
-		const names = await namesOf(isMeant);
+		const names = await namesOf(isEligible);
 		const what = counted(names.length, "schedule");
-		if (!(await agreed({ question: `${verb} ${what}?`, detail }))) return;
+		if (!(await confirmDialog({ question: `${verb} ${what}?`, detail }))) return;
 		while (names.length) await Promise.all(names.splice(0, AT_ONCE).map(changeOne));
-		tell(`${verb}d ${what}.`);
+		notify(`${verb}d ${what}.`);
 	} catch (problem) {
-		tell(`Some schedules may be unchanged: ${problem.message}.`, { isError: true });
+		notify(`Some schedules may be unchanged: ${problem.message}.`, { isError: true });
 	}
 	document.dispatchEvent(new Event("changed"));
 }
 
-async function namesOf(isMeant) {
+async function namesOf(isEligible) {
 	const { schedules: all } = await readAll("schedules");
-	return all.filter(isMeant).map(({ name }) => name);
+	return all.filter(isEligible).map(({ name }) => name);
 }

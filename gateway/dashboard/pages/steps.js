@@ -26,8 +26,12 @@ const LEGEND = {
 };
 
 /**
- * Read the steps that have changed since `before`, and the tasks whose steps the user has opened.
- * `opened` has the keys of the open rows, and `lengths` the number of rows of each extended list.
+ * Read the steps that have changed since the tree `before`, and return a new tree. It has:
+ * - `task`, and its `steps` by name;
+ * - `opened`: the keys of the rows that the user has opened;
+ * - `lengths`: the number of rows of each list that the user has extended;
+ * - `below`: the trees of the opened children, by task id;
+ * - `children`: the first unfinished children, by task id.
  */
 export async function loadSteps(task, before) {
 	const { opened = new Set(), lengths = new Map() } = before ?? {};
@@ -41,14 +45,15 @@ export async function loadSteps(task, before) {
 		Object.assign(tree, { next: page.next, restarts: page.restarts });
 		if (!page.more) break;
 	}
-	const load = async ({ task_id: id }) => {
-		const other = read(`tasks/${id}`).then((child) => loadSteps(child, before?.below.get(id)));
-		tree.below.set(id, await other.catch(unlessGone));
+	const loadSubtree = async ({ task_id: id }) => {
+		const subtree = read(`tasks/${id}`).then((child) => loadSteps(child, before?.below.get(id)));
+		tree.below.set(id, await subtree.catch(unlessGone));
 	};
-	const wanted = [...tree.steps.values()].filter((step) => step.task_id && opened.has(keyOf(step)));
-	const open = [...tree.steps.values()].filter((step) => step.task_id && step.status === "open");
-	const peek = async ({ task_id: id }) => tree.children.set(id, await loadTask(id));
-	await Promise.all([...wanted.map(load), ...open.slice(0, OPEN_CHILDREN).map(peek)]);
+	const loadChild = async ({ task_id: id }) => tree.children.set(id, await loadTask(id));
+	const childSteps = [...tree.steps.values()].filter((step) => step.task_id);
+	const expanded = childSteps.filter((step) => opened.has(keyOf(step)));
+	const unfinished = childSteps.filter((step) => step.status === "open").slice(0, OPEN_CHILDREN);
+	await Promise.all([...expanded.map(loadSubtree), ...unfinished.map(loadChild)]);
 	return tree;
 }
 
@@ -65,10 +70,10 @@ export async function loadRelatives(task) {
 export const loadTask = async (id) => (await read(`tasks/${part(id)}`).catch(unlessGone)) ?? { id };
 
 /** The oldest ancestor comes first. */
-async function loadAncestors({ parent }, known = []) {
-	if (!parent || known.some(({ id }) => id === parent)) return known;
+async function loadAncestors({ parent }, ancestors = []) {
+	if (!parent || ancestors.some(({ id }) => id === parent)) return ancestors;
 	const task = await loadTask(parent);
-	return loadAncestors(task, [task, ...known]);
+	return loadAncestors(task, [task, ...ancestors]);
 }
 
 function unlessGone(problem) {
@@ -85,18 +90,11 @@ export function stepsPart(tree, { phases, draw, resumeFrom }) {
 		task.finished_at ?? ago(0),
 		...steps.map((step) => step.finished_at ?? step.created_at),
 	];
-	const [start, end] = [Date.parse(began), Math.max(...ends.map(Date.parse))];
+	const start = Date.parse(began);
+	const end = Math.max(...ends.map(Date.parse));
 	const hasChildren = steps.some((step) => step.task_id && !isDependency(step));
-	const layout = {
-		tree,
-		key: "",
-		depth: 0,
-		start,
-		end,
-		draw,
-		resumeFrom,
-		starts: startsOf(steps, phases.runs),
-	};
+	const starts = startsOf(steps, phases.runs);
+	const layout = { tree, key: "", depth: 0, start, end, draw, resumeFrom, starts };
 	const about = [
 		h(
 			"span",
@@ -104,7 +102,7 @@ export function stepsPart(tree, { phases, draw, resumeFrom }) {
 			duration((end - start) / 1000),
 			restarts > 0 && `, after ${counted(restarts, "restart")}`,
 		),
-		steps.some(isOfModel) && h("span", usage(steps.filter(isOfModel))),
+		steps.some(isModelCall) && h("span", usage(steps.filter(isModelCall))),
 		hasChildren && link(["tasks"], "List the children", { parent: task.id }),
 	];
 	const seconds = Math.max(1, end - start) / 1000;
@@ -164,18 +162,19 @@ function runRows({ runs, waits }, layout) {
 }
 
 /**
- * Most functions are stored only at their end. Estimate when each began: with its run, or when the
- * step before it ended.
+ * Estimate when each function step began, because most are stored only when they end. A step
+ * began with its run, or when the step before it ended.
  */
 function startsOf(steps, runs) {
 	const starts = new Map();
-	let previous = 0;
+	let previousEnd = 0;
 	for (const step of steps) {
-		const [stored, ended] = [Date.parse(step.created_at), Date.parse(step.finished_at)];
-		const run = step.kind === "function" && runs.findLast(({ from }) => from <= stored);
-		if (run) starts.set(step, Math.max(run.from, previous <= stored ? previous : 0));
+		const storedAt = Date.parse(step.created_at);
+		const run = step.kind === "function" && runs.findLast(({ from }) => from <= storedAt);
+		if (run) starts.set(step, Math.max(run.from, previousEnd <= storedAt ? previousEnd : 0));
 		// The timeout of a signal is cancelled only when the next step is stored.
-		if (step.kind !== "signal" && step.status !== "cancelled") previous = ended;
+		if (step.kind !== "signal" && step.status !== "cancelled")
+			previousEnd = Date.parse(step.finished_at);
 	}
 	return starts;
 }
@@ -193,14 +192,16 @@ export function reveal({ opened, lengths, steps: all }, steps, draw) {
 /** The step that made a task fail: the one that its error names, perhaps with escaped quotes. */
 export const failedStep = (tree) =>
 	inOrder(tree).findLast(
-		({ name, status: state }) =>
-			state === "failed" &&
-			tree.task.error
-				?.replaceAll("\\", "")
-				.split(name.replaceAll("\\", ""))
-				.slice(1)
-				.some((rest) => !/^\d/.test(rest)),
+		(step) => step.status === "failed" && mentions(tree.task.error, step.name),
 	);
+
+/** Whether `error` has the step's `name` without a digit after it: `pay#12` is not `pay#1`. */
+function mentions(error, name) {
+	if (typeof error !== "string") return false;
+	const unescaped = (text) => text.replaceAll("\\", "");
+	const [, ...textsAfterName] = unescaped(error).split(unescaped(name));
+	return textsAfterName.some((text) => !/^\d/.test(text));
+}
 
 /** The first compensation that a retry from the step of this name would discard. */
 export const undoingFrom = (tree, name) =>
@@ -212,6 +213,7 @@ const undoes = ({ compensates }) => compensates && compensates !== "cleanup";
 const keyOf = ({ name }) => `step ${name}`;
 const inOrder = ({ steps }) => [...steps.values()].sort((a, b) => a.added - b.added);
 export const isDependency = ({ name }) => name.startsWith("dependency:");
+/** Steps share a group if their names differ only in the counter after `#`. */
 export const groupOf = (step) =>
 	isDependency(step) ? "dependencies" : step.name.replace(/#([0-9a-f]+-)?\d+$/, "");
 const urgency = (steps) => Math.min(...steps.map((step) => URGENT_FIRST.indexOf(step.status)));
@@ -288,7 +290,7 @@ function stepRows(step, layout) {
 	];
 }
 
-/** What keeps the first of these children or dependencies from ending, unless it simply runs. */
+/** Why the open children or dependencies among `steps` have not ended: an error, or else a wait. */
 function whyOpen(steps, { tree }) {
 	const tasks = steps.map((step) => step.status === "open" && tree.children.get(step.task_id));
 	const failing = tasks.find((task) => task?.error);
@@ -318,21 +320,22 @@ function toggle(key, label, { tree: { opened }, draw }) {
 const outcome = ({ kind, until, error, result, result_bytes: size, compensates, limits }) => [
 	compensates && [h("span.tag", undoes({ compensates }) ? "compensation" : "cleanup"), " "],
 	limits && `waits for the limit ${Object.keys(limits).join(" and ")} `,
-	until && [
-		limits ? "until " : kind === "sleep" ? "sleep until " : "next attempt ",
-		time(until),
-		" ",
-	],
+	until && [deadlineLabel(kind, limits), time(until), " "],
 	kind === "cancel" && "the request to cancel the task",
 	error && h("span.bad", brief(error, 120)),
 	size && bytes(size),
-	isOfModel({ result })
+	isModelCall({ result })
 		? usage([{ result }])
 		: result !== null && h("code.data", brief(result, 120)),
 ];
 
+function deadlineLabel(kind, limits) {
+	if (limits) return "until ";
+	return kind === "sleep" ? "sleep until " : "next attempt ";
+}
+
 /** Whether the result says which model the step has called, and with how many tokens. */
-const isOfModel = ({ result }) =>
+const isModelCall = ({ result }) =>
 	typeof result?.model === "string" &&
 	[result.input_tokens, result.output_tokens].every(Number.isInteger);
 
@@ -350,12 +353,10 @@ function timeCells(steps, layout) {
 	}));
 	const [drawn] = bars(withFailuresAsMarks(spans), layout);
 	const [, took] = bars(spans, layout);
+	const isEstimate = layout.starts.has(steps[0]);
 	return [
 		drawn,
-		[
-			layout.starts.has(steps[0]) && h("span.quiet", { title: "Since the step before it" }, "≈ "),
-			took,
-		],
+		[isEstimate && h("span.quiet", { title: "Since the step before it" }, "≈ "), took],
 	];
 }
 
@@ -366,19 +367,22 @@ function withFailuresAsMarks(spans) {
 	return spans.map((span) => (hasFailed(span) ? { ...span, from: span.until } : span));
 }
 
-/** The cells with the bars and the duration of some spans of time, which are in order. */
+/** Two cells: the bars of the `spans`, and their total duration. The spans must be in order. */
 function bars(spans, { start, end }) {
 	const placeOf = (ms) =>
 		Math.round(BARS * Math.min(1, Math.max(0, (ms - start) / (end - start || 1))));
+	// For each state, in the order of painting: a map from a bar's start to its end.
 	const layers = new Map(
 		["idle", "pending", ...URGENT_FIRST.toReversed()].map((state) => [state, new Map()]),
 	);
-	let [ms, covered] = [0, start]; // Spans that overlap count once.
+	let totalMs = 0;
+	let coveredUntil = start; // Spans that overlap count once.
 	for (const { from, state, ...span } of spans) {
-		const [until, ends] = [Math.min(end, span.until), layers.get(state)];
+		const until = Math.min(end, span.until);
+		const ends = layers.get(state);
 		ends.set(placeOf(from), Math.max(placeOf(until), ends.get(placeOf(from)) ?? 0));
-		ms += Math.max(0, until - Math.max(from, covered));
-		covered = Math.max(covered, until);
+		totalMs += Math.max(0, until - Math.max(from, coveredUntil));
+		coveredUntil = Math.max(coveredUntil, until);
 	}
 	const drawn = [...layers].map(([state, ends]) =>
 		[...ends].map(([from, until]) =>
@@ -388,21 +392,23 @@ function bars(spans, { start, end }) {
 			}),
 		),
 	);
-	const label = `from ${duration(((spans[0]?.from ?? start) - start) / 1000)} to ${duration((covered - start) / 1000)}`;
-	return [h("div", { role: "img", "aria-label": label, title: label }, drawn), duration(ms / 1000)];
+	const offset = (ms) => duration((ms - start) / 1000);
+	const label = `from ${offset(spans[0]?.from ?? start)} to ${offset(coveredUntil)}`;
+	const track = h("div", { role: "img", "aria-label": label, title: label }, drawn);
+	return [track, duration(totalMs / 1000)];
 }
 
-/** `other` has the step's task. It is null if that is gone, and undefined until it is loaded. */
-function details(step, other, { tree, resumeFrom }) {
+/** `subtree` is the tree of the step's task: null if that is gone, undefined until it is loaded. */
+function details(step, subtree, { tree, resumeFrom }) {
 	const { name, error, result } = step;
-	const task = other?.task;
+	const task = subtree?.task;
 	const text = error ?? (result === null ? "" : json(result));
 	return [
 		h(
 			"dl.facts",
 			task
 				? fact("Task", link(["tasks", task.id], task.type), " ", status(task.status))
-				: fact("Kind", step.kind, other === null && ", which was removed or is hidden from you"),
+				: fact("Kind", step.kind, subtree === null && ", which was removed or is hidden from you"),
 			fact("Added", time(step.created_at)),
 			step.finished_at && fact("Ended", time(step.finished_at)),
 			step.failed_attempts && fact("Retries", number(step.failed_attempts)),

@@ -1,7 +1,7 @@
 // The buttons of a task's page: resume, retry, run now, run again, signal, wake and cancel.
 
 import { change, get, newId, part } from "../api.js";
-import { act, agreed, ask, tell, tellFailure } from "../ask.js";
+import { act, ask, confirmDialog, notify, notifyFailure } from "../ask.js";
 import { dataText, submitLike } from "../copies.js";
 import { h } from "../dom.js";
 import { indented } from "../exact.js";
@@ -9,7 +9,7 @@ import { brief, counted, number, sentence } from "../format.js";
 import { obstacleIn } from "../frozen_texts.js";
 import { KEYS, keysIn, preview, withReach } from "../many.js";
 import { actionButton, DANGER, OPEN, rowButton } from "../parts.js";
-import { agreedResume } from "../resumes.js";
+import { confirmResume } from "../resumes.js";
 import { go, to } from "../route.js";
 import { toolOf } from "./approvals.js";
 
@@ -62,38 +62,43 @@ function changes(task, name) {
 	);
 }
 
-/** `from` is the step from which it starts over. */
+/** Confirm and resume a workflow. With `from`, it starts over from the step of that name. */
 export async function resume(task, from) {
 	const preview = (options) => get(`${path(task)}/resume-preview`, options);
-	const options = await agreedResume(preview, { options: from && { from } }).catch(tellFailure);
+	const options = await confirmResume(preview, { options: from && { from } }).catch(notifyFailure);
 	if (options) await act(() => change("POST", `${path(task)}/resume`, options), RETRIED);
 }
 
 export async function retryAnew(task, anew) {
-	const found = await previewOf(task, { anew: anew.join(",") });
-	if (!found) return;
+	const plan = await previewOf(task, { anew: anew.join(",") });
+	if (!plan) return;
 	await ask({
 		question: `Start ${anew.length > 1 ? `${anew.length} children` : "that child"} anew?`,
 		detail: withPreview(
-			found,
+			plan,
 			"A new task runs all the steps again, even those that have completed.",
 		),
 		verb: "Retry",
 		isDangerous: true,
 		choice: { ...KEYS, legend: "All other failed steps run again with" },
 		run: (values) =>
-			change("POST", `${path(task)}/retry`, { anew, ...keysIn(values), ...aloneIf(found) }),
+			change("POST", `${path(task)}/retry`, { anew, ...keysIn(values), ...aloneIf(plan) }),
 		done: RETRIED,
 	});
 }
 
-/** What the retry would do. If it would be refused, this says why, and resolves to nothing. */
-const previewOf = (task, query) => get(`${path(task)}/retry-preview`, query).catch(tellFailure);
+/** Read a retry's preview. If the node refuses, show the reason and resolve to undefined. */
+const previewOf = (task, query) => get(`${path(task)}/retry-preview`, query).catch(notifyFailure);
 
-const aloneIf = (found) => (found.needs_alone ? { alone: true } : {});
+const aloneIf = (plan) => (plan.needs_alone ? { alone: true } : {});
 
 const LISTED_MAX = 8;
-const FATES = { resume: "is resumed", anew: "starts anew", stop: "stops the retry", stay: "stays" };
+const OUTCOMES = {
+	resume: "is resumed",
+	anew: "starts anew",
+	stop: "stops the retry",
+	stay: "stays",
+};
 
 function withPreview({ summary, children, others, needs_alone: refusal }, detail) {
 	const more = children.length + others - LISTED_MAX;
@@ -105,16 +110,16 @@ function withPreview({ summary, children, others, needs_alone: refusal }, detail
 	return [
 		refusal && h("b.reach", `This child can only run alone, because ${reason}.`, remedy),
 		h("b.reach", sentence(summary)),
-		children.slice(0, LISTED_MAX).map((child) => h("span.reach", fateOf(child))),
+		children.slice(0, LISTED_MAX).map((child) => h("span.reach", describeChild(child))),
 		more > 0 && h("span.reach", `and ${number(more)} more`),
 		detail,
 	];
 }
 
-function fateOf({ step, type, tenant, status, action, completed_steps: count }) {
+function describeChild({ step, type, tenant, status, action, completed_steps: count }) {
 	const about = [type, tenant, status].filter(Boolean).map((label) => brief(label, 30));
 	const repeats = action === "anew" && count ? `, and repeats ${counted(count, "step")}` : "";
-	return `${brief(step, 40)} (${about.join(", ")}) ${FATES[action]}${repeats}`;
+	return `${brief(step, 40)} (${about.join(", ")}) ${OUTCOMES[action]}${repeats}`;
 }
 
 const RETRIED = "The task was put back into its queue.";
@@ -136,21 +141,21 @@ const reachOf = async (action, task) =>
 	task.children || task.parent ? (await preview(action, [task.id])).reach : undefined;
 
 export async function retry(task) {
-	const found = hasSteps(task) ? await previewOf(task) : {};
-	const values = found && (await confirmedRetry(found));
+	const plan = hasSteps(task) ? await previewOf(task) : {};
+	const values = plan && (await confirmedRetry(plan));
 	if (!values) return;
-	const run = () => change("POST", `${path(task)}/retry`, { ...keysIn(values), ...aloneIf(found) });
+	const run = () => change("POST", `${path(task)}/retry`, { ...keysIn(values), ...aloneIf(plan) });
 	await act(run, RETRIED, undo(task, "Cancel it", stop));
 }
 
 /** Ask only if there is something to decide. `new_keys` covers only the first children. */
-function confirmedRetry(found) {
-	const hasKeys = found.new_keys?.length > 0 || found.children?.length > 0;
-	if (!hasKeys && !found.needs_alone) return {};
-	const verb = found.needs_alone ? "Retry it alone" : "Retry the workflow";
-	return agreed({
+function confirmedRetry(plan) {
+	const hasKeys = plan.new_keys?.length > 0 || plan.children?.length > 0;
+	if (!hasKeys && !plan.needs_alone) return {};
+	const verb = plan.needs_alone ? "Retry it alone" : "Retry the workflow";
+	return confirmDialog({
 		question: `${verb}?`,
-		detail: withPreview(found),
+		detail: withPreview(plan),
 		choice: hasKeys && KEYS,
 		verb,
 	});
@@ -173,7 +178,7 @@ function effectOfCancel(task) {
 
 async function cancel(task) {
 	const detail = withReach(await reachOf("cancel", task), effectOfCancel(task));
-	if (await agreed({ question: "Cancel this task?", detail, verb: "Cancel the task" }))
+	if (await confirmDialog({ question: "Cancel this task?", detail, verb: "Cancel the task" }))
 		await stop(task);
 }
 
@@ -208,13 +213,20 @@ export function sendButton(task, name) {
 	});
 }
 
-const signal = (task, usual) =>
+const JSON_FIELD = {
+	name: "data",
+	label: "Data, as JSON",
+	example: "null",
+	mistakeIn: mistakeInJson,
+};
+
+const signal = (task, defaultName) =>
 	ask({
 		question: "Send a signal",
 		detail: "The task keeps the signal until its handler asks for it.",
 		fields: [
-			["name", "Name", "approved", true, usual],
-			["data", "Data, as JSON", "null", false, null, mistakeInJson],
+			{ name: "name", label: "Name", example: "approved", value: defaultName },
+			{ ...JSON_FIELD, required: false },
 		],
 		// The data is sent as it was typed, because parsing would round large numbers.
 		run: ({ name, data }) =>
@@ -231,14 +243,14 @@ async function runAgain(task) {
 	try {
 		text = indented(await dataText(task));
 	} catch (problem) {
-		return tell(`The data cannot be read: ${problem.message}.`, { isError: true });
+		return notify(`The data cannot be read: ${problem.message}.`, { isError: true });
 	}
 	const id = newId();
 	await ask({
 		question: "Run again with other data",
 		detail:
 			"This submits a new task with the same type and options, but without a delay, dependencies or deduplication.",
-		fields: [["data", "Data, as JSON", "null", true, text, mistakeInJson, 8]],
+		fields: [{ ...JSON_FIELD, value: text, rows: 8 }],
 		verb: "Submit",
 		async run({ data }) {
 			await submitLike(task, id, data);

@@ -64,11 +64,14 @@ const setText = ({ target }) => {
 };
 
 export function form(query) {
-	const wanted = filters(query);
+	const activeFilters = filters(query);
 	const maySearch = may("read", query.queue || SOME);
-	const field = (...given) => textField(query, ...given);
-	const time = (...given) => timeField(query, ...given);
-	const tags = Object.keys(wanted).filter((name) =>
+	const field = (...args) => textField(query, ...args);
+	const time = (...args) => timeField(query, ...args);
+	const usesMore = Object.keys(activeFilters).some((name) =>
+		/^(created_|finished_|code_|signal)/.test(name),
+	);
+	const tags = Object.keys(activeFilters).filter((name) =>
 		/^(worker|schedule|needs_limit|key|origin|parent|error.*|(meta|arguments)\..*)$/.test(name),
 	);
 	return h(
@@ -83,13 +86,13 @@ export function form(query) {
 		metaFilters().map((name) => field(name, name.replace("meta.", ""))),
 		h(
 			"details",
-			{ open: Object.keys(wanted).some((name) => /^(created_|finished_|code_|signal)/.test(name)) },
+			{ open: usesMore },
 			h("summary", "More"),
 			h(
 				"div",
 				time("created_after", "Submitted from"),
 				time("created_before", "until"),
-				lastSpans(["tasks"], wanted, "created_after"),
+				lastSpans(["tasks"], activeFilters, "created_after"),
 			),
 			h("div", time("finished_after", "Ended from"), time("finished_before", "until")),
 			h(
@@ -101,10 +104,10 @@ export function form(query) {
 		),
 		removable(
 			["tasks"],
-			wanted,
+			activeFilters,
 			tags.filter((name) => !metaFilters().includes(name)),
 		),
-		Object.values(wanted).some(Boolean) && link(["tasks"], "Remove all filters"),
+		Object.values(activeFilters).some(Boolean) && link(["tasks"], "Remove all filters"),
 	);
 }
 

@@ -35,14 +35,14 @@ const COLUMNS = {
  * With `folding`, the children of a task can be shown below it: `below` has those of the open ones.
  */
 export function taskTable(tasks, selection, folding) {
-	const box = (label, rows, meant = rows.filter(({ queue }) => may("operate", queue))) =>
-		meant.length > 0 &&
+	const box = (label, rows, selectable = rows.filter(({ queue }) => may("operate", queue))) =>
+		selectable.length > 0 &&
 		h("input", {
 			type: "checkbox",
 			"aria-label": label,
-			checked: meant.every(({ id }) => selection.chosen.has(id)),
+			checked: selectable.every(({ id }) => selection.chosen.has(id)),
 			onchange({ target }) {
-				for (const { id } of meant) selection.chosen[target.checked ? "add" : "delete"](id);
+				for (const { id } of selectable) selection.chosen[target.checked ? "add" : "delete"](id);
 				selection.draw();
 			},
 		});
@@ -68,8 +68,8 @@ export function taskTable(tasks, selection, folding) {
 	return table("Tasks", columns, rows, (head) => !head && box("Select all on this page", tasks));
 }
 
-const toggle = ({ id, children }, { below, turn }) =>
-	button([icon("next"), counted(children, "child", "children")], () => turn(id), {
+const toggle = ({ id, children }, { below, onToggle }) =>
+	button([icon("next"), counted(children, "child", "children")], () => onToggle(id), {
 		class: "toggle",
 		"aria-expanded": String(below.has(id)),
 	});
@@ -142,15 +142,11 @@ export const childrenBar = ({ children: total, child_counts: counts }) =>
 /** A bar for a report such as `0.4`, `{percent: 40}` or `{done: 2, total: 5}`, or else null. */
 export function progressBar(report, suffix = "") {
 	const progress = rounded(report);
-	const [hundredths, done, total] = [progress?.percent, progress?.done, progress?.total].map(
-		rounded,
-	);
-	const value =
-		typeof progress === "number"
-			? progress
-			: hundredths === undefined
-				? done / total
-				: hundredths / 100;
+	const done = rounded(progress?.done);
+	const total = rounded(progress?.total);
+	let value = done / total;
+	if (typeof progress === "number") value = progress;
+	else if (progress?.percent !== undefined) value = rounded(progress.percent) / 100;
 	if (!(value >= 0 && value <= 1)) return null;
 	const count =
 		[done, total].every(Number.isInteger) &&

@@ -1,6 +1,6 @@
 // A list of tasks, with filters. A page has at most 50 rows, however many tasks exist.
 
-import { read, written } from "../api.js";
+import { lastWrite, read } from "../api.js";
 import { copyAll } from "../copies.js";
 import { h } from "../dom.js";
 import { compact, counted, percent } from "../format.js";
@@ -21,7 +21,7 @@ import {
 	titled,
 	wordFor,
 } from "../parts.js";
-import { given, to } from "../route.js";
+import { to, withoutEmpty } from "../route.js";
 import { sum } from "../verdicts.js";
 import { canRetry } from "./task_actions.js";
 import { filters, form } from "./task_filters.js";
@@ -42,34 +42,36 @@ export const tasks = {
 	events: ({ query }) =>
 		query.cursor || isSearch(query)
 			? null
-			: given({ queue: query.queue, schedule: query.schedule }),
+			: withoutEmpty({ queue: query.queue, schedule: query.schedule }),
 	every: ({ query }) => (isSearch(query) ? SEARCH_EVERY_MS : undefined),
 
 	async load({ query }, before, show) {
 		const address = to([], query);
-		const held = before?.address === address ? before : { chosen: new Set() };
-		// The rows stay while some are selected, or while the user aims at a check box.
-		const isAiming = () =>
-			matchMedia("(hover: hover)").matches && document.querySelector("td.check:hover");
-		const isHeld = () => held === before && (held.chosen.size > 0 || isAiming());
+		const isRefresh = before?.address === address;
+		const previous = isRefresh ? before : { chosen: new Set() };
+		const { opened = new Set(), chosen } = previous;
+		// The rows stay while some are selected, or while the pointer is over a check box.
+		const isFrozen = () => isRefresh && (chosen.size > 0 || isPointingAtCheckBox());
 		// Only queues know their counts. For other filters, the node would have to examine all tasks.
 		const isCounted = Object.keys(query).every((name) =>
 			/^(status|queue|cursor|children|sort)$/.test(name),
 		);
-		const { opened = new Set(), chosen } = held;
-		const report = (part) => show(held !== before && { ...part, chosen, opened, below: new Map() });
+		const report = (part) => show(!isRefresh && { ...part, chosen, opened, below: new Map() });
+		const skipsSearch = isFrozen() || previous.slowAt === lastWrite.index;
 		const [page, counts] = await Promise.all([
-			isHeld() || held.slowAt === written.index ? held : find(query, report),
+			skipsSearch ? previous : find(query, report),
 			isCounted && read("queues"),
 		]);
+		const hasAllQueues = counts && !counts.next;
 		const queues =
-			counts && !counts.next && counts.queues.filter(({ name }) => name === (query.queue ?? name));
-		const below = isHeld() && held.below ? held.below : await childrenOf(page.found, opened);
-		return { ...(isHeld() ? held : page), address, queues, chosen, opened, below };
+			hasAllQueues && counts.queues.filter(({ name }) => name === (query.queue ?? name));
+		const keepsChildren = isFrozen() && previous.below;
+		const below = keepsChildren ? previous.below : await childrenOf(page.matches, opened);
+		return { ...(isFrozen() ? previous : page), address, queues, chosen, opened, below };
 	},
 
-	view({ found, next, searched, slowAt, queues, chosen, opened, below }, { query }, draw) {
-		const turn = (id) => {
+	view({ matches, next, searched, slowAt, queues, chosen, opened, below }, { query }, draw) {
+		const onToggle = (id) => {
 			if (!opened.delete(id)) opened.add(id);
 			chosen.clear(); // The list must be updated.
 			document.dispatchEvent(new Event("changed"));
@@ -77,7 +79,7 @@ export const tasks = {
 		const mayChange = may("operate", query.queue || SOME);
 		const isFiltered = Object.values(filters(query)).some(Boolean);
 		return [
-			titled("Tasks", mayChange && isFiltered && found.length > 0 && !chosen.size && all(query)),
+			titled("Tasks", mayChange && isFiltered && matches.length > 0 && !chosen.size && all(query)),
 			statusTabs(filters(query), queues, query.status ?? ""),
 			form(query),
 			tabs(
@@ -91,24 +93,24 @@ export const tasks = {
 					]),
 				"segments",
 			),
-			searched >= 0 && searching(found, searched),
+			searched >= 0 && searching(matches, searched),
 			Number.isInteger(slowAt) &&
 				h(
 					"p.hint",
-					`${next ? "The page is full" : `The search is complete, and has found ${counted(found.length, "task")}`}. Reload the page to repeat it.`,
+					`${next ? "The page is full" : `The search is complete, and has found ${counted(matches.length, "task")}`}. Reload the page to repeat it.`,
 				),
 			/^\d+$/.test(query.text ?? "") &&
 				h(
 					"p.hint",
 					`A text also matches parts of ids and numbers. For one field, write it like order_id=${query.text} under Argument.`,
 				),
-			found.length
+			matches.length
 				? taskTable(
-						found,
+						matches,
 						mayChange ? { chosen, draw } : null,
-						isFolded(query) ? { below, turn } : null,
+						isFolded(query) ? { below, onToggle } : null,
 					)
-				: searched === undefined && nothing(query, isFiltered),
+				: searched === undefined && emptyList(query, isFiltered),
 			h(
 				"p.pages",
 				query.cursor && link(["tasks"], "First page", { ...query, cursor: null }),
@@ -116,33 +118,45 @@ export const tasks = {
 				next && nextPage(["tasks"], { ...query, cursor: next }),
 				isFolded(query) && link(["tasks"], "List children too", { children: "true" }),
 			),
-			chosen.size > 0 && selected([...found, ...[...below.values()].flat()], chosen, draw),
+			chosen.size > 0 && selectionBar([...matches, ...[...below.values()].flat()], chosen, draw),
 		];
 	},
 };
 
-/** Search until the page is full. `report` gets what is found so far, and says whether to go on. */
+const isPointingAtCheckBox = () =>
+	matchMedia("(hover: hover)").matches && document.querySelector("td.check:hover");
+
+/**
+ * Search until the page is full. `report` gets the matches so far, and returns whether to go on.
+ * After a slow search, `slowAt` is the log index of the user's last change. Otherwise it is null.
+ */
 async function find(query, report) {
-	const [found, began, { index }] = [[], performance.now(), written];
-	const wanted = {
+	const matches = [];
+	const began = performance.now();
+	const { index } = lastWrite;
+	const parameters = {
 		...filters(query),
 		sort: query.sort,
 		children: isFolded(query) ? "false" : query.children,
 	};
 	let page = { next: query.cursor };
 	do {
-		page = await read("tasks", { ...wanted, cursor: page.next, limit: ROWS - found.length });
-		found.push(...page.tasks);
-	} while (page.next && found.length < ROWS && report({ found, searched: page.searched_percent }));
-	return { found, next: page.next, slowAt: performance.now() - began > SLOW_MS ? index : null };
+		page = await read("tasks", { ...parameters, cursor: page.next, limit: ROWS - matches.length });
+		matches.push(...page.tasks);
+	} while (
+		page.next &&
+		matches.length < ROWS &&
+		report({ matches, searched: page.searched_percent })
+	);
+	return { matches, next: page.next, slowAt: performance.now() - began > SLOW_MS ? index : null };
 }
 
-const searching = (found, searched) =>
+const searching = (matches, searched) =>
 	h(
 		"p.progress",
 		{ key: "searching" },
 		h("progress", { value: searched / 100, "aria-label": "Searched" }),
-		`Searching: ${percent(searched / 100)} done, ${counted(found.length, "task")} found so far`,
+		`Searching: ${percent(searched / 100)} done, ${counted(matches.length, "task")} found so far`,
 	);
 
 /** The newest children of the `opened` tasks, and of their opened children, by the parent's id. */
@@ -174,16 +188,19 @@ export function statusTabs(filter, queues, current) {
 }
 
 /** The actions on the selected tasks. Each applies to those whose status allows it. */
-function selected(found, chosen, draw) {
+function selectionBar(matches, chosen, draw) {
 	const clear = () => {
 		chosen.clear();
 		draw();
 		document.dispatchEvent(new Event("changed"));
 	};
-	const action = (verb, isMeant, options) => {
-		const meant = found.filter((task) => chosen.has(task.id) && isMeant(task));
-		const [ids, isPlain] = [meant.map(({ id }) => id), !meant.some((task) => task.step_counts)];
-		const run = async () => (await changeEach(verb.toLowerCase(), ids, { isPlain })) && clear();
+	const action = (verb, isEligible, options) => {
+		const targets = matches.filter((task) => chosen.has(task.id) && isEligible(task));
+		const ids = targets.map(({ id }) => id);
+		const isPlain = !targets.some((task) => task.step_counts);
+		const run = async () => {
+			if (await changeEach(verb.toLowerCase(), ids, { isPlain })) clear();
+		};
 		return ids.length > 0 && button(`${verb} ${ids.length}`, run, options);
 	};
 	return h(
@@ -230,14 +247,14 @@ function all(query) {
 /** The filters as fields of a request's body, where `meta` and `arguments` are objects. */
 function body(query) {
 	const fields = {};
-	for (const [name, value] of Object.entries(given(query))) {
+	for (const [name, value] of Object.entries(withoutEmpty(query))) {
 		const [, field, member] = /^(meta|arguments)\.(.*)$/s.exec(name) ?? [];
 		fields[field ?? name] = field ? { ...fields[field], [member]: value } : value;
 	}
 	return fields;
 }
 
-function nothing(query, isFiltered) {
+function emptyList(query, isFiltered) {
 	const mayBeUnnamed = !query.type && Object.keys(query).some((name) => /^arguments\./.test(name));
 	if (isFiltered)
 		return empty(

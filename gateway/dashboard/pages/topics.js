@@ -18,26 +18,27 @@ export const topics = {
 	every: () => 1_000,
 
 	async load({ query: { prefix } }, before) {
-		const known = before && before.prefix === prefix ? before : { seen: [], count: 0 };
-		const page = await get("topics", { prefix, cursor: known.next, wait: 0 }).catch((problem) => {
+		const previous = before && before.prefix === prefix ? before : { seen: [], count: 0 };
+		const parameters = { prefix, cursor: previous.next, wait: 0 };
+		const page = await get("topics", parameters).catch((problem) => {
 			if (![403, 422].includes(problem.status)) throw problem;
 			return { messages: [], refusal: problem.message }; // Another prefix may be allowed.
 		});
 		const added = page.messages.map(({ topic, data }, at) => ({
 			topic,
 			text: brief(data, 300),
-			key: known.count + at,
+			key: previous.count + at,
 			at: ago(0),
 		}));
-		const seen = [...added.reverse(), ...known.seen].slice(0, ROWS);
+		const seen = [...added.reverse(), ...previous.seen].slice(0, ROWS);
 		const isEarly = await lacksRules(TOPICS_FROM);
 		return {
 			...page,
 			isEarly,
 			prefix,
 			seen,
-			count: known.count + added.length,
-			gap: known.gap || page.gap,
+			count: previous.count + added.length,
+			gap: previous.gap || page.gap,
 		};
 	},
 

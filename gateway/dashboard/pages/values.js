@@ -2,7 +2,7 @@
 
 import { token } from "../access.js";
 import { readWhole } from "../api.js";
-import { tell } from "../ask.js";
+import { notify } from "../ask.js";
 import { h, json } from "../dom.js";
 import { bytes } from "../format.js";
 import { icon } from "../icons.js";
@@ -31,7 +31,7 @@ export function download(id, what, size, step) {
 		if (!token()) return;
 		event.preventDefault(); // A link cannot send the token.
 		save(href, file).catch((problem) =>
-			tell(`The download failed: ${problem.message}.`, { isError: true }),
+			notify(`The download failed: ${problem.message}.`, { isError: true }),
 		);
 	};
 	return h(

@@ -85,8 +85,8 @@ const freeSlots = (worker) =>
 		: 0;
 
 /** The slots that run a task, or could. */
-export const usableSlots = (listed) =>
-	sum(listed, (worker) => worker.slots_used + freeSlots(worker));
+export const usableSlots = (workerList) =>
+	sum(workerList, (worker) => worker.slots_used + freeSlots(worker));
 
 const matches = (worker, { version, queue, text = "" }) =>
 	(!version || versionOf(worker) === version) &&
@@ -95,8 +95,8 @@ const matches = (worker, { version, queue, text = "" }) =>
 		.flat()
 		.some((name) => name.includes(text));
 
-function totals(listed, first) {
-	const total = (of) => sum(present(listed), of);
+function totals(workerList, first) {
+	const total = (of) => sum(present(workerList), of);
 	const slots = total((worker) => worker.slots);
 	return tiles(
 		first,
@@ -108,7 +108,7 @@ function totals(listed, first) {
 		{ name: "Free slots", value: number(total(freeSlots)), note: "can take a task" },
 		{
 			name: "Unusable slots",
-			value: number(Math.max(0, slots - usableSlots(listed))),
+			value: number(Math.max(0, slots - usableSlots(workerList))),
 			note: "blocked or draining",
 		},
 	);
@@ -120,15 +120,15 @@ const byStatus = (a, b) =>
 	b.blocked_slots - a.blocked_slots ||
 	a.name.localeCompare(b.name, "en", { numeric: true });
 
-const present = (listed) => listed.filter((worker) => worker.status !== "lost");
-const busy = (listed) =>
-	`${number(sum(present(listed), (worker) => worker.slots_used))} of ${number(sum(present(listed), (worker) => worker.slots))}`;
+const present = (workerList) => workerList.filter((worker) => worker.status !== "lost");
+const busy = (workerList) =>
+	`${number(sum(present(workerList), (worker) => worker.slots_used))} of ${number(sum(present(workerList), (worker) => worker.slots))}`;
 const versionOf = (worker) => worker.code_version ?? UNSTATED;
 
 /** Count the workers by status, such as `34 active, 6 draining`. */
-const states = (listed) =>
+const states = (workerList) =>
 	ORDER.toReversed()
-		.map((state) => [listed.filter((worker) => worker.status === state).length, state])
+		.map((state) => [workerList.filter((worker) => worker.status === state).length, state])
 		.filter(([count]) => count)
 		.map(([count, state]) => `${number(count)} ${state}`)
 		.join(", ");
@@ -137,40 +137,40 @@ const AFTER_ANY_TIME = "9"; // Times are compared as RFC 3339 strings.
 const earlier = (earliest, time) => (time < earliest ? time : earliest);
 
 /** The versions with their workers. The version that was started last comes first. */
-function byVersion(listed) {
-	const groups = [...Map.groupBy(listed, versionOf)].map(([version, members]) => ({
+function byVersion(workerList) {
+	const groups = [...Map.groupBy(workerList, versionOf)].map(([version, workerList]) => ({
 		version,
-		members,
-		began: members.map((worker) => worker.started_at).reduce(earlier, AFTER_ANY_TIME),
+		workerList,
+		began: workerList.map((worker) => worker.started_at).reduce(earlier, AFTER_ANY_TIME),
 	}));
 	return groups.sort((a, b) => (a.began < b.began ? 1 : -1));
 }
 
-const drains = (members) => members.some((worker) => worker.status === "draining");
-const failedShare = (members) =>
-	sum(members, (worker) => worker.attempts_failed) /
+const drains = (workerList) => workerList.some((worker) => worker.status === "draining");
+const failedShare = (workerList) =>
+	sum(workerList, (worker) => worker.attempts_failed) /
 	Math.max(
 		1,
-		sum(members, (worker) => worker.tasks_processed),
+		sum(workerList, (worker) => worker.tasks_processed),
 	);
 
 /** One row for each version, to see whether a new one fails more often. */
 function comparison(versions) {
-	const least = Math.min(...versions.map((group) => failedShare(group.members)));
+	const least = Math.min(...versions.map((group) => failedShare(group.workerList)));
 	return table(
 		"Versions",
 		COLUMNS,
-		versions.map(({ version, members, began }) => {
-			const runs = sum(members, (worker) => worker.tasks_processed);
-			const failed = sum(members, (worker) => worker.attempts_failed);
-			const share = failedShare(members);
-			const isLeaving = drains(members) && !versions.every((group) => drains(group.members));
+		versions.map(({ version, workerList, began }) => {
+			const runs = sum(workerList, (worker) => worker.tasks_processed);
+			const failed = sum(workerList, (worker) => worker.attempts_failed);
+			const share = failedShare(workerList);
+			const isLeaving = drains(workerList) && !versions.every((group) => drains(group.workerList));
 			return {
 				key: version,
 				cells: [
 					[rowLink(["workers"], version, { version }), isLeaving && h("span.tag", "going away")],
-					states(members),
-					busy(members),
+					states(workerList),
+					busy(workerList),
 					number(runs),
 					failed
 						? h(
@@ -178,7 +178,10 @@ function comparison(versions) {
 								{
 									class: share > 2 * least ? "bad" : "",
 									title: `${counted(failed, "failed attempt")} of ${number(runs)}`,
-									href: to(["tasks"], { status: "failed", code_version: members[0].code_version }),
+									href: to(["tasks"], {
+										status: "failed",
+										code_version: workerList[0].code_version,
+									}),
 								},
 								`${Math.round(1000 * share) / 10} %`,
 							)

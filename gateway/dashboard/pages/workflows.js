@@ -6,13 +6,13 @@ import { age, brief, counted, number, rough, since, time } from "../format.js";
 import { mayInGroup, queuesOf, SOME } from "../grants.js";
 import { changeAll } from "../many.js";
 import { empty, link, none, p, removable, rowButton, rowLink, table, titled } from "../parts.js";
-import { given } from "../route.js";
+import { withoutEmpty } from "../route.js";
 import { sum } from "../verdicts.js";
 import { sendButton } from "./task_actions.js";
 
 const GROUPS = 500;
 const EVERY_MS = 3_000;
-const PATIENCE_MS = 70_000; // The node gives up a count after a minute.
+const TIMEOUT_MS = 70_000; // The node gives up a count after a minute.
 const OLD_SECONDS = 5; // From this age on, the page says when the tasks were counted.
 const COLUMNS = {
 	"Type and step": "grow lead",
@@ -36,10 +36,10 @@ export const workflows = {
 	every: () => EVERY_MS,
 	pauseMax: 30_000, // The node examines all blocked tasks.
 	load: ({ query }) =>
-		read("tasks/waits", { queue: query.queue, type: query.type, limit: GROUPS }, PATIENCE_MS),
+		read("tasks/waits", { queue: query.queue, type: query.type, limit: GROUPS }, TIMEOUT_MS),
 
 	view({ waits, others, counted_at: countedAt }, { query }) {
-		const filter = given({ queue: query.queue, type: query.type });
+		const filter = withoutEmpty({ queue: query.queue, type: query.type });
 		const filters = Object.keys(filter).length > 0 && p(removable(["workflows"], filter));
 		if (!waits.length)
 			return [
