@@ -13,7 +13,7 @@ MEMORY_PART = 8  # Idle connections may take an eighth of the memory.
 
 
 def connection_limit(*, files_per_client: int = 1) -> ConnectionLimit:
-    """Return the connection limit, given that each client needs *files_per_client* file descriptors."""
+    """The connection limit, if each client needs *files_per_client* file descriptors."""
     files = raise_file_limit()
     by_files = max(files - FILES_RESERVED, files // 4) // files_per_client
     by_memory = memory_bytes() // MEMORY_PART // CONNECTION_BYTES

@@ -85,7 +85,7 @@ def load(exercise: Exercise, file: Path) -> Rule:
     """Run *file*, and return its function.
 
     Raises:
-        UnusableAnswer: the message says why, and shows the line of an exception.
+        UnusableSolution: the message says why, and shows the line of an exception.
     """
     try:
         rule: Rule | None = runpy.run_path(str(file)).get(exercise.function)

@@ -236,8 +236,7 @@ def _workflows(
         page = machine.answer(GetSteps(task.id), bodies)
         if view is not None and page is not None:
             blocked_on = view.blocked_on if view.status == "blocked" else None
-            listed = _step_list(task.id, machine.applied_index, page)
-            lists.append(listed._replace(blocked_on=blocked_on))
+            lists.append(_step_list(task.id, machine.applied_index, page, blocked_on))
         if task.extras.parent is not None:
             parents[task.id] = task.extras.parent
         if task.spec.type == DELIVERY:
@@ -270,11 +269,13 @@ def _workflows(
     )
 
 
-def _step_list(task_id: str, index: int, page: StepPage) -> StepList:
+def _step_list(
+    task_id: str, index: int, page: StepPage, blocked_on: tuple[str, ...] | None = None
+) -> StepList:
     steps = []
     for step in page.steps:
         result = None if step.result is None else step.result.decode()
         steps.append(
             SeenStep(step.name, step.status, result, step.error, step.task_id, step.position)
         )
-    return StepList(task_id, index, tuple(steps))
+    return StepList(task_id, index, tuple(steps), blocked_on)

@@ -114,8 +114,7 @@ class Driver:
         wall_ms: Callable[[], int],
     ) -> None:
         self._loop = asyncio.get_running_loop()
-        self._log = log
-        self._log_thread = log_thread
+        self._log, self._log_thread = log, log_thread
         self._hooks = hooks
         self._timing = timing
         self._outbox: Outbox = []

@@ -250,7 +250,7 @@ async def _submit_batch(client: Client, batch: Batch) -> list[str]:
     """Submit the batch and return the ids of its tasks.
 
     Raises:
-        NotTaken: none of its tasks was accepted.
+        BatchRefused: none of its tasks was accepted.
     """
     try:
         reply = await client.call("submit_batch", {"tasks": batch.tasks})

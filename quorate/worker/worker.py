@@ -65,7 +65,7 @@ from quorate.worker.tasks import options_of, queues_of
 
 log = logging.getLogger(__name__)
 # For the resources of a worker: an event that `Worker.stop` sets.
-stop_requested: contextvars.ContextVar[asyncio.Event] = contextvars.ContextVar("told_to_stop")
+stop_requested: contextvars.ContextVar[asyncio.Event] = contextvars.ContextVar("stop_requested")
 
 
 def default_name() -> str:

@@ -56,8 +56,8 @@ def of_tasks(tasks: Iterable[Task]) -> list[str]:
 def of_filter(task_filter: TaskFilter) -> dict[str, str]:
     """The terms that a task must have to match, each with its value."""
     pairs: list[tuple[str, str | None]] = [
-        ("\nparent", task_filter.parent), ("\norigin", task_filter.origin), ("\nkey", task_filter.key),
-        *task_filter.meta,
+        ("\nparent", task_filter.parent), ("\norigin", task_filter.origin),
+        ("\nkey", task_filter.key), *task_filter.meta,
         ("\ntenant", task_filter.tenant), ("\nschedule", task_filter.schedule),
         ("\nworker", task_filter.worker_id), ("\nversion", task_filter.code_version),
     ]  # fmt: skip

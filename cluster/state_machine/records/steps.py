@@ -266,7 +266,27 @@ class Wait:
 
 @mypyc_attr(acyclic=True)
 class Steps:
-    """The steps of a task. The tables that few tasks need are None while they are empty."""
+    """The steps of a task. The tables that few tasks need are None while they are empty.
+
+    `count` keeps the fields from `open` to `weight` equal to their sums over `by_name`. So subtract
+    a step before you change its name, status or outcome, and add it again afterwards.
+
+    Attributes:
+        epoch: only increases. A `StepCursor` points into `changes`, and is valid only in its epoch.
+        changes: each step, at its indexes `added - 1` and `changed - 1`; elsewhere `SUPERSEDED`.
+        horizon: the value of `ended` when the handler last decided on a step. The handler may have
+            reacted to the failures up to this position, so a plain retry keeps them.
+        discarded: how often each function step was discarded since the last restart, by name.
+        former_children: the unfinished children of discarded steps. `force` must still find them.
+        signal_ids: the step name for each recent signal id, oldest first. At most `SIGNAL_IDS_MAX`.
+        readers: the workers that keep a copy of the steps, each with its `StepCursor.change` in the
+            current epoch. At most `READERS_MAX`.
+        cancel_token: the lease during which a cancel was requested. That run may not know of it.
+        has_restarted_cancelled: it has restarted after that request. Another restart cancels it.
+        was_cut_off: a timeout or a crash has ended the last run, and no step was known to run.
+        dormant_at: set while a task that was unfinished in a backup waits to be revived, to the
+            value of `ended` in that backup. See `tasks/dormancy.py`.
+    """
 
     __slots__ = (
         "anew",
@@ -314,18 +334,12 @@ class Steps:
     )
 
     def __init__(self, epoch: int) -> None:
-        # Only increases. A `StepCursor` points into `changes`, and is valid only in its epoch.
         self.epoch = epoch
         self.by_name: dict[str, Step] = {}  # All steps, in the order in which they were added.
-        # Each step is at the indexes `added - 1` and `changed - 1`. All others have `SUPERSEDED`.
         self.changes: list[Step] = []
         self.ended = 0  # The highest `Step.position` so far.
-        # The value of `ended` when the handler last decided on a step. The handler may have reacted
-        # to the failures up to this position, so a plain retry keeps them.
         self.horizon = 0
 
-        # `count` keeps these equal to the sums over `by_name`. So subtract a step before you change
-        # its name, status or outcome, and add it again afterwards.
         self.open = 0
         self.failed = 0
         self.cancelled = 0
@@ -338,24 +352,16 @@ class Steps:
         self.stored = 0  # Equals the sum of `disk_use.step_bytes` over all steps.
         self.wait: Wait | None = None  # Set if and only if the task is blocked.
         self.restarts = 0  # How often the handler has started over from a checkpoint.
-        # How often each function step was discarded since the last restart, by name.
         self.discarded: dict[str, int] | None = None
-        # The children of discarded steps that were unfinished then. `force` must still find them.
         self.former_children: tuple[str, ...] = ()
         self.signal_counts: dict[str, int] | None = None  # The number of signals of each name.
-        # The step name for each recent signal id, oldest first. At most `SIGNAL_IDS_MAX`.
         self.signal_ids: dict[str, str] | None = None
-        # The workers that keep a copy of the steps: the id of each, and its `StepCursor.change` in
-        # the current epoch. At most `READERS_MAX`.
         self.readers: tuple[tuple[str, int], ...] = ()
-        # The lease during which the cancellation was requested. That run may not know of it.
         self.cancel_token = 0
-        # Whether it has restarted after a request to cancel. Another restart then cancels it.
         self.has_restarted_cancelled = False
         self.warnings: tuple[str, ...] = ()  # Distinct texts, at most `WARNINGS_MAX`.
         self.seen: int | None = None  # The last position that any run is known to have reacted to.
         self.failed_token = 0  # The newest lease that has failed because of a function.
-        # Whether a timeout or a crash has ended the last run, and no step was known to be running.
         self.was_cut_off = False
         self.resumable: dict[str, Resumable] | None = None  # By the names of their steps.
         self.resumed_at: int | None = None  # The value of `ended` when its parent resumed it.
@@ -371,8 +377,6 @@ class Steps:
         self.hand_overs = 0  # How many next tasks its messages may still cause: see `messages/`.
         self.next_task: str | None = None  # The task that has got its unread messages.
         self.source = 0  # `Resubmit.source` while the task is being imported from a backup; else 0.
-        # Set while a task that was unfinished in a backup waits to be revived: the value of `ended`
-        # in that backup. See `tasks/dormancy.py`.
         self.dormant_at: int | None = None
 
     def list_again(self, step: Step) -> None:
