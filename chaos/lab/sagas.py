@@ -8,13 +8,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from quorate.chaos.checkers.accounting import FINAL
-from quorate.chaos.checkers.evidence import (
-    FunctionCall,
-    SeenStep,
-    StepList,
-    StepResult,
-    Workflows,
-)
+from quorate.chaos.checkers.evidence import FunctionCall, SeenStep, StepList, StepResult, Workflows
 from quorate.chaos.lab import saga_tasks
 from quorate.chaos.lab.cluster import TestCluster
 from quorate.chaos.lab.history import Row, Type

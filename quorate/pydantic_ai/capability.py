@@ -32,11 +32,7 @@ from pydantic_ai import (
 from pydantic_ai import capabilities as hooks
 from pydantic_ai import durable_exec as durable
 from pydantic_ai.agent import EventStreamHandler
-from pydantic_ai.capabilities import (
-    CapabilityOrdering,
-    HandleDeferredToolCalls,
-    ValidatedToolArgs,
-)
+from pydantic_ai.capabilities import CapabilityOrdering, HandleDeferredToolCalls, ValidatedToolArgs
 from pydantic_ai.models import Model, ModelRequestContext
 from pydantic_ai.output import OutputContext
 from pydantic_ai.tool_manager import ToolManager

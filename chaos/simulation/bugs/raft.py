@@ -62,9 +62,7 @@ def _apply_beyond_durable(stack: ExitStack) -> None:
 
 
 @planted(
-    "truncate-without-conflict",
-    removes="only a conflict truncates the log",
-    profile="late-words",
+    "truncate-without-conflict", removes="only a conflict truncates the log", profile="late-words"
 )
 def _truncate_without_conflict(stack: ExitStack) -> None:
     def strip(_original: Any, self: Engine, message: dict[str, Any]) -> None:

@@ -359,8 +359,5 @@ def _retry(state: State, operation: Operation, task: Task) -> None:
 
 
 _SCANS: Mapping[OperationKind, _Scan] = MappingProxyType(
-    {
-        OperationKind.PURGE: _Scan(_waiting, _purge),
-        OperationKind.RETRY_DEAD: _Scan(_dead, _retry),
-    }
+    {OperationKind.PURGE: _Scan(_waiting, _purge), OperationKind.RETRY_DEAD: _Scan(_dead, _retry)}
 )

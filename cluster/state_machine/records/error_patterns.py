@@ -29,8 +29,7 @@ _DIGIT = re.compile(r"\d", re.ASCII)
 # except in a bytes literal such as b'…'. Quoted text without a closing quote extends to the end of
 # the line.
 _QUOTED = re.compile(
-    r"""["'`](?:(?<![\w…].)|(?<=\bb.))(?:(?<=")[^"]*+"?|(?<=')[^']*+'?|(?<=`)[^`]*+`?)""",
-    re.ASCII,
+    r"""["'`](?:(?<![\w…].)|(?<=\bb.))(?:(?<=")[^"]*+"?|(?<=')[^']*+'?|(?<=`)[^`]*+`?)""", re.ASCII
 )
 # A time, an address or a UUID counts as one word. The last `*` must not be possessive: early
 # releases of Python 3.11 match possessive groups wrongly.

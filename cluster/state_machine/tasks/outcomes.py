@@ -88,12 +88,7 @@ def fail_attempt(
     _count_failure(state, task, run, worker_id)
     if not may_retry or run.attempts >= task.spec.policy.max_attempts:
         transitions.finish(
-            state,
-            task,
-            TaskStatus.FAILED,
-            worker_id=worker_id,
-            attempt=run.attempts,
-            error=error,
+            state, task, TaskStatus.FAILED, worker_id=worker_id, attempt=run.attempts, error=error
         )
         return
 

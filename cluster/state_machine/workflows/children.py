@@ -76,10 +76,7 @@ def with_proposed_ids(
 
 
 def add(
-    state: State,
-    ancestors: list[Task],
-    pairs: list[tuple[Step, NewTask]],
-    resumed: dict[str, Task],
+    state: State, ancestors: list[Task], pairs: list[tuple[Step, NewTask]], resumed: dict[str, Task]
 ) -> None:
     """Add each step with its child to the parent, `ancestors[0]`. No limit of a queue applies.
 

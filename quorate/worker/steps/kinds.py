@@ -19,12 +19,7 @@ from quorate.conversion.results import ANYTHING, ResultType
 from quorate.worker.context import NotStarted
 from quorate.worker.session.actions import Object
 from quorate.worker.steps.core.journal import Saved
-from quorate.worker.steps.errors import (
-    INVALID_PREFIX,
-    InvalidSignal,
-    SignalTimeout,
-    StepFailed,
-)
+from quorate.worker.steps.errors import INVALID_PREFIX, InvalidSignal, SignalTimeout, StepFailed
 from quorate.worker.steps.step import Step
 
 if TYPE_CHECKING:
