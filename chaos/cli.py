@@ -113,28 +113,30 @@ def simulate_seeds(
     if (seeds is None) == (minutes is None) and not is_search:
         raise click.UsageError("give either --seeds N or --minutes M")
     _check_bug(bug)
-    terms = RunSettings(nodes, profile, bug)
+    settings = RunSettings(nodes, profile, bug)
     began = time.monotonic()
     until = float("inf") if minutes is None else began + minutes * 60
     tally = Tally()
     try:
         for report in reports(
-            first_seed, SEARCHED_SEEDS if is_search else seeds, terms, jobs=jobs,
+            first_seed, SEARCHED_SEEDS if is_search else seeds, settings, jobs=jobs,
             is_time_up=lambda: time.monotonic() >= until or (is_search and bool(tally.broken)),
         ):  # fmt: skip
             tally.add(report)
             if not as_json:
-                _print_report(report, terms)
+                _print_report(report, settings)
     except KeyboardInterrupt:
-        _print_summary(tally, terms, time.monotonic() - began, as_json=as_json)
+        _print_summary(tally, settings, time.monotonic() - began, as_json=as_json)
         raise
-    _print_summary(tally, terms, time.monotonic() - began, as_json=as_json)
+    _print_summary(tally, settings, time.monotonic() - began, as_json=as_json)
     if tally.broken:
         return BROKEN
     return 0 if tally.held and bug is None else INCONCLUSIVE
 
 
-def _print_summary(tally: Tally, terms: RunSettings, wall_seconds: float, *, as_json: bool) -> None:
+def _print_summary(
+    tally: Tally, settings: RunSettings, wall_seconds: float, *, as_json: bool
+) -> None:
     summary = tally.as_json(wall_seconds=wall_seconds)
     if as_json:
         echo(json.dumps(summary))
@@ -142,7 +144,7 @@ def _print_summary(tally: Tally, terms: RunSettings, wall_seconds: float, *, as_
     verdict = f"all promises held in {tally.held}"
     if tally.broken:
         verdict = f"a promise was broken in {len(tally.broken)}"
-    elif terms.bug is not None:
+    elif settings.bug is not None:
         verdict = "inconclusive, so try more seeds: the planted bug showed in none"
     echo_text(
         "{} of {seeds} runs; {simulated_hours} hours were simulated "
@@ -208,8 +210,8 @@ def replay(
 ) -> int:
     """Simulate one seed again and print what happens."""
     _check_bug(bug)
-    terms = RunSettings(nodes, profile, bug)
-    plan = _load_plan(seed, terms, plan_file)
+    settings = RunSettings(nodes, profile, bug)
+    plan = _load_plan(seed, settings, plan_file)
     for option, file in (("--html", html), ("--svg", svg)):
         if file is not None:
             writable_path(file, default="", option=option)
@@ -231,9 +233,9 @@ def replay(
     if recorder is not None and svg is not None:
         svg.write_text(recorder.svg())
         echo(f"{len(recorder.arrows)} messages drawn in {svg}")
-    verdict = _format_verdict(report, terms)
+    verdict = _format_verdict(report, settings)
     echo(f"{verdict} after {report.seconds:.2f} s, trace {report.trace_hash}")
-    return _exit_status(report, terms)
+    return _exit_status(report, settings)
 
 
 @chaos.command(short_help="Find a smaller run that breaks the same promise.")
@@ -261,12 +263,12 @@ def shrink(
     in a file that `replay --plan` reads.
     """
     _check_bug(bug)
-    terms = RunSettings(nodes, profile, bug)
-    plan = _load_plan(seed, terms, plan_file)
+    settings = RunSettings(nodes, profile, bug)
+    plan = _load_plan(seed, settings, plan_file)
     target = writable_path(out, default=f"seed-{seed}.json", option="--out")
     first = simulate(plan, bug=bug)
     if first.verdict is not Verdict.BROKEN:
-        echo(f"seed {seed} breaks no promise: {_format_verdict(first, terms)}")
+        echo(f"seed {seed} breaks no promise: {_format_verdict(first, settings)}")
         return INCONCLUSIVE
     rule = first.violations[0].rule
     try_numbers = count(1)
@@ -292,9 +294,9 @@ def _save(plan: Plan, file: Path) -> None:
     file.write_text(json.dumps(plan.as_json()) + "\n")
 
 
-def _load_plan(seed: int, terms: RunSettings, plan_file: BinaryIO | None) -> Plan:
+def _load_plan(seed: int, settings: RunSettings, plan_file: BinaryIO | None) -> Plan:
     if plan_file is None:
-        return terms.plan(seed)
+        return settings.plan(seed)
     try:
         return Plan.from_json(json.loads(plan_file.read()))
     except (ValueError, LookupError, TypeError) as error:
@@ -331,26 +333,28 @@ def _format_effects(effects: Counter[str]) -> str:
     return ", ".join(counts)
 
 
-def _print_report(report: Report, terms: RunSettings) -> None:
-    echo(f"seed {report.plan.seed}: {_format_verdict(report, terms)}")
+def _print_report(report: Report, settings: RunSettings) -> None:
+    echo(f"seed {report.plan.seed}: {_format_verdict(report, settings)}")
     if report.verdict is Verdict.HELD:
         return
     for violation in report.violations:
         echo_text(f"  {violation}")
     for verb in ("replay", "shrink"):
-        echo(f"  {_format_command(verb, report.plan.seed, terms)}")
+        echo(f"  {_format_command(verb, report.plan.seed, settings)}")
 
 
-def _format_command(verb: str, seed: int, terms: RunSettings) -> str:
-    options = [f"--{name} {value}" for name, value in terms._asdict().items() if value is not None]
+def _format_command(verb: str, seed: int, settings: RunSettings) -> str:
+    options = [
+        f"--{name} {value}" for name, value in settings._asdict().items() if value is not None
+    ]
     return " ".join([f"quorate chaos {verb} {seed}", *options])
 
 
-def _format_verdict(report: Report, terms: RunSettings) -> str:
-    is_missed = report.verdict is Verdict.HELD and terms.bug is not None
+def _format_verdict(report: Report, settings: RunSettings) -> str:
+    is_missed = report.verdict is Verdict.HELD and settings.bug is not None
     return "the planted bug has not shown" if is_missed else report.verdict
 
 
-def _exit_status(report: Report, terms: RunSettings) -> int:
-    held = 0 if terms.bug is None else INCONCLUSIVE
+def _exit_status(report: Report, settings: RunSettings) -> int:
+    held = 0 if settings.bug is None else INCONCLUSIVE
     return {Verdict.HELD: held, Verdict.BROKEN: BROKEN}.get(report.verdict, INCONCLUSIVE)
