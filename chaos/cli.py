@@ -131,6 +131,7 @@ def simulate_seeds(
     _print_summary(tally, settings, time.monotonic() - began, as_json=as_json)
     if tally.broken:
         return BROKEN
+    # A run that misses a planted bug is no success.
     return 0 if tally.held and bug is None else INCONCLUSIVE
 
 
@@ -175,7 +176,8 @@ def hunt(seeds: int, first_seed: int, names: tuple[str, ...]) -> int:
         )
         echo_progress("", is_last=True)
         echo(json.dumps(caught | {"removes": bugs()[name].removes}))
-        missed += caught["seeds"] is None
+        if caught["seeds"] is None:
+            missed += 1
     return BROKEN if missed else 0
 
 
@@ -217,9 +219,10 @@ def replay(
             writable_path(file, default="", option=option)
     with plant(bug):
         simulation = Simulation(plan)
-        Narrator(simulation, echo_text)
+        Narrator(simulation, echo_text)  # It attaches itself to the simulation.
         recorder = None
         if svg is not None:
+            # The recorder needs its window in advance, so an extra run finds out when the run ends.
             end = until if until is not None else simulate(plan, bug=bug).seconds
             begin = since if since is not None else max(0.0, end - DRAWN_SECONDS)
             recorder = Recorder(simulation, since=begin, until=end)
@@ -274,6 +277,7 @@ def shrink(
     try_numbers = count(1)
 
     def fails(candidate: Plan) -> bool:
+        """Return whether *candidate* breaks the same rule, and save it if so."""
         is_broken = rule in {found.rule for found in simulate(candidate, bug=bug).violations}
         if is_broken:  # After Ctrl-C, the file has the smallest plan so far.
             _save(candidate, target)

@@ -21,8 +21,11 @@ def is_task_event(kind: str, task_id: str, event: Event) -> bool:
 
 
 def shows_steps(event: Event) -> bool:
-    """Whether *event* shows that the task's handler uses steps."""
+    """Whether *event* shows that the task's handler uses steps.
+
+    Cancellations, signals and dependencies are stored as steps too, but no handler makes them.
+    """
     if event.kind == "step":
-        name = event.error or ""
+        name = event.error or ""  # A `step` event carries the step's name in `error`.
         return name != CANCEL and not name.startswith((SIGNAL_PREFIX, DEPENDENCY_PREFIX))
     return event.kind in ("blocked", "restarted") and event.worker_id is not None

@@ -155,6 +155,7 @@ class _Queues:
         self._submitted = submitted
         self._replays = replays
         self._replay_of: dict[str, int | None] = {}  # Each task's replay version.
+        # The heaps hold the latest possible positions, and outdated ones until `overtaken` runs.
         self._heaps: dict[_SubQueue, list[_Position]] = defaultdict(list)
         self._sub_queues: dict[str, _SubQueue] = {}  # Where each task waits, or last waited.
         self._earliest: dict[str, _Position] = {}
@@ -183,12 +184,16 @@ class _Queues:
             self._enqueue(task_id, event)
 
     def overtaken(self, task_id: str, *, may_be_urgent: bool) -> tuple[_Position, _Position] | None:
-        """If another task is certainly ahead of this one, return its position and this task's."""
+        """If another task is certainly ahead of this one, return its position and this task's.
+
+        Call this before `record` sees the task's lease. It also drops outdated heap entries.
+        """
         if task_id not in self._waiting or (may_be_urgent and task_id in self._with_steps):
             return None
         sub_queue = self._sub_queues[task_id]
         heap = self._heaps[sub_queue]
-        # A released task keeps its position, but may have become a workflow during its run.
+        # A released task keeps its position, but may have become a workflow during its run, and
+        # so have changed its sub-queue. The heap cannot run empty, since *task_id* waits in it.
         while not self._is_current(heap[0]) or self._sub_queues[heap[0].task_id] != sub_queue:
             heapq.heappop(heap)
         position = self._earliest[task_id]
@@ -198,8 +203,9 @@ class _Queues:
         needs, priority = self._submitted[task_id]
         # Only the event names the queue for certain: the options of the task's type may choose it.
         # Tasks with steps need other workers, and may take the turn of a new task of any age.
-        started = (priority, self._replay_of.get(task_id)) if task_id in self._with_steps else None
-        sub_queue = self._sub_queues[task_id] = (event.queue, started, *needs)
+        has_steps = task_id in self._with_steps
+        step_needs = (priority, self._replay_of.get(task_id)) if has_steps else None
+        sub_queue = self._sub_queues[task_id] = (event.queue, step_needs, *needs)
         turn_ms = event.time_ms - priority * AGEING_MS
         back = _Position(turn_ms, (event.index, event.offset), task_id, priority)
         if event.kind != "released" or task_id not in self._latest:

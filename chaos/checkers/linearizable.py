@@ -65,7 +65,7 @@ def linearizable(evidence: Evidence) -> Verdict:
     for task_id, rows in by_task.items():
         checked += len(rows)
         unrecorded = Unrecorded(
-            completion=False,
+            completion=False,  # `_is_linearizable` sets it, because `_shrink` may drop rows.
             submission=task_id in created,
             removal=task_id in removed,
             resumption=task_id in evidence.workflows.parents,
@@ -113,6 +113,7 @@ def _is_linearizable(rows: Sequence[Row], unrecorded: Unrecorded) -> bool | None
         seen.add(configuration)
         if len(seen) > CONFIGURATIONS_MAX:
             return None
+        # A row can come next only if it began before every remaining `certain` row returned.
         first_return = min(
             row.returned
             for number, row in enumerate(rows)
@@ -163,6 +164,7 @@ def _reachable_states(state: TaskState, unrecorded: Unrecorded) -> tuple[TaskSta
 
 
 def _submit(_args: Mapping[str, Any], value: Any, before: TaskState) -> list[TaskState]:
+    # None means that it is unknown, so the request fits both a new and an existing task.
     is_duplicate = None if value is None else value.get("duplicate")
     if before is ABSENT:
         return [] if is_duplicate else [ALIVE]

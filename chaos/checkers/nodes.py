@@ -34,7 +34,8 @@ def replicas(evidence: Evidence) -> Verdict:
         if current.trouble == Kind.HALTED:
             continue  # It has applied only a part of its last entry, and has no hash for that.
         earlier = first.setdefault(current.applied_index, current)
-        compared += earlier.node != current.node
+        if earlier.node != current.node:
+            compared += 1
         # Compare two observations of the same node too, since it may have restarted between them.
         if earlier.state_hash != current.state_hash:
             nodes = f"{earlier.node} and {current.node}"
@@ -57,6 +58,7 @@ def raft(evidence: Evidence) -> Verdict:
             if before := _find_forgotten_term(evidence, earlier, current):
                 why = f"{current.node} went back from term {before.term} to {current.term}"
                 return broken(checked, why, before, current)
+            # The node was allowed to lose the higher terms, so it need not know them from now on.
             earlier[:] = [past for past in earlier if past.term <= current.term]
         earlier.append(current)
         if current.role == "leader":

@@ -108,10 +108,12 @@ def idempotent(evidence: Evidence) -> Verdict:
             continue
         key = (name, *row.args.get("token_queues", ()))
         earlier = first.setdefault(key, row)
-        repeats += earlier is not row
+        if earlier is not row:
+            repeats += 1
         if earlier.value.get("id") != row.value.get("id"):
             doubled.setdefault(key, (earlier, row))
     if doubled:
+        # A key that the cluster may have forgotten may rightly have made a second task.
         forgets_from = _first_forgetting_index(evidence)
         doubled = {
             key: rows

@@ -121,7 +121,7 @@ def _why_missing(row: Row, records: Sequence[LogRecord]) -> str:
 
 
 def _merge(logs: Mapping[str, Sequence[Entry]]) -> tuple[list[Entry], Verdict | None]:
-    """Merge the logs, which must agree where they overlap.
+    """Return the merged log and None, or a verdict if the logs conflict or have gaps.
 
     A log may end with entries that were never committed. If two logs have different entries at the
     same index, keep the entry with the later term, because only that entry can have been committed.
@@ -166,6 +166,7 @@ def _replay(merged: Sequence[Entry]) -> Mapping[Operation, list[LogRecord]]:
 
 
 def _operations(command: Command[Any], reply: Any) -> Iterator[tuple[Operation, bool]]:
+    """Yield each operation in *command*, and whether it was new rather than a duplicate."""
     if isinstance(command, Submit):
         for at, task in enumerate(command.tasks):
             is_duplicate = isinstance(reply, Submitted) and reply.tasks[at].is_duplicate

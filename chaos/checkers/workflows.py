@@ -40,6 +40,7 @@ class _Rounds:
         self.submitted: dict[int, int] = {}  # For each lease, the index of the task's submission.
         # For each step: the token of the task's newest lease when it was stored, and the event.
         self.stored: dict[tuple[_Round, str], tuple[int, Event]] = {}
+        # For each task, the log indexes at which its second and later rounds began.
         self._starts: dict[str, list[int]] = defaultdict(list)
         tokens: dict[str, int] = {}
         submitted: dict[str, int] = {}
@@ -59,9 +60,11 @@ class _Rounds:
                 submitted[task_id] = event.index
             elif event.kind == "leased":
                 token = tokens[task_id] = event.lease_token or 0
-                self.of_lease[token], self.submitted[token] = round_, submitted.get(task_id, 0)
-            elif event.kind == "step" and event.attempt is None:  # Otherwise it stays open.
-                self.stored.setdefault((round_, event.error or ""), (tokens.get(task_id, 0), event))
+                self.of_lease[token] = round_
+                self.submitted[token] = submitted.get(task_id, 0)
+            elif event.kind == "step" and event.attempt is None:  # Otherwise the step stays open.
+                name = event.error or ""  # A `step` event carries the step's name in `error`.
+                self.stored.setdefault((round_, name), (tokens.get(task_id, 0), event))
 
     def after(self, task_id: str, index: int) -> _Round:
         """The round of a task after the entry at *index*."""
@@ -86,8 +89,10 @@ def saved_steps(evidence: Evidence) -> Verdict:
 
 
 def _unsaved_results(evidence: Evidence, rounds: _Rounds) -> Iterator[_Violation]:
+    if not evidence.has_all_events:
+        return  # The event that shows a step as stored may be missing.
     called = {(call.lease_token, call.step) for call in evidence.workflows.calls}
-    for result in evidence.workflows.results if evidence.has_all_events else ():
+    for result in evidence.workflows.results:
         is_stored = (rounds.of_lease.get(result.lease_token), result.step) in rounds.stored
         if (result.lease_token, result.step) in called and not is_stored:
             yield f"task {result.task_id} went on although {result.step} was never stored", result
@@ -174,7 +179,9 @@ def _wrong_children(evidence: Evidence, rounds: _Rounds) -> Iterator[_Violation]
         for event in births[rounds.after(parent, listing.log_index)]:
             if event.index <= listing.log_index and children.count(event.task_id or "") != 1:
                 yield f"the child {event.task_id} belongs to no single step of {parent}", event
-        for child in children if evidence.has_all_events else ():
+        if not evidence.has_all_events:
+            continue  # The event that shows a child's creation may be missing.
+        for child in children:
             if parents.get(child) != parent:
                 why = f"a step of {parent} names the child {child}, which was never created"
                 yield why, listing
@@ -187,8 +194,11 @@ def _wrong_signals(
     stored: dict[_Round | None, list[Row]] = defaultdict(list)
     for row in sent:
         round_ = rounds.during(row.args["id"], row.index)
+        if round_ is None:
+            continue
+        _, earlier_rounds = round_
         # A duplicate may repeat a signal of an earlier round, which a restart has discarded.
-        if round_ is not None and not (row.value["duplicate"] and round_[1]):
+        if not (row.value["duplicate"] and earlier_rounds):
             stored[round_].append(row)
     for rows in stored.values():
         yield from _reordered_signals(rows)
@@ -204,6 +214,7 @@ def _wrong_signals(
 
 def _reordered_signals(rows: Sequence[Row]) -> Iterator[_Violation]:
     newest: dict[str, Row] = {}
+    # The name of a signal's step ends in "#N", where N counts the signals of that name.
     for row in sorted(rows, key=lambda row: int(row.value["step"].rpartition("#")[2])):
         if not row.value["duplicate"]:
             before = newest.get(row.args["name"], row)

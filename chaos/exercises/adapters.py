@@ -29,6 +29,7 @@ def impose_votes(stack: ExitStack, ask: AskStudent, _judge: Judge) -> None:
     """Let the student decide votes and pre-votes."""
 
     def decide(engine: Engine, peer: str, message: Message) -> bool:
+        """Return whether the student grants the vote, and rewrite *message* to match."""
         # A pre-vote is always for a later term, in which this node has not voted yet.
         voted_for = engine.log.getVotedForNodeId() if message["term"] == engine.term else None
         last_term, last_index = message["last_log_term"], message["last_log_index"]
@@ -46,7 +47,7 @@ def impose_votes(stack: ExitStack, ask: AskStudent, _judge: Judge) -> None:
 
     def process(original: Any, engine: Any, node: Any, message: Message) -> None:
         if message["type"] == "request_vote" and decide(engine, node.id, message):
-            engine._SyncObj__votedForNodeId = None
+            engine._SyncObj__votedForNodeId = None  # An earlier vote must not overrule the student.
         original(engine, node, message)
 
     wrap(stack, Engine, "_consider", consider)
@@ -61,11 +62,12 @@ def impose_appends(stack: ExitStack, ask: AskStudent, judge: Judge) -> None:
         follower = Follower(engine.term, log.last_index, log.term_at)
         request = Request(message["term"], previous, message["prevLogTerm"])
         if not ask(engine.node_id, follower, request):
-            message["prevLogTerm"] = NO_TERM
+            message["prevLogTerm"] = NO_TERM  # A term that matches no entry forces a refusal.
         elif previous > log.last_index:  # The log cannot even represent the result.
             what = f"{engine.node_id} accepted what follows entry {previous}, which it lacks"
             judge.broken("a log has no gaps", what)
         else:
+            # Make the request pass the engine's checks of the term and of the previous entry.
             message["term"] = max(message["term"], engine.term)
             message["prevLogTerm"] = log.term_at(previous)
         return bool(original(engine, peer, message))
@@ -78,9 +80,8 @@ def impose_appends(stack: ExitStack, ask: AskStudent, judge: Judge) -> None:
 
 def impose_commits(stack: ExitStack, ask: AskStudent, judge: Judge) -> None:
     """Let the student decide which entries a leader commits."""
-    judge.commit_safety.is_strict = (
-        False  # An entry on all nodes is safe in any term (Raft, §5.4.2).
-    )
+    # An entry on all nodes is safe in any term (Raft, §5.4.2).
+    judge.commit_safety.is_strict = False
 
     def tick(original: Any, engine: Engine, seconds: float) -> None:
         if not engine.is_leader:

@@ -68,7 +68,7 @@ def impose_logs(stack: ExitStack, ask: AskStudent, judge: Judge) -> None:
             promise, what = findings[0]
             judge.broken(promise, f"{engine.node_id} {what}")
         original(engine, message)  # It finds nothing new, so pysyncobj only confirms and commits.
-        message["commit_index"] = commit_index
+        message["commit_index"] = commit_index  # pysyncobj reads it after this function returns.
 
     def announce_commit(_original: Any, engine: Engine, peer: str) -> None:
         """Send a heartbeat, as in the paper. Quorate's shorter message would bypass the student."""
@@ -79,6 +79,7 @@ def impose_logs(stack: ExitStack, ask: AskStudent, judge: Judge) -> None:
 
 
 def _follower(engine: Engine) -> FollowerLog:
+    # Indexes begin at 1, so the student's log has a placeholder at position 0.
     return FollowerLog(Terms([0, *(term for _, _, term in engine.log[:])]), engine.commit_index)
 
 
@@ -113,6 +114,7 @@ def _store(log: list[int], engine: Engine, message: Message) -> None:
 
 
 def _check_confirmed(log: list[int], request: AppendEntries) -> Findings:
+    """Find entries that accepting *request* confirms, but that the new *log* lacks."""
     kind = "request" if request.entries else "heartbeat"
     for index, term in enumerate([request.previous_term, *request.entries], request.previous_index):
         if log[index : index + 1] != [term]:
@@ -124,17 +126,18 @@ def _check_confirmed(log: list[int], request: AppendEntries) -> Findings:
 def _check_changed(
     log: list[int], request: AppendEntries, engine: Engine, judge: Judge
 ) -> Findings:
+    """Find entries that the new *log* wrongly deletes, keeps or adds."""
     first = _first_change(engine, log)
-    confirmed_in, confirmed = engine._matched
+    confirmed_in_term, confirmed_index = engine._matched
     if (term := engine.log.term_at(first)) is not None:
         deleted, applied = f"deleted entry {first} of term {term}", judge.ledger.get(first)
         if first <= engine.commit_index or (applied is not None and applied.term == term):
             yield KEEPS, f"{deleted}, which is committed"
-        elif confirmed_in == engine.term and first <= confirmed:
+        elif confirmed_in_term == engine.term and first <= confirmed_index:
             yield KEEPS, f"{deleted}, which it had confirmed to this leader"
     for index in range(first, len(log)):
         if 0 < index - request.previous_index <= len(request.entries):
-            continue
+            continue  # The request covers this index, so `_check_confirmed` checks it.
         entry = f"entry {index} of term {log[index]}"
         if log[index] == engine.log.term_at(index):
             yield "log matching", f"replaced entry {first}, but kept its old {entry} after it"
