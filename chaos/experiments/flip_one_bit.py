@@ -14,7 +14,7 @@ from quorate.node.local.cluster import wait_until
 
 PATIENCE_SECONDS = 60.0
 DAMAGED = "is damaged at byte"  # Part of the error that a node logs for a damaged file.
-STARTED = "started"
+STARTED = "started"  # Ends the wait without an error; `wait_until` goes on while it gets None.
 
 
 async def method(lab: Lab) -> None:

@@ -32,6 +32,7 @@ async def method(lab: Lab) -> None:
         await _approve_and_kill(lab, customers)
         await lab.observer.until("every node answers", lambda views: None not in views.values())
     calls = Counter(call.step for call in function_calls(lab.target.logs()))
+    # "#1" is the first step of that name in its task. Each saga ends with `ship` or `release`.
     reserved, last = calls["reserve#1"], calls["ship#1"] + calls["release#1"]
     lab.expect(
         "the saved step `reserve` ran once for each order",

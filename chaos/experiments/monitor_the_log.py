@@ -45,6 +45,7 @@ async def method(lab: Lab) -> None:
     lab.expect(
         "all nodes have the same commands at the same log indexes",
         f"{len(common)} entries compared, {len(differing)} differ",
+        # Require more than one entry per second, so that nearly empty logs do not pass.
         is_met=len(common) > WATCHED_SECONDS and not differing,
     )
     # Only an index at which several nodes were observed allows a comparison.

@@ -25,7 +25,8 @@ async def method(lab: Lab) -> None:
     reads: list[Row] = []
 
     def count_symptoms() -> int:
-        return sum(map(_is_task_unknown, reads)) + (_noticed_at(lab) is not None)
+        wrong_reads = sum(map(_is_task_unknown, reads))
+        return wrong_reads if _noticed_at(lab) is None else wrong_reads + 1
 
     async with lab.traffic(clients=6):
         await asyncio.sleep(2)

@@ -28,6 +28,7 @@ async def method(lab: Lab) -> None:
     payments = await _pay(lab, survivor)
 
     async def outcome() -> str | None:
+        """Return `RETIRED`, the name of an old node that leads, or None to keep waiting."""
         logs = lab.target.logs()
         if all(RETIRED in logs[node] for node in lost):
             return RETIRED

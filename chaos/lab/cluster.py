@@ -69,7 +69,7 @@ class TestCluster:
     begun_anew: list[tuple[str, float]] = field(default_factory=list)  # See `Evidence`.
     restores: list[float] = field(default_factory=list)  # See `Evidence`.
     events: list[Event] = field(default_factory=list)
-    event_times: list[float] = field(default_factory=list)  # When each event was seen.
+    event_times: list[float] = field(default_factory=list)  # When each of `events` was seen.
     sessions: dict[str, str] = field(default_factory=dict)  # Worker's session id -> its name.
     healed: float = 0.0  # When the last fault was undone.
 
@@ -193,6 +193,7 @@ class TestCluster:
             try:
                 await self._read_stream()
             except EventsGone:
+                # Only a restore since the last event explains the gap; then open a new stream.
                 # This may happen again, on a node that had not received the restored state yet.
                 last_read = self.event_times[-1] if self.event_times else 0.0
                 if not self.restores or last_read > self.restores[-1]:

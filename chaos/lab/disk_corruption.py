@@ -60,7 +60,7 @@ def swap(directory: Path) -> str:
     newest = directory / put_aside(directory)
     for path in list(first.iterdir()):
         path.rename(directory / path.name)
-    newest.replace(first)
+    newest.replace(first)  # `first` is empty now. A second swap restores the original data.
     return first.name
 
 

@@ -1,7 +1,7 @@
 """Fault injection: context managers that inject a fault on entry and undo it on exit.
 
 Builds on `cluster.py`. Each fault has a counter of its effect, such as dropped packets. If a fault
-had no effect, the run is inconclusive.
+had no effect, the run is inconclusive. Restarts and restores from a backup are here too.
 """
 
 from __future__ import annotations
@@ -252,6 +252,7 @@ class FaultInjector(TestCluster):
             yield
 
     async def _restore(self, first: str, how: str) -> None:
+        """Restore *first* (see `rescue.restore` for *how*), empty the other nodes, start all."""
         await self.target.restore(first, how)
         self.restores.append(self.now())
         self.begun_anew.append((first, self.now()))

@@ -79,6 +79,7 @@ class Recorder:
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self.clock = clock
         self.rows: list[Row] = []
+        # The requests in flight, by number: the fields of their `Row` up to `invoked`.
         self._open: dict[int, tuple[str, str, Mapping[str, Any], str, float]] = {}
         self._count = 0
 
@@ -175,6 +176,7 @@ def longest_outage(rows: Iterable[Row]) -> Gap | None:
     done = (row.returned for row in writes if row.type is Type.OK and first <= row.returned <= last)
     edges = pairwise([first, *sorted(done), last])
     longest = Gap(first, 0.0)
+    # An outage lies between two successful writes, so a shorter interval cannot hold a longer one.
     for begin, end in sorted(edges, key=lambda edge: edge[0] - edge[1]):  # Longest first.
         if end - begin <= longest.seconds:
             break
@@ -189,7 +191,7 @@ def _submitting_periods(submissions: Iterable[Row], begin: float, end: float) ->
     A pause longer than `PAUSE_SECONDS` ends a period, unless a submission has failed. After a
     failure, nothing shows that the cluster works again before *end*.
     """
-    since = until = -FOREVER
+    since = until = -FOREVER  # No period yet: the first one that is yielded is empty.
     for row in submissions:
         if row.returned <= begin or row.invoked >= end:
             continue

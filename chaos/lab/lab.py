@@ -34,6 +34,9 @@ DEPOSED_SECONDS = 2.0  # Time limit for an isolated leader to step down. It shou
 POLL_SECONDS = 0.1
 JOIN_SECONDS = 60.0
 READS_AT_ONCE = 50  # How many tasks are read at once to get their final status.
+# Half of a client's requests are submissions, 45 % are reads, and the rest are cancellations.
+_SUBMIT_BELOW, _READ_BELOW = 0.5, 0.95
+_RECENT_TASKS = 20  # A client reads and cancels only this many of its newest tasks.
 # Names of the lab's internal clients. The checkers do not see their requests.
 _DRAIN, _MARKER = "drain", "marker"
 
@@ -93,13 +96,13 @@ class Lab(FaultInjector):
         task_ids: list[str] = []
         while True:
             chance = self.random.random()
-            if not task_ids or chance < 0.5:
+            if not task_ids or chance < _SUBMIT_BELOW:
                 row = await self.submit(process, node, **task)
                 if row.type is not Type.FAIL:
                     task_ids.append(row.args["id"])
             else:
-                f = "task" if chance < 0.95 else "cancel"
-                args = {"id": self.random.choice(task_ids[-20:])}
+                f = "task" if chance < _READ_BELOW else "cancel"
+                args = {"id": self.random.choice(task_ids[-_RECENT_TASKS:])}
                 await self.client.ask(process, f, args, node=node)
             await asyncio.sleep(pause)
 
@@ -155,7 +158,10 @@ class Lab(FaultInjector):
         self.say("every node serves again")
 
     async def _probe(self, node: str) -> bool:
-        """Write through *node* until ten writes in a row succeed. Give up after a time limit."""
+        """Write through *node* until ten writes in a row succeed, and return whether they did.
+
+        Give up after `SERVE_SECONDS` without a success, or after three times as long in all.
+        """
         patience = SERVE_SECONDS * self.setting.pace
         until = self.now() + 3 * patience
         process = Process(f"{PROBE}-{node}")
@@ -174,7 +180,7 @@ class Lab(FaultInjector):
         rows = self.recorder.history()
         # Also look up the tasks of failed submissions, to check that they do not exist.
         unfinished = {row.task_id for row in rows if row.f == "submit" and row.task_id is not None}
-        self.final = final = {}
+        self.final = final = {}  # Filled in place, so that a partial result survives an error.
         until = self.now() + DRAIN_SECONDS
         process, nodes = Process(_DRAIN), itertools.cycle(self.target.nodes)
 

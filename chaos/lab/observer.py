@@ -1,7 +1,8 @@
 """The observer: polls every node for its view of the cluster and records these observations.
 
 The checkers examine all observations after the run. During the run, an experiment can wait until
-the latest views meet a condition, and `changes` describes in words how the views changed.
+the latest views meet a condition, and `changes` describes in words how the views changed. The
+module also words roles and replies for the output.
 """
 
 from __future__ import annotations
@@ -191,20 +192,20 @@ class Observer:
         async with self._session.get(f"{url}/cluster", timeout=timeout) as response:
             body: dict[str, Any] = json.loads(await response.read())
         return Observation(
-            self._clock(),
-            name,
-            body["role"],
-            body["term"],
-            body["commit_index"],
-            body["applied_index"],
-            body["state_hash"],
-            _heard_peers(name, body["members"]),
-            body["leader"],
-            len(body["members"]) == 1,
+            at=self._clock(),
+            node=name,
+            role=body["role"],
+            term=body["term"],
+            commit_index=body["commit_index"],
+            applied_index=body["applied_index"],
+            state_hash=body["state_hash"],
+            hears=_heard_peers(name, body["members"]),
+            leader=body["leader"],
+            is_only_member=len(body["members"]) == 1,
             # Older releases do not report the remaining fields.
-            (body.get("trouble") or {}).get("kind"),
-            body.get("heals", 0),
-            body.get("cluster_id"),
+            trouble=(body.get("trouble") or {}).get("kind"),
+            heals=body.get("heals", 0),
+            cluster_id=body.get("cluster_id"),
         )
 
 

@@ -40,7 +40,7 @@ class Process:
     """One client session: it never reads a state older than one that it has already seen."""
 
     name: str
-    index: int = 0
+    index: int = 0  # The highest log index in its replies; 0 before the first.
 
     def retire(self) -> None:
         """Start a new client session: take a new name, and forget the last log index seen."""
@@ -59,7 +59,7 @@ class RecordingClient:
         self._count = 0
 
     async def ask(self, process: Process, f: str, args: Mapping[str, Any], *, node: str) -> Row:
-        """Send operation *f* to *node*, and return the recorded row."""
+        """Send operation *f* to *node*, update *process*, and return the recorded row."""
         request = _REQUESTS[f](args)
         self._count += 1
         number = self._recorder.invoke(
@@ -84,6 +84,7 @@ class RecordingClient:
         query = dict(request.query or {})
         if request.method == "GET" and process.index and not args.get("stale"):
             query["min_index"] = str(process.index)
+        # A read changes nothing, so one without a reply certainly had no effect.
         type_if_unknown = Type.FAIL if request.method == "GET" else Type.INFO
         try:
             async with self._session.request(
@@ -103,7 +104,7 @@ class RecordingClient:
         if status < 300:
             return Type.OK, _REPLY_PARSERS.get(f, _parse_status)(body, args), index
         if status == 404 and f == "task":
-            return Type.OK, {"status": None}, index
+            return Type.OK, {"status": None}, index  # "No such task" is a valid result of a read.
         is_certain = status < 500 or status in _NOT_EXECUTED
         return (Type.FAIL if is_certain else type_if_unknown), body.get("code", str(status)), index
 

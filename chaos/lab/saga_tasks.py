@@ -1,6 +1,7 @@
 """The handlers of an order saga, which the workers of experiments and soaks run.
 
-They print each call of a step function and each step result, for `sagas.py` to read.
+They print each call of a step function and each step result, for `sagas.py` to read. A record
+names its step as the cluster does: `charge#1` is the task's first step called `charge`.
 """
 
 from __future__ import annotations

@@ -67,7 +67,7 @@ class Relay:
     def __init__(self, target: str) -> None:
         self.target = target
         self._streams = {direction: _Stream() for direction in BOTH}
-        self._connections: dict[_Connection, None] = {}
+        self._connections: dict[_Connection, None] = {}  # An ordered set.
         self._server: asyncio.Server | None = None
         self._port = 0
         self.is_resetting = False  # Whether new connections are reset at once.
@@ -203,7 +203,7 @@ class _Stream:
     def set(self, fault: Fault) -> None:
         self.fault = fault
         self._changed.set()
-        self._changed = asyncio.Event()
+        self._changed = asyncio.Event()  # Current waiters wake, and later ones wait again.
 
     async def wait_changed(self, *, timeout_seconds: float | None = None) -> None:
         """Wait until another fault is set, or until the timeout."""
@@ -213,7 +213,10 @@ class _Stream:
                 await changed.wait()
 
     async def wait_passable(self, since: float) -> None:
-        """Wait until the current fault allows forwarding the data that arrived at *since*."""
+        """Wait until the current fault allows forwarding the data that arrived at *since*.
+
+        With minus infinity as *since*, no delay applies, so this waits only for dropping to end.
+        """
         loop = asyncio.get_running_loop()
         while True:
             wait = since + self.fault.delay_seconds - loop.time()
@@ -228,7 +231,8 @@ class _Stream:
         """Wait for the retransmissions of a chunk, which may be lost several times."""
         losses = 0
         while losses < _LOSSES_MAX and random.random() < self.fault.loss:
-            self.bytes_held_back += size if not losses else 0
+            if losses == 0:  # Count each chunk once.
+                self.bytes_held_back += size
             await self.wait_changed(timeout_seconds=_RETRANSMISSION_SECONDS * 2**losses)
             losses += 1
 
@@ -241,7 +245,7 @@ class _Connection:
     ) -> None:
         self._target = target
         self._reader = reader
-        self._writers = [writer]
+        self._writers = [writer]  # To the client and, once connected, to the target.
         self._forwarding: asyncio.Task[None] | None = None
         self._ended = asyncio.Event()
 
@@ -302,9 +306,10 @@ class _Pump:
     def __init__(self, stream: _Stream, reader: asyncio.StreamReader) -> None:
         self._stream = stream
         self._reader = reader
+        # Each chunk with its arrival time. The last item is b"" after a close, or the read's error.
         self._held: deque[tuple[float, bytes | OSError]] = deque()
         self._held_bytes = 0
-        self._moved = asyncio.Event()
+        self._moved = asyncio.Event()  # Set when `_held` has grown or shrunk.
 
     async def receive(self) -> None:
         """Buffer incoming data until the sender closes, then buffer an end-of-stream marker."""

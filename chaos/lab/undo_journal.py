@@ -51,7 +51,7 @@ class Identity(NamedTuple):
     def end(self, *, timeout_seconds: float) -> bool:
         """Send SIGTERM, then SIGKILL after the timeout; return whether the process was alive."""
         was_alive = self.signal(signal.SIGTERM)
-        self.signal(signal.SIGCONT)
+        self.signal(signal.SIGCONT)  # A frozen process must run to handle SIGTERM.
         until = time.monotonic() + timeout_seconds
         while self.is_alive() and time.monotonic() < until:
             time.sleep(_POLL_SECONDS)
@@ -103,6 +103,7 @@ class Journal:
         runner = identity_of(os.getpid())
 
         def heal_at_exit() -> None:
+            # A forked child inherits this handler, but must not undo its parent's faults.
             if os.getpid() != runner.pid or not path.exists():
                 return
             if (state := read(path)) is not None:

@@ -58,7 +58,7 @@ def ticks(begin: float, end: float, count: int) -> list[float]:
     power = 10.0 ** math.floor(math.log10(rough))
     step = next(step for step in (1, 2, 5, 10) if step * power >= rough) * power
     first = math.ceil(begin / step)
-    last = math.floor(end / step + 1e-9)
+    last = math.floor(end / step + 1e-9)  # Rounding must not drop a tick that is exactly at *end*.
     return [number * step for number in range(first, last + 1)]
 
 

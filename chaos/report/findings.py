@@ -32,7 +32,7 @@ def other_findings(
     """
     broken = [name for name in promises if verdicts[name].status is Status.BROKEN]
     others = [name for name in broken if name not in TASK_CHECKERS]
-    if broken == others:
+    if broken == others:  # No task was lost or done twice.
         findings = [f"{name}: {verdicts[name].why}" for name in others]
     else:
         findings = [f"also broken: {', '.join(others)}"] if others else []
