@@ -40,11 +40,15 @@ class Sender(Client):
     async def _send(self, number: int) -> object:
         text = f"{self.name}-{number}"
         unique = Unique(CHATS[number % 2], UniqueAmong.UNFINISHED, in_queue=False)
+        # Now and then another tenant uses the same chat. Its message must not reach the task.
         tenant = "stranger" if number % 17 == 0 else None
 
         def command(tag: str) -> Send:
             new = NewTask.of(
-                *(tag.replace("/", "-"), "chat", b"", "text/plain"),
+                tag.replace("/", "-"),
+                "chat",
+                b"",
+                "text/plain",
                 queue=QUEUE,
                 unique=unique,
                 tenant=tenant,

@@ -1,4 +1,9 @@
-"""Follows each message from the commands and their replies, and compares that with the tasks."""
+"""Models the messages of each task from the commands and replies, and compares it with the tasks.
+
+A *chat* is the unique key that a message is sent to. If a task completes with unread messages, it
+*hands them over* to a next task. Each message allows one hand-over. The `_check` methods also
+update the model, so they must see the commands in log order.
+"""
 
 from __future__ import annotations
 
@@ -68,12 +73,12 @@ class MessagePromises:
                 self._replays[command.worker_id] = max(before, command.replay)
             elif isinstance(reply, Accepted) and reply.task_id in self._tasks:
                 yield from self._check_change(command, reply)
-        last = {event.task_id: event for event in events if event.task_id in self._tasks}
+        last_events = {event.task_id: event for event in events if event.task_id in self._tasks}
         for event in events:
-            is_lease = event.kind == "leased" and event.task_id in last
+            is_lease = event.kind == "leased" and event.task_id in last_events
             if is_lease and self._replays[event.worker_id] < THIRD_REPLAY:
                 yield REPORTED, f"{event.worker_id} has got {event.task_id}"
-        for task_id, event in last.items():
+        for task_id, event in last_events.items():
             yield from self._compare(task_id or "", event)
 
     def _check_send(self, command: Send, sent: Sent) -> Iterator[Finding]:
@@ -107,7 +112,8 @@ class MessagePromises:
             task.is_open = isinstance(command, Retry)
 
     def _check_completion(self, task_id: str, task: _Task, read: int) -> Iterator[Finding]:
-        was_cancelled = not task.is_open
+        """Check whether a next task follows, and move the unread messages to it in the model."""
+        was_cancelled = not task.is_open  # A run may complete after a request to cancel it.
         task.is_open = False
         unread = task.inbox[read:]
         view = self._machine.answer(GetTask(task_id))
@@ -125,16 +131,20 @@ class MessagePromises:
             yield ONE_TASK, f"{next_id} follows {task_id}, although {other} is unfinished"
         following = self._tasks.setdefault(next_id, _Task(task.chat, task.tenant))
         following.inbox += unread
+        # The next task inherits at most one hand-over per message, less the one just used.
         following.hand_overs += min(task.hand_overs, len(unread)) - 1
         del task.inbox[read:]
 
     def _compare(self, task_id: str, event: Event) -> Iterator[Finding]:
         task = self._tasks[task_id]
-        task.is_open &= event.status not in ("failed", "cancelled")  # A lost worker can cause it.
+        if event.status in ("failed", "cancelled"):  # Also without a command, if a worker is lost.
+            task.is_open = False
         page = self._machine.answer(GetSteps(task_id))
-        found = task.inbox if page is None else [step.result for step in page.steps]
-        if found != task.inbox:
-            yield IN_PLACE, f"{task_id} has {found}, not {task.inbox}"
+        if page is None:
+            return
+        stored = [step.result for step in page.steps]
+        if stored != task.inbox:
+            yield IN_PLACE, f"{task_id} has {stored}, not {task.inbox}"
 
     def _newest_open(self, chat: object) -> str | None:
         tasks = reversed(self._tasks.items())

@@ -54,11 +54,15 @@ def judge_output(
 
 
 class _Model:
-    """The expected output and logs of each task."""
+    """The expected output and logs of each task.
+
+    For each entry, call `command` (which checks and updates), then `event`, and then `read`.
+    """
 
     def __init__(self) -> None:
         self._tasks: dict[str | None, _Task] = defaultdict(_Task)
-        self._received: dict[tuple[str, int], int] = defaultdict(int)  # By op and lease token.
+        # The offset after the last value received, by the command's op and the lease token.
+        self._received: dict[tuple[str, int], int] = defaultdict(int)
         self._refused: set[int] = set()  # The leases of which a batch was refused.
         self._has_quota = False  # If so, values may be dropped early.
 
@@ -86,11 +90,14 @@ class _Model:
         if reply.added != len(new):
             yield "each value is stored once", f"{what} added {reply.added}, not {len(new)}"
         self._received[batch] = max(received, command.offset + len(command.values))
+        # A gap means that the worker has skipped a batch. The cluster then drops all before it.
         has_gap = command.offset > received
+        # What a disk quota drops cannot be predicted, so the model takes that from the reply.
         dropped = reply.dropped if self._has_quota else 0
         if isinstance(command, Emit):
-            gone = task.output.count(None) + dropped
-            task.output = [*([None] * command.offset if has_gap else task.output), *new]
+            gone = task.output.count(None) + dropped  # Values are dropped from the front.
+            earlier = [None] * command.offset if has_gap else task.output
+            task.output = [*earlier, *new]
             task.output[:gone] = [None] * gone
             return
         if has_gap:  # The reply counts the lines before the gap, and those in it.
@@ -122,7 +129,8 @@ class _Model:
 
 
 def _broken_by_page(task: _Task, query: GetOutput, page: OutputPage) -> Iterator[str]:
-    if task.has_steps:
+    """Yield the rules that *page* breaks."""
+    if task.has_steps:  # See `workflows/invariants/output.py`.
         return
     is_same_run = query.after.lease_token == task.token
     if page.is_restarted != (not is_same_run and query.after.count > 0):

@@ -84,6 +84,8 @@ class _Site:
         self.findings: list[Finding] = []
         self.retired: set[SimulatedNode] = set()
         self._names = [node.name for node in run.cluster.nodes]
+        # Whether the restored cluster names the old one as replaced, and whether it has the old
+        # cluster's secret. Old nodes must retire only if both are true.
         self._is_replacing, self._has_secret = self._rng.choice(
             ((True, True), (True, True), (True, False), (False, True))
         )
@@ -103,10 +105,10 @@ class _Site:
         """Form the new cluster, then reboot with random volumes, and last with an empty one."""
         self._writer.begin()
         self._boot([NEW] * len(self._names))
-        for left in reversed(range(reboots)):
+        for reboots_left in reversed(range(reboots)):
             volumes = self._rng.choice(((OLD, NEW), (OLD, NEW), (OLD,)))
             mix = [self._rng.choice(volumes) for _ in self._names]
-            if not left:
+            if not reboots_left:
                 mix = self._rng.sample([EMPTY, OLD, *[NEW] * (len(mix) - 2)], len(mix))
             self._boot(mix)
 
@@ -130,6 +132,7 @@ class _Site:
         return node
 
     def _rescue(self, number: int) -> str:
+        """Restore host *number*'s old volume to its new one. Return the new cluster's id."""
         old, new = self._nodes[OLD][number].host, self._nodes[NEW][number].host
         backup = read_files(SimulatedStorage(old.disk, old.name))
         old_id = backup.place.configuration.cluster_id
@@ -141,15 +144,17 @@ class _Site:
         return new_id
 
     def _boot(self, mix: list[str]) -> None:
-        """Mount these volumes. At first, the new nodes may be cut off from the others."""
-        world, cluster_ids = self.world, self._writer.cluster_ids
+        """Boot each host from its volume in *mix*, let the nodes meet, and check the result.
+
+        At first, the new nodes may be cut off from the others.
+        """
+        world = self.world
         nodes = [self._nodes[volume][number] for number, volume in enumerate(mix)]
         for node in self._booted:
             if node not in nodes:
                 node.kill()
                 node.host.disk.cut_power()
-        self._booted[:] = nodes
-        old = {node.name: node for node in nodes if node in self._nodes[OLD]}
+        self._booted[:] = nodes  # In place, because the writer shares this list.
         new = {node.name for node in nodes if node in self._nodes[NEW]}
         cuts = [(a, b) for a, b in permutations(self._names, 2) if (a in new) != (b in new)]
         self._network.cut(cuts if EMPTY in mix or self._rng.random() < 0.5 else ())
@@ -158,8 +163,13 @@ class _Site:
         world.run(world.now + self._rng.uniform(1, 8))
         self._network.heal(cuts)
         world.run(world.now + MEET_SECONDS)
+        self._check_boot(mix)
+
+    def _check_boot(self, mix: list[str]) -> None:
+        """Check the booted nodes. If most are new, first run until a write is acknowledged."""
+        world, cluster_ids = self.world, self._writer.cluster_ids
         if self._is_replacing and self._has_secret and NEW in mix:
-            running = (name for name, node in old.items() if node.is_up)
+            running = (old.name for old in self._booted if old in self._nodes[OLD] and old.is_up)
             self.findings += [(RETIRED, f"{name} still runs in {mix}") for name in running]
         if 2 * mix.count(NEW) > len(mix):
             before, deadline = len(cluster_ids), world.now + SERVE_SECONDS
@@ -176,7 +186,7 @@ class _Site:
         joined = {name: replica for name, replica in replicas.items() if replica.cluster_id}
         for name, replica in joined.items():
             for member in replica.status().members:
-                peer = joined.get(member.id, replica)
+                peer = joined.get(member.id, replica)  # A peer without a cluster always passes.
                 if member.is_reachable and peer.cluster_id != replica.cluster_id:
                     self.findings.append((APART, f"{name} is connected to {member.id}"))
 
@@ -187,8 +197,8 @@ class _Site:
             self.findings.append((RETIRED, f"{node.name} has started again"))
 
     def failed(self, node: SimulatedNode, error: BaseException) -> None:
-        is_due = self._is_replacing and self._has_secret and node in self._nodes[OLD]
-        if is_due and isinstance(error, ClusterReplaced):
+        must_retire = self._is_replacing and self._has_secret and node in self._nodes[OLD]
+        if must_retire and isinstance(error, ClusterReplaced):
             self.retired.add(node)
         else:
             self.findings.append((SPARED, f"{node.name} has stopped: {error!r}"))

@@ -26,7 +26,7 @@ WAITS_UNTIL_WHOLE = "a workflow from a backup is retried only once it is whole"
 GOES_ON_AS_IT_WAS = "a workflow from a backup goes on as it was"
 
 _ENTRIES_APART = 8
-_RECORDS_MAX = 5
+_RECORDS_MAX = 5  # In each part. It is small, so that a workflow takes several parts.
 
 
 class ResubmitPromises:
@@ -58,6 +58,7 @@ def bring_back(source: StateMachine, root: Task) -> Iterator[Finding]:
     copy = StateMachine()
 
     def apply(*commands: Command[Any]) -> Any:
+        """Apply one entry to the copy, and return the reply to its last command."""
         times = {"cluster_time_ms": 0, "wall_time_ms": 0}  # No sleep is due then.
         return copy.apply_entry(commands, index=copy.applied_index + 1, term=1, **times).replies[-1]
 
@@ -69,6 +70,7 @@ def bring_back(source: StateMachine, root: Task) -> Iterator[Finding]:
     apply(Tick())
     yield from ((GOES_ON_AS_IT_WAS, text) for text in check(copy))
     before, after = dict(_describe(source, root.id)), dict(_describe(copy, root.id))
+    # A None marks something that may end at once in the copy, which may change all the rest.
     if None not in before.values() and before != after:
         name = next(key for key in before | after if before.get(key) != after.get(key))
         yield GOES_ON_AS_IT_WAS, f"{name} was {before.get(name)}, and is {after.get(name)}"

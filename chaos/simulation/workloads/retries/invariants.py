@@ -1,6 +1,8 @@
 """Checks the retries that workers choose: their delays, snoozes, and pauses of limits.
 
-The checker keeps its own list of pauses, from the commands that were accepted.
+The checker keeps its own list of pauses, from the commands that were accepted. A *snooze* is a
+`Fail` that does not count as an attempt. The `_check` methods that take an event also update the
+model, so they must see the events in order.
 """
 
 from __future__ import annotations
@@ -19,7 +21,8 @@ from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.tasks.backoff import backoff_ms
 from quorate.cluster.state_machine.tasks.commands import Accepted, Fail
 
-Pauses = dict[str | None, int]  # The wall time at which each tenant's pause ends.
+# The wall time at which each tenant's pause ends. The key None is for a limit that all share.
+Pauses = dict[str | None, int]
 
 _OUTCOMES = ("retrying", "snoozed", "failed", "cancelled")
 
@@ -56,25 +59,27 @@ class RetryPromises:
         for change in changes:
             self._change(change)
         changed = {change.name for change in changes}
-        chosen = {
+        failures = {
             (command.task_id, command.lease_token): command
             for command, reply in replies
             if isinstance(command, Fail) and isinstance(reply, Accepted) and not reply.is_duplicate
         }
         for event in events:
-            command = chosen.get((event.task_id or "", event.lease_token or 0))
+            command = failures.get((event.task_id or "", event.lease_token or 0))
             if command is not None and event.kind in _OUTCOMES:
                 yield from self._check_failure(command, event, changed)
             else:
                 yield from self._check_event(event)
-        # The order of a pause and a change of its limit within one entry is not followed.
-        if any(command.pause is not None for command in chosen.values()):
+        # The model does not track the order of a pause and a change of its limit within one entry.
+        # So it copies the pauses of the changed limits from the state machine.
+        if any(command.pause is not None for command in failures.values()):
             self._pauses.update({name: self._read_pauses(name) for name in changed})
         yield from self._check_timers()
         if self._machine.state.flow.pauses.first is not None:
             yield from self._check_savings()
 
     def _change(self, command: SetLimit | DeleteLimit | ResumeLimit) -> None:
+        """End the pauses that *command* ends. `SetLimit` does so only if `per_tenant` changes."""
         name = command.name
         if isinstance(command, ResumeLimit) and command.tenant is not None:
             self._pauses.get(name, {}).pop(command.tenant, None)
@@ -86,6 +91,7 @@ class RetryPromises:
         self._pauses[name] = {}
 
     def _check_failure(self, command: Fail, event: Event, changed: set[str]) -> Iterator[Finding]:
+        """Check an accepted `Fail`, and record the snooze, delay and pause that it asks for."""
         task_id, spec = command.task_id, self._specs[command.task_id]
         now_ms, delay_ms = self._machine.wall_time_ms, command.retry_after_ms
         if not command.counts:
@@ -142,6 +148,7 @@ class RetryPromises:
                 yield "a pause lasts as long as was asked", f"{name}: {actual}, not {expected}"
 
     def _check_savings(self) -> Iterator[Finding]:
+        """Check that no task that could start waits for units saved for a task that is paused."""
         state = self._machine.state
         for task in state.tables.listing:
             head = task.spec.task_list

@@ -52,7 +52,7 @@ class _Followed:
 
     definition: Definition
     start_ms: int  # Only due times later than this are counted.
-    active_ms: int  # The cluster time of the schedule's newest event.
+    active_ms: int  # The cluster time of its newest event, or of its last reason to be idle.
     done: int = 0  # How many due times produced a task, or were counted as missed or skipped.
     is_in_order: bool = True  # Whether the due times must be handled in chronological order.
     is_paused: bool = False
@@ -90,7 +90,7 @@ class _MissableTime:
     def advance(self, version: int) -> None:
         """Count the newest entry, which was applied under this state machine *version*."""
         wall_ms, offset_ms = self._machine.wall_time_ms, self._machine.calendar_offset_ms
-        if self._wall_ms:
+        if self._wall_ms:  # It is 0 before the first entry.
             self.total_ms += wall_ms - self._wall_ms
         if offset_ms > self._offset_ms:
             is_small = offset_ms - self._offset_ms <= SET_BACK_MS
@@ -114,7 +114,8 @@ class SchedulePromises:
 
     def after(self, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
-        put = deque(
+        # Each of these definitions causes one `schedule_changed` event, in the same order.
+        definitions = deque(
             command.definition
             for command, reply in replies
             if isinstance(command, PutSchedule)
@@ -135,7 +136,7 @@ class SchedulePromises:
             if event.schedule is None:
                 continue
             if event.kind == "schedule_changed":
-                self._note_definition(event.schedule, put.popleft())
+                self._note_definition(event.schedule, definitions.popleft())
                 skips.pop(event.schedule, None)
             elif event.task_id is None:
                 yield from self._check_event(event, event.schedule)
@@ -182,7 +183,7 @@ class SchedulePromises:
         followed.is_in_order &= definition.overlap in (Overlap.SKIP, Overlap.ALLOW)
 
     def _check_event(self, event: Event, name: str) -> Iterator[Finding]:
-        """Record an event that concerns the schedule rather than one of its tasks."""
+        """Record and check an event that concerns the schedule rather than one of its tasks."""
         if event.kind == "schedule_deleted":
             del self._followed[name]
             return
@@ -193,7 +194,7 @@ class SchedulePromises:
         elif event.kind == "schedule_skipped":
             followed.done += 1
         elif event.kind == "schedule_missed":
-            count = int((event.error or "").partition(" ")[0])
+            count = int((event.error or "").partition(" ")[0])  # The text begins with the number.
             followed.done += count
             missed_ms, passed_ms = count * followed.every_ms, self._missable.total_ms
             if missed_ms > passed_ms + MISSED_SLACK_MS:
@@ -203,7 +204,7 @@ class SchedulePromises:
                 )
 
     def _check_submission(self, name: str, task_id: str) -> Iterator[Finding]:
-        """Check a task that the schedule *name* has submitted."""
+        """Count and check a task that the schedule *name* has submitted."""
         followed = self._followed[name]
         followed.active_ms = self._machine.cluster_time_ms
         followed.done += 1
@@ -227,9 +228,15 @@ class SchedulePromises:
             yield "late tasks run only if `catch_up` allows it", f"{name} ran {late_ms} ms late"
         if definition.overlap is not Overlap.ALLOW and (earlier := self._unended(name)):
             yield "tasks of a schedule do not overlap", f"{name} overlapped {earlier}"
-        number = followed.number_of(task.run_at_ms)
+        yield from self._check_order(name, followed.number_of(task.run_at_ms))
+
+    def _check_order(self, name: str, number: int) -> Iterator[Finding]:
+        """Record that the due time *number* has produced a task, and check that it was next."""
+        followed = self._followed[name]
         is_next = number == followed.done
         if followed.had_backlog and self._machine.version >= BACKLOG_FROM:
+            # `done` may already count later due times that were skipped. So the numbers only have
+            # to rise, or, if new due times have overtaken the backlog, not to repeat.
             is_next = number > followed.newest or (
                 followed.is_overtaken and number not in followed.numbers
             )
@@ -259,6 +266,7 @@ class SchedulePromises:
             self._open[name].add(task_id)
 
     def _check_lateness(self) -> Iterator[Finding]:
+        """Report schedules that have been idle too long. A reason to wait resets the idle time."""
         if self._machine.state.of(Maintenance).mode is not None:
             return
         now_ms = self._machine.cluster_time_ms
@@ -270,7 +278,7 @@ class SchedulePromises:
             due_ms = followed.active_ms + 3 * followed.every_ms + followed.definition.jitter_ms
             if not followed.is_paused and now_ms > due_ms + SLACK_MS:
                 yield "schedules run on time", f"{name} did nothing for {now_ms - due_ms} ms"
-                followed.active_ms = now_ms
+                followed.active_ms = now_ms  # So that the next entry does not report it again.
 
     def _is_queue_full(self, definition: Definition) -> bool:
         spec = definition.spec

@@ -89,8 +89,10 @@ class AgentWorker(Worker, Uploading):
         step = await self._step(lease, name)
         if step is not None and step.status is not OPEN:
             return True
+        # Seeded by the task, so that every run of it asks for the same limits.
         limits = seeded_rng(0, lease.task_id).choice(DEMANDS)
         attempt = NewAttempt(1, limits=limits)
+        # Ask until the cluster admits the call (`starts_in_ms`), or makes it wait (`until_ms`).
         while step is None or step.until_ms is None:
             if not await self._add(lease, NewStep(name, attempt=attempt)):
                 return False
@@ -106,6 +108,7 @@ class AgentWorker(Worker, Uploading):
         return False
 
     async def _end_call(self, lease: Lease, name: str, attempt: NewAttempt) -> bool:
+        """Pause the call's first limit, or store a result. Return False if the run is over."""
         if self.rng.random() < PAUSING:
             chosen: dict[str, Any] = {"retry_after_ms": 1_500, "counts": False}
             await self._add(lease, NewStep(name, error="busy", attempt=attempt._replace(**chosen)))

@@ -57,13 +57,14 @@ class StepLimitPromises:
                     yield from self._check_request(command, new.name, dict(new.attempt.limits))
 
     def _change(self, command: Command[Any]) -> None:
+        """Update the model with a command of `_CHANGES`."""
         if isinstance(command, Fail):
             if command.pause and command.step and command.pause in self._limits:
                 budget = self._budget(command.pause, command.task_id)
                 until_ms = self._machine.wall_time_ms + (command.retry_after_ms or 0)
                 self._pauses[budget] = max(self._pauses.get(budget, 0), until_ms)
             return
-        self._lines.clear()
+        self._lines.clear()  # After any other change, the order of turns is checked anew.
         if isinstance(command, DeleteLimit | ResumeLimit):
             self._pauses = {key: ms for key, ms in self._pauses.items() if key[0] != command.name}
         if isinstance(command, SetLimit | DeleteLimit):
@@ -77,6 +78,10 @@ class StepLimitPromises:
     def _check_request(
         self, command: AddSteps, name: str, limits: dict[str, int]
     ) -> Iterator[Finding]:
+        """Check and record a request to start the step *name*.
+
+        The step shows the answer: `starts_in_ms` if it is admitted, or else `until_ms`, its turn.
+        """
         machine, task_id = self._machine, command.task_id
         now_ms, what = machine.cluster_time_ms, f"{name} of {task_id}"
         page = machine.answer(GetSteps(task_id))
@@ -84,7 +89,7 @@ class StepLimitPromises:
         is_new = (task_id, name) not in self._requested
         self._requested.add((task_id, name))
         if step is None or (step.starts_in_ms is None and not step.limits):
-            self._unsure_until_ms = now_ms + MEMORY_MS  # A later command has changed it.
+            self._unsure_until_ms = now_ms + MEMORY_MS  # A later command of this entry changed it.
             return
         needs = {
             self._budget(limit, task_id): (rate, units)
@@ -103,7 +108,10 @@ class StepLimitPromises:
             yield from self._check_start(needs, now_ms + wait_ms, what)
 
     def _check_wait(self, needs: Needs, turn_ms: int, what: str) -> Iterator[Finding]:
-        """Check a function that has asked for the first time, and may not start at once."""
+        """Check a function that must wait after its first request, and record its turn.
+
+        The comparisons allow 1 ms for rounding.
+        """
         now_ms = self._machine.cluster_time_ms
         is_paused = any(self._is_paused(budget) for budget in needs)
         has_reason = is_paused or any(
@@ -120,6 +128,7 @@ class StepLimitPromises:
             self._lines[budget] = turn_ms + _duration_ms(rate, units)
 
     def _check_start(self, needs: Needs, start_ms: int, what: str) -> Iterator[Finding]:
+        """Record an admitted start, and check it against the pauses and the rates."""
         for budget, (rate, units) in needs.items():
             if self._is_paused(budget):
                 yield "no function starts under a paused limit", f"{what} starts under {budget}"
@@ -137,6 +146,7 @@ class StepLimitPromises:
 
 
 def _duration_ms(rate: Rate, units: int) -> int:
+    """How long *rate* takes to supply *units* to functions, including the margin."""
     return units * (rate.period_ms + min(MARGIN_MS, rate.period_ms // 10)) // rate.count
 
 
