@@ -52,7 +52,7 @@ async def connect(request: web.Request, service: Service) -> web.WebSocketRespon
         max_msg_size=MESSAGE_BYTES_MAX,
         timeout=CLOSE_SECONDS,
         compress=False,  # A small message could decompress to any size.
-        autoping=False,
+        autoping=False,  # `receive` answers pings, so that it can account for their bytes.
     )
     offered = request.headers.get("Sec-WebSocket-Protocol", "").split(",")
     has_protocol = any(protocol.strip() in PROTOCOLS for protocol in offered)
@@ -89,7 +89,7 @@ class ServedConnection:
         """Read messages and answer their calls until either side closes."""
         with arriving(self._request) as counted, _token_changed() as changed, self._push_leader():
             listeners = self._service.replica.slow_write_listeners
-            listeners[self._show_progress] = None
+            listeners[self._show_progress] = None  # The dict serves as an ordered set.
             try:
                 await self._serve(counted, changed)
             finally:

@@ -39,6 +39,7 @@ SPLIT_BYTES_MAX = 256 << 10  # Longer messages are split into their frames on a 
 PART_BYTES_MAX = 2 * INLINE_BYTES_MAX  # The most that is decoded and grouped together.
 STOPPING = "the node is stopping: use another node"
 
+_QUOTED_NAME_MAX = 64  # How much of a call's name a message quotes. The peer chooses the name.
 _MSGPACK = Format.MSGPACK
 _TOO_MANY = Problem(
     "overloaded", f"this connection has {CALLS_MAX:,} calls in flight, which is the limit"
@@ -66,6 +67,7 @@ class CallsInFlight:
         self._service = service
         self._buffer = buffer
         self._permit = current_permit()
+        # The key by which lone calls are grouped. Without a token, the permit itself serves.
         self._token = None if self._permit is None else token or self._permit
         self._context = copy_context()
         self._loop = asyncio.get_running_loop()
@@ -158,6 +160,7 @@ class CallsInFlight:
 
     def _begin_group(self, name: str, calls: Iterable[ClientFrame]) -> None:
         """Start several calls of the operation *name* in one asyncio task."""
+        # The list is filled below, before the task first runs. `_in_flight` needs the task first.
         admitted: list[CallFrame] = []
         task = asyncio.Task(self._run_group(name, admitted), loop=self._loop, name="calls")
         self._groups.add(task)
@@ -220,7 +223,7 @@ class CallsInFlight:
     def _cancel(self, number: int) -> None:
         """Cancel a call, unless it has been answered already."""
         task = self._in_flight.pop(number, None)
-        if task is not None and task not in self._groups:
+        if task is not None and task not in self._groups:  # A group goes on for its other calls.
             task.cancel()
             self._cancelled.add(task)
             task.add_done_callback(self._cancelled.discard)
@@ -251,7 +254,9 @@ class CallsInFlight:
             buffer.put(frames.packed_reply(number, reply.status, value, index))
         except Exception as error:  # noqa: BLE001 - The caller needs a reply to every call.
             with attached(called.extras):  # Adds the trace ids to the log line.
-                problem = problems.of_failure(error, f"call {called.name[:64]!r}", _log)
+                problem = problems.of_failure(
+                    error, f"call {called.name[:_QUOTED_NAME_MAX]!r}", _log
+                )
             if is_large:
                 await run_on_thread(free_gradually, called.fields)
             self._reply_problem(number, problem)
@@ -285,6 +290,7 @@ def _parts(split: list[bytes]) -> Iterator[list[bytes]]:
     part: list[bytes] = []
     space = 0
     for frame in split:
+        # A large frame counts as a full part, so that no other frame joins it.
         size = len(frame) if len(frame) <= INLINE_BYTES_MAX else PART_BYTES_MAX
         if size > space:
             if part:
@@ -305,7 +311,7 @@ def _group_of(frame: ClientFrame) -> str | None:
 
 
 def _unknown(name: str) -> Problem:
-    return Problem("not_found", f"unknown call {name[:64]!r}")
+    return Problem("not_found", f"unknown call {name[:_QUOTED_NAME_MAX]!r}")
 
 
 def _too_large(value: bytes) -> Problem:

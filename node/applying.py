@@ -171,7 +171,7 @@ def renamed_schedules(
 
 
 class _Plan:
-    """Decides on the steps. It sends no request."""
+    """Decides on the steps: call `declare` for each item, then `finish`. It sends no request."""
 
     def __init__(self, existing: Mapping[Key, Object], options: ApplyOptions, modules: Modules):
         self.existing = existing
@@ -240,7 +240,10 @@ class _Plan:
         ]
 
     def _renamed(self, stale: list[_Step]) -> list[_Step]:
-        """Pair undeclared schedules with similar new ones, the most similar first."""
+        """Pair undeclared schedules with similar new ones, the most similar first.
+
+        It updates both steps of each pair, and returns the steps of the old schedules.
+        """
         pairs = [
             (likeness, old, self._steps[new])
             for old in stale
@@ -250,7 +253,7 @@ class _Plan:
         ]
         renamed: list[_Step] = []
         for _, old, step in sorted(pairs, key=lambda pair: -pair[0]):
-            if old.change == "renamed" or step.note is not None:
+            if old.change == "renamed" or step.note is not None:  # Paired already, or shared.
                 continue
             old.change, old.note = "renamed", f"to {step.key.name}"
             step.note = f"replaces {old.key.name}"
@@ -266,6 +269,9 @@ class _Plan:
         If its `name` was changed, a schedule keeps its task's type. If its function was renamed, it
         keeps its times, data and queue. A match by `former_names` is certain, so it also counts if
         an earlier run has already created the new schedule.
+
+        The ranks: 3 to 5 for the same or a former type, 2 for a renamed function, and 1 for a new
+        schedule that exists already.
         """
         old, new = self.existing[old_key], self._schedules[new_key]
         type_, new_type = old["task"]["type"], new["task"]["type"]
@@ -282,8 +288,10 @@ class _Plan:
 
     def _twin_note(self, key: Key) -> str | None:
         """The warning for a kept schedule, if a new one in another queue looks like its copy."""
+        if key.kind != "schedule":
+            return None
         old = self.existing[key]
-        for new_key, new in self._schedules.items() if key.kind == "schedule" else ():
+        for new_key, new in self._schedules.items():
             is_alike = times_of(old) == times_of(new) and old["task"]["data"] == new["task"]["data"]
             if is_alike and new_key not in self.existing and _queue_of(old) != _queue_of(new):
                 return (
@@ -299,7 +307,9 @@ class _Plan:
         """
         owners = self._owners(key)
         type_ = self.existing.get(key, {}).get("task", {}).get("type")
-        application = (self._options.application or "") if type_ in self._new_names else None
+        if type_ not in self._new_names:
+            return owners & self._ours
+        application = self._options.application or ""
         same_application = {owner for owner in owners if _application_of(owner) == application}
         return (owners & self._ours) | same_application
 

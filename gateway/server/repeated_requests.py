@@ -67,11 +67,13 @@ class ShortcutConnection(web.RequestHandler):
             self._shortcut = shortcut
 
     def data_received(self, data: bytes) -> None:
+        # While aiohttp's usual handler is idle, it waits on the future `_waiter` for a request.
         shortcut, waiter = self._shortcut, self._waiter
         if shortcut is None:
             super().data_received(data)
         elif waiter is None and data and self._is_between_requests:
-            # The usual handler has just answered. aiohttp would pass it this request too.
+            # The usual handler has just answered and is not idle yet, so it would take this request
+            # too. Hold the data back until the next iteration of the event loop.
             self._unparsed = data
             self._loop.call_soon(self.data_received, b"")
         elif waiter is None or waiter.done():
@@ -115,7 +117,7 @@ class ShortcutConnection(web.RequestHandler):
             self.decline()
 
     def _is_supported(self, request: web.Request) -> bool:
-        """Whether aiohttp has the private parts that this class uses. 3.14.0 lacks the first."""
+        """Whether aiohttp has the private parts that this class uses. 3.14.0 lacks one of them."""
         return (
             # A lost connection has no parser.
             hasattr(getattr(self, "_parser", None), "message_consumed")
@@ -124,6 +126,7 @@ class ShortcutConnection(web.RequestHandler):
         )
 
     def _offer(self, shortcut: Shortcut) -> None:
+        """Pass the oldest request to *shortcut*, wait for its body, or decline it."""
         message, body = self._messages[0]
         self._next_keepalive_close_time = self._loop.time() + self._keepalive_timeout
         if (

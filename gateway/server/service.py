@@ -1,4 +1,8 @@
-"""The service that every handler uses: it wraps the replica and raises refusals as `Problem`s."""
+"""The service that every handler uses: it wraps the replica and raises refusals as `Problem`s.
+
+The *rules* are the version of the state machine that the cluster uses. A node that has not caught
+up may see too low a version, so methods call `learn_rules` before they conclude that it is too low.
+"""
 
 from __future__ import annotations
 
@@ -223,7 +227,7 @@ class Service:
         await self.first_writes.wait(None if self.knows_rules else self.learn_rules())
 
     async def deletable_queues(self) -> tuple[str, ...] | None:
-        """The queues in which the caller may delete descendants, for `descendants_in`."""
+        """The queues in which the caller may delete descendants; None if the rules are too old."""
         if self.rules < TREES_FROM:
             await self.learn_rules()
         caller = renewed_caller()
@@ -231,7 +235,7 @@ class Service:
         return queues if self.rules >= TREES_FROM else None
 
     async def retryable_queues(self) -> tuple[str, ...] | None:
-        """The queues to which the caller's retry is limited, for the command's field `visible`."""
+        """The queues to which a retry is limited (`visible`); None for all, or under old rules."""
         caller = renewed_caller()
         if caller is None or caller.queues is None:
             return None

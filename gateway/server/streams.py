@@ -46,7 +46,7 @@ async def unless_stalled(request: web.Request, seconds: float) -> AsyncIterator[
         nonlocal timer
         transport = request.transport
         unread = 0 if transport is None else transport.get_write_buffer_size()
-        if unread == unread_before:
+        if unread == unread_before:  # No progress since the last check: expire the timeout now.
             limit.reschedule(loop.time())
         else:
             timer = loop.call_later(seconds / 2, check, unread)

@@ -81,6 +81,7 @@ class Lane:
         self._loop.call_soon(self._rest, self._loop.time())
 
     def _rest(self, began: float) -> None:
+        """End the step that started at *began*: release the lock after the rest."""
         seconds = REST_FACTOR * (self._loop.time() - began) if self._is_busy() else 0
         self._loop.call_later(min(seconds, self._rest_seconds_max), self._lock.release)
 
@@ -101,10 +102,11 @@ class Transfers:
         self._per_second = 0.0
 
     def _is_busy(self) -> bool:
+        """Whether the cluster has other work. It takes a new sample if the last one is old."""
         now = self._loop.time()
         state = self._machine.state
         if now - self._sampled_at >= SAMPLE_SECONDS:
-            count = state.newest_number + state.newest_token
+            count = state.newest_number + state.newest_token  # They count submissions and leases.
             self._per_second = (count - self._count) / (now - self._sampled_at)
             self._sampled_at, self._count = now, count
         return self._per_second > BUSY_PER_SECOND

@@ -86,10 +86,12 @@ class RequestUpload:
         if self._size > LARGE_BYTES_MAX:
             detail = f"{self._field} has more than {LARGE_BYTES_MAX:,} bytes, which is the limit"
             raise Problem("too_large", detail, errors=[FieldError(self._field, detail)])
+        # A value is uploaded only once it is known to be large. `_end` sends the last chunk.
         while self._size > PAYLOAD_BYTES_MAX and len(self._unsent) > CHUNK_BYTES:
             await self._send()
 
     async def _end(self) -> bytes:
+        """Finish the value. Return what stands for it in the body: itself if small, else null."""
         if not self._chunks:
             return bytes(self._unsent)
         committed = await self._send()

@@ -1,4 +1,7 @@
-"""How often tasks failed, and how long they waited and ran: by type, by tenant and by queue."""
+"""How often tasks failed, and how long they waited and ran: by type, by tenant and by queue.
+
+A row named `plain` is a `Figures` in the form of a list, as the tables store it.
+"""
 
 from __future__ import annotations
 
@@ -109,11 +112,12 @@ async def _grouped(
         for key, plain in rows:
             steps[step].add(plain)
             counts[key[part]].add_counts(plain)
-    counts.pop("", None)
+    counts.pop("", None)  # Rows without a name form no group: they are added to `other`.
     names = nlargest(limit, counts, key=lambda name: counts[name].activity)
     names_max = NAMES_MAX if view.query.name is None else None
     groups = {name: _Group(name, window, names_max) for name in names}
     other = Figures()
+    # A second pass, so that versions and steps are collected only for the busiest groups.
     async for step, rows in _periods(view, window):
         for key, plain in rows:
             if group := groups.get(key[part]):

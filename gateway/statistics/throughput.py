@@ -23,9 +23,11 @@ class _Series:
 
 async def summarize(view: TableView, window: Window, limit: int) -> types.Statistics:
     """Add up the table of queues."""
-    periods = (*view.periods, Period(view.periods[-1].start_ms, 1, view.sample))
-    if window.step_of(periods[-1].start_ms) < window.steps - 1:  # Nothing has happened since.
-        periods += (Period(window.now_ms, 1, view.sample),)
+    # The current load counts as one more sample of the open period. If that period lies before the
+    # last step, nothing has happened since, so the same load holds for the last step too.
+    periods = (*view.periods, Period(view.periods[-1].start_ms, samples=1, packed=view.sample))
+    if window.step_of(periods[-1].start_ms) < window.steps - 1:
+        periods += (Period(window.now_ms, samples=1, packed=view.sample),)
     total = _Series()
     samples: Counter[int] = Counter()
     totals: defaultdict[str, Figures] = defaultdict(Figures)
@@ -35,6 +37,8 @@ async def summarize(view: TableView, window: Window, limit: int) -> types.Statis
         samples[step] += period.samples
         for (queue, _, _), plain in view.rows(period.packed):
             total.steps[step].add_counts(plain)
+            # The row without a queue sums those that did not fit. Negative steps are before the
+            # window, and serve to compare with the previous one.
             if queue and step >= 0:
                 totals[queue].add_counts(plain)
     names = sorted(totals, key=lambda name: (-totals[name].activity, name))[:limit]

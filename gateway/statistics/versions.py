@@ -22,6 +22,7 @@ def newest_first(versions: Mapping[str, Figures]) -> list[str]:
     """The versions that have run. After a rollback, the old version becomes the newest again."""
     ran = {name: row for name, row in versions.items() if row.attempts}
     recent_ms = max((row.last_ms for row in ran.values()), default=0) - IN_USE_MS
+    # The `min` makes all versions in use tie, so that the one that appeared last comes first.
     return sorted(ran, key=lambda name: (-min(ran[name].last_ms, recent_ms), -ran[name].first_ms))
 
 

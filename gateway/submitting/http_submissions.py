@@ -76,7 +76,8 @@ class HttpSubmissions:
         applied = {"Preference-Applied": MINIMAL} if preferences else {}
         lines = header_lines({**applied, "Content-Type": accepted})
         token = None if permit is None else request.headers["Authorization"]
-        sender = _Sender(connection, permit, token, body_format, accepted, bool(preferences), lines)
+        is_minimal = bool(preferences)
+        sender = _Sender(connection, permit, token, body_format, accepted, is_minimal, lines)
         connection.open_shortcut(request, partial(self._take, sender))
 
     async def wait_idle(self) -> None:

@@ -101,7 +101,7 @@ def _traced(handler: Handler) -> Handler:
 async def _run_in_span(spans: Spans, handler: Handler, call: Call) -> Reply[Any]:
     parent = trace_context.read(call.headers, trace_context.TRACESTATE_FROM)
     trace, commit = spans.begin_commit(parent, call.service.node_id)
-    if parent is None and trace is not None:
+    if parent is None and trace is not None:  # A new trace. The tasks get it from the headers.
         call.headers = headers = CIMultiDict(call.headers)
         headers.update(trace_context.carrier(trace))
     if commit is None:

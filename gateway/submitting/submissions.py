@@ -135,7 +135,8 @@ class _Template:
     ) -> NewTask:
         """Build a task. The caller must check the size of the payload.
 
-        *options* has the validated unshared options. *key* and *trace* are from headers.
+        *options* has the validated unshared options. *key* and *trace* are from headers, and
+        *by* is the name of the submitter's token.
         """
         task_id = options.get("id") or new_id()
         payload = encode(data, self.body_format)
@@ -145,6 +146,7 @@ class _Template:
             payload = options[UPLOAD.name]
             _, data = read_ticket(payload)  # Its digest stands for the data in comparisons.
         if self.is_plain and key is None and trace is None and by is None:
+            # No delay, start time, extras or idempotency key.
             return _new(NewTask, (task_id, payload, spec, 0, None, None, None))
         for name, place in self.in_spec:
             spec = _with_value(spec, place, options[name])
@@ -264,7 +266,7 @@ def scheduled_task(
 ) -> NewTask:
     """Build a schedule's task from the fields in *fields*. *where* is their path in the body."""
     template = _Template(fields, defaults, body_format, rules)
-    new = template.task(fields.values, fields[DATA], None, None, None)
+    new = template.task(fields.values, fields[DATA], key=None, trace=None, by=None)
     bounded(new.payload, where + "data")
     return new
 
@@ -346,6 +348,7 @@ def _read(
     new = template.task(unshared, data, key, trace, by)
     if new.idempotency is None or new.spec.implicit is None:
         return new
+    # Implicit options may differ in a repetition, so a second digest leaves them out.
     key, digest = new.idempotency
     digest += _chosen_digest(new, shared.keys(), unshared, data)
     return new._replace(idempotency=Idempotency(key, digest))
@@ -372,7 +375,7 @@ def _spec_of(
     """The record of the shared options in *fields*, with defaults filled in."""
     values: list[Any] = [*TaskSpec(fields[TYPE], body_format.value)]
     policy: list[Any] = [*Policy(defaults.max_attempts, defaults.backoff)]
-    left_out = _type_bits(rules)
+    left_out = _type_bits(rules)  # The options that the task's type may set: those not given.
     for name, value in fields.values.items():
         if option := OPTIONS.get(name):
             left_out &= ~option.bit
@@ -427,7 +430,7 @@ def _with_key(new: NewTask, key: str, data: object) -> NewTask:
     """Add *key* and a digest of the task to *new*. The digest ignores its id and its source."""
     extras = with_origin_tenant(new.extras or NO_EXTRAS, None)
     type_, _content_type, *rest = spec_as_submitted(new.spec)
-    described = [type_, "", *rest]
+    described = [type_, "", *rest]  # The encoding must not affect the digest.
     body = [plain(data), described, new.delay_ms, new.run_at_ms, extras.meta]
     newer = without_defaults(extras, NO_EXTRAS, keep=EXTRAS_COMPARED_FROM)[EXTRAS_COMPARED_FROM:]
     if extras.key is not None or extras.unique is not None or newer:

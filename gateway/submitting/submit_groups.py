@@ -86,7 +86,9 @@ async def commit(service: Service, group: Sequence[Grouped], roles: Roles) -> di
         if service.rules >= SUBMIT_EACH_FROM:
             headers = await _propose(service, *_read(service, group, recorded))
     except Problem:
-        pass  # The refusal may concern only one task, such as one for a forbidden queue.
+        # The refusal may concern only one task, such as one for a forbidden queue. The results
+        # stay None, so each submission is run again on its own.
+        pass
     except Exception as error:  # noqa: BLE001 - The caller needs a reply to every call.
         failure = problems.of_failure(error, "call 'submit'", _log).with_traceback(None)
         for item in group:
@@ -128,6 +130,7 @@ def _read(
         except Problem as problem:
             item.result = problem.with_traceback(None)
             continue
+        # A task that needs a later version gets no result, so `routes.submit` will handle it.
         if rules >= ALL_OPTIONS_FROM or not rules_needed((new,), rules):
             valid.append(item)
             tasks.append(new)
@@ -135,6 +138,7 @@ def _read(
 
 
 async def _propose(service: Service, valid: list[Grouped], tasks: list[NewTask]) -> dict[str, str]:
+    """Commit *tasks*, set the results of the *valid* submissions, and return the headers."""
     if not tasks:
         return {}
     committed = await service.propose(SubmitEach(tuple(tasks)))
@@ -142,7 +146,7 @@ async def _propose(service: Service, valid: list[Grouped], tasks: list[NewTask])
     for item, reply in zip(valid, committed.reply, strict=True):
         if not isinstance(reply, Refused):
             item.result = reply
-        # `routes.submit` checks whether that task has the same data in another encoding.
+        # An id conflict gets no result: `routes.submit` checks whether only the encoding differs.
         elif reply.refusal is not Refusal.ID_CONFLICT:
             item.result = problems.of_refusal(reply, headers)
     return headers

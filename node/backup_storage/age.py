@@ -61,6 +61,7 @@ def read_identities(path: Path) -> list[Identity]:
         raise ConfigurationError(f"cannot read {path}: {describe_error(error)}") from None
     keys = [line for line in map(str.strip, text.splitlines()) if line and line[0] != "#"]
     try:
+        # A file without keys gets the same error as one with an invalid key.
         return [Identity(pyrage.x25519.Identity.from_str(key)) for key in keys or [""]]
     except pyrage.IdentityError:
         raise ConfigurationError(
@@ -94,6 +95,7 @@ def decrypted(parts: Iterable[bytes], identities: Sequence[Identity], name: str)
         raise StorageError(f"{name} is encrypted: give the file with its private key as --identity")
     pyrage = _pyrage()
     with closing(_Filter(pyrage.decrypt_io, identities)) as decrypting:
+        # An empty part ends the input, so exactly one must come, at the end.
         for part in itertools.chain(filter(None, parts), [b""]):
             try:
                 content = decrypting.feed(part)

@@ -25,7 +25,7 @@ from quorate.node.backup_storage.s3 import S3Path
 Place = Path | S3Path
 
 _URL = re.compile(r"([a-z][a-z\d+]+)://", re.IGNORECASE)
-_DRAFT = re.compile(r"\.(.+)\.\w+\.tmp")
+_DRAFT = re.compile(r"\.(.+)\.\w+\.tmp")  # A partial file. The group is its final name.
 _log = logging.getLogger(__name__)
 
 

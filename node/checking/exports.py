@@ -85,7 +85,8 @@ def read_export(path: str | os.PathLike[str]) -> SavedTask:
     try:
         contents: Any = decode(text, Format.JSON, around=_LEVELS)
     except Undecodable as error:
-        # UTF-16 that ends within a character still has its zero bytes.
+        # An export names its format near its start. UTF-16 that is cut within a character was not
+        # converted, so its zero bytes are removed here.
         if f'"{FORMAT}"'.encode() not in text[:200].replace(b"\0", b""):
             raise ConfigurationError(not_an_export) from None
         raise ConfigurationError(f"{path} is cut off or damaged: {error}") from None

@@ -37,7 +37,7 @@ RUN_SECONDS_MAX = 30.0
 _NAMES_MAX = 3
 _TIMEOUT_PREFIX = "timeout:"  # Of the sleep that limits a wait for a signal.
 _NOT_RENAMED = (_TIMEOUT_PREFIX, PATCH_PREFIX, BEGUN_PREFIX)
-_KINDS = {"function": "step", "task": "child", "sleep": "sleep"}
+_KINDS = {"function": "step", "task": "child", "sleep": "sleep"}  # Their names in messages.
 
 
 def judge_data(program: Program, task: Object) -> list[Finding]:
@@ -145,10 +145,11 @@ class _Comparison:
         ]
         self._new = [start for start in run.starts if start.step.name not in self._steps]
         # Whether the earlier code had run as far as the saved steps allow.
-        self._was_at_rest = self._task["status"] in ("blocked", "completed")
-        self._was_at_rest &= not (self._waits_for_dependencies() or self._has_timed_out())
+        may_go_further = self._waits_for_dependencies() or self._has_timed_out()
+        self._was_at_rest = self._task["status"] in ("blocked", "completed") and not may_go_further
 
     def findings(self) -> Iterator[Finding]:
+        """Yield the findings. One that would stop the run hides those about its steps."""
         outcome = self._run.outcome
         yield from self._dropped_fields()
         for name, step in self._run.steps.added.items():
@@ -168,16 +169,21 @@ class _Comparison:
         if self._run.conflict is not None:  # The run only waits for its compensating children.
             yield Finding("stops", f"would stop: {self._run.conflict}")
             return
-        starts = [finding for finding in map(self._misplaced, self._new) if finding is not None]
+        yield from self._changed_steps()
+        yield from self._warnings()
+
+    def _changed_steps(self) -> Iterator[Finding]:
+        """Report new steps in the wrong place and changed waits, or else ignored saved steps."""
+        problems = [finding for finding in map(self._misplaced, self._new) if finding is not None]
         only_waits = all(start.step.name.startswith(_TIMEOUT_PREFIX) for start in self._new)
-        if self._was_at_rest and only_waits:  # Another signal comes with another timeout.
-            starts = list(self._other_waits()) or starts
-        yield from starts
-        if self._unused and not starts:
+        # A wait for another signal brings a new timeout step. Report the wait, not that step.
+        if self._was_at_rest and only_waits:
+            problems = list(self._other_waits()) or problems
+        yield from problems
+        if self._unused and not problems:
             names = _format_bases(step["name"] for step in self._unused)
             warning = next(filter(None, map(self._rename_warning, self._new)), "")
             yield Finding("skips", f"would ignore the saved step {names}{warning}")
-        yield from self._warnings()
 
     def _warnings(self) -> Iterator[Finding]:
         for text in self._run.steps.warnings:
@@ -216,7 +222,9 @@ class _Comparison:
                 yield from _dropped(returns.annotation, self._steps[name]["result"], place)
 
     def _failure(self, failed: Failed) -> Iterator[Finding]:
+        """Report a failed run, unless it only snoozes or raises the saved error of a step."""
         run = self._run
+        # Whether the earlier code got past the place where this run failed.
         has_passed = self._was_at_rest or self._unused_after(run.seen) is not None
         is_conflict = run.conflict is not None and str(run.conflict) == str(run.error)
         if has_passed or is_conflict or not failed.started:
@@ -236,6 +244,7 @@ class _Comparison:
         """The finding if earlier code has done the work of a new step, or has passed its place."""
         step = start.step
         new = f"{_KINDS[step.kind]} {base_of(step.name)!r}"
+        # A new step without a digest of its inputs must not match a saved one that has None.
         same = (old for old in self._unused if old.get("inputs") == (step.inputs or ""))
         if (former := next(filter(_has_effect, same), None)) is not None:
             name = base_of(former["name"])

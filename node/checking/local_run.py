@@ -165,6 +165,7 @@ class _LocalReplay(Replay):
         self._seen_before[wait] = self.shown_position
 
     def release(self) -> None:
+        """Copy what the replay has found into the `LocalRun`, before its state is released."""
         run = self._run
         run.made, run.seen = dict(self.matching.made_steps), self.shown_position
         run.conflict = self.matching.conflict()
@@ -188,6 +189,7 @@ class _LocalSteps:
         self.warnings: list[str] = []
         steps = [] if page is None else page["steps"]
         self._saved = {step["name"]: step for step in steps}
+        # One counter numbers both when a step was added, and when it ended (its position).
         self._last = max((max(step["added"], step["position"] or 0) for step in steps), default=0)
         self._page = {"restarts": 0, **(page or {})}
         self._page.update({"status": "processing", "more": False, "after": "", "next": ""})
@@ -201,6 +203,7 @@ class _LocalSteps:
         return loop.call_soon(on_reply, 200, {**self._page, "steps": steps})
 
     def _add(self, new: Object) -> Object | None:
+        """Save a step and return it; None if it has ended before, and so has a position."""
         name = new["name"]
         before = self.added.get(name) or self._saved.get(name) or {}
         if before.get("position") is not None:

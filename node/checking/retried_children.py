@@ -38,9 +38,13 @@ async def judge_children(client: Client, saved: SavedTask, run: LocalRun) -> lis
 
 
 def _is_recognized(step: Object, made: Single | None) -> bool:
-    if made is not None and made.kind == "task" and made.call[0] is None:
+    """Whether the dry run has asked for the saved child *step* again, surely unchanged."""
+    if made is None:
+        return False
+    # `call` consists of the handler or submission, and its arguments.
+    if made.kind == "task" and made.call[0] is None:
         return True  # An adapter has reached the child, but lacks its code.
-    if made is None or made.inputs is None or made.inputs != step.get("inputs"):
+    if made.inputs is None or made.inputs != step.get("inputs"):
         return False
     return not getattr(made.call[0], "former_names", ())  # The digest may be of a former type.
 

@@ -19,6 +19,8 @@ from quorate.protocol import types
 from quorate.worker.session.actions import Object
 from quorate.worker.steps.core.journal import is_handler_step
 
+_LISTED_STEPS_MAX = 20  # In an error message.
+
 
 class SavedTask(NamedTuple):
     """A task, and one *page* with all its steps and their whole results (None without steps)."""
@@ -73,9 +75,9 @@ class SavedTask(NamedTuple):
             ConfigurationError: it has no such step.
         """
         by_name = {step["name"]: step for step in self.steps}
-        start = by_name.get(name) or by_name.get(f"{name}#1")
+        start = by_name.get(name) or by_name.get(f"{name}#1")  # Without a number, the first.
         if self.page is None or start is None or not is_handler_step(start["name"]):
-            known = ", ".join(list(filter(is_handler_step, by_name))[:20]) or "none"
+            known = ", ".join(list(filter(is_handler_step, by_name))[:_LISTED_STEPS_MAX]) or "none"
             raise ConfigurationError(f"the task has no step {name!r}; its steps are: {known}")
         steps = [
             step
@@ -94,6 +96,7 @@ class SavedTask(NamedTuple):
 
 def may_be_workflow(task: Object) -> bool:
     """Whether the steps of *task* must be read to replay it."""
+    # Each dependency is stored as a step, so only further steps indicate a workflow.
     count = sum((task.get("step_counts") or {}).values())
     return "replay" in task or count > len(task.get("depends_on") or ()) or _waits_for_signal(task)
 
@@ -151,6 +154,7 @@ async def _whole_page(client: Client, task_id: str, first: types.StepPage) -> Ob
 
 
 def _belong_together(task: Object, page: Object) -> bool:
+    """Whether the task and its steps, which were read separately, show the same state."""
     counts = {name: count for name, count in (task["step_counts"] or {}).items() if count}
     is_same = counts == dict(Counter(step["status"] for step in page["steps"]))
     return is_same and task["status"] == page["status"]

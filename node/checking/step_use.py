@@ -31,13 +31,15 @@ def may_use_steps(handler: Handler[..., Any], saved: SavedTask) -> bool:
 def _leads_to_current(function: object) -> bool:
     """Search *function*, and the functions that it refers to, for `Context.current`."""
     reachable = list(_functions_in(function, set()))
-    for caller in reachable:
+    for caller in reachable:  # A breadth-first search: the list grows during the loop.
         names = set(_names_in(caller.__code__))
         if {"Context", "current"} <= names:
             return True
+        if len(reachable) >= _FUNCTIONS_MAX:
+            continue
         used = [caller.__globals__.get(name) for name in sorted(names)]
-        used += gc.get_referents(*caller.__closure__ or ())  # A cell may be empty.
-        for value in used if len(reachable) < _FUNCTIONS_MAX else ():
+        used += gc.get_referents(*caller.__closure__ or ())  # Unlike `cell_contents`, never raises.
+        for value in used:
             reachable += [other for other in _functions_in(value, names) if other not in reachable]
     return False
 

@@ -93,9 +93,10 @@ class Survey:
         self._count(queues)
         self._check_queue_names(queues, schedules)
         self._check_schedules(schedules)
+        chosen_queues = dict.fromkeys(self._queues or [""])  # "" stands for all queues.
         try:
             async with asyncio.TaskGroup() as group:
-                for status, queue in product(self._statuses, dict.fromkeys(self._queues or [""])):
+                for status, queue in product(self._statuses, chosen_queues):
                     filters: TaskFilters = {"status": status}
                     if queue:
                         filters["queue"] = queue
@@ -111,6 +112,7 @@ class Survey:
             raise errors.exceptions[0] from None
 
     def _count(self, queues: list[types.Queue]) -> None:
+        """Count the tasks to check, and note which ones the check leaves out."""
         for queue in queues:
             depth: Object = queue["depth"]
             has_failed = bool(depth.get("failed") or queue["dead_letters"])
@@ -171,6 +173,7 @@ class Survey:
         return findings
 
     async def _read_and_check(self, task: Object) -> None:
+        """Check a task that needs further reads, and release the slot that `run` has acquired."""
         try:
             if task["type"] in self._program.handlers and not task.get("body_unavailable"):
                 await self._check_whole(task)

@@ -43,6 +43,8 @@ def catalogue_of(handlers: Mapping[str, Handler[..., Any]]) -> Schema:
     for handler in dict.fromkeys(handlers.values()):
         if handler.open_parameter:
             log.warning("%s", ambiguity_warning(handler.name, handler.open_parameter))
+    # The keys are the task type, the kind of value, and the name of the argument or signal. For
+    # the kinds with a single value, such as the result, that name is empty.
     annotations = {
         (name, kind, part): annotation
         for name, handler in handlers.items()
@@ -77,7 +79,7 @@ def catalogue_of(handlers: Mapping[str, Handler[..., Any]]) -> Schema:
 
 
 def _warn_of_undescribed(schema: Any, place: str) -> None:
-    """Turn the keyword `UNDESCRIBED` into warnings."""
+    """Remove the keyword `UNDESCRIBED` from *schema* and its parts, and log warnings instead."""
     if isinstance(schema, list):
         for item in schema:
             _warn_of_undescribed(item, place)
@@ -124,7 +126,7 @@ def _task(handler: Handler[..., Any], parts: Mapping[str, dict[str, Schema]]) ->
         **{kind: parts.get(kind, {}).get("", {}) for kind in ("result", "output", "progress")},
         "signals": _closed_object(parts.get("signals", {}), []),
     }
-    options = options_of({"": handler}).get("", {})
+    options = options_of({"": handler}).get("", {})  # Any key would do.
     options.pop("batch", None)  # It is for Python's workers.
     described = {"type": "object", "properties": properties, OPTIONS: plain(options)}
     summary = inspect.cleandoc(handler.function.__doc__ or "").partition("\n\n")[0]

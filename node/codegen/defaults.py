@@ -54,17 +54,21 @@ def is_public_field(owner: type, name: str, value: object) -> bool:
     """Whether the class spells this default out, and the field is not encrypted."""
     by_class = map(_fields_of, owner.__mro__)
     declared = next((fields[name] for fields in by_class if name in fields), None)
-    if declared is None:
+    if declared is None:  # Without the source, only None is surely no secret.
         return value is None
     is_encrypted = "Encrypted" in ast.unparse(declared.annotation)
     with suppress(NameError, TypeError, AttributeError):  # An alias may stand for it.
         is_encrypted |= has_encrypted(get_type_hints(owner, include_extras=True).get(name))
     source: ast.expr | None = declared.value
-    for call in [source] if source else ast.walk(declared.annotation):
+    # The default may be inside `Field(...)`, which is either assigned or part of the annotation.
+    candidates = [source] if source else ast.walk(declared.annotation)
+    for call in candidates:
         if isinstance(call, ast.Call) and _callee_name(call) in ("Field", "field"):
             named = [keyword.value for keyword in call.keywords if keyword.arg == "default"]
             source = next(iter(call.args + named), source)
-    return source is not None and not (is_encrypted and value) and _is_literal(source, value)
+    if source is None or (is_encrypted and value):  # An empty value reveals nothing.
+        return False
+    return _is_literal(source, value)
 
 
 def _is_literal(node: ast.AST, value: object) -> bool:
@@ -72,7 +76,8 @@ def _is_literal(node: ast.AST, value: object) -> bool:
         items = value if isinstance(value, list | tuple) else [value]
         return any(isinstance(item, Enum) and item.name == node.attr for item in items)
     if isinstance(node, ast.Call) and _callee_name(node) in _VALUE_CLASSES:
-        args: list[ast.AST] = [*node.args, *node.keywords]  # `time()` may be the clock.
+        args: list[ast.AST] = [*node.args, *node.keywords]
+        # Without arguments, only an empty value is a literal: `time()` may read the clock.
         return bool(args or not value) and all(_is_literal(arg, value) for arg in args)
     parts = ast.iter_child_nodes(node)
     return isinstance(node, _LITERALS) and all(_is_literal(part, value) for part in parts)
@@ -96,6 +101,7 @@ def _fields_of(owner: type) -> dict[str, ast.AnnAssign | None]:
 def _nodes_of(definition: Callable[..., Any]) -> list[ast.AST]:
     try:
         source = inspect.getsource(definition)
+        # An indented definition, such as a method, can be parsed only inside a block.
         return list(ast.walk(ast.parse(f"if True:\n{source}" if source[0].isspace() else source)))
     except (OSError, TypeError, SyntaxError):
         return []

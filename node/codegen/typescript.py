@@ -24,6 +24,7 @@ _NO_DEFAULT = "Only Python knows the default: a handler in TypeScript gets `unde
 _IDENTIFIER = re.compile(r"[A-Za-z_$][A-Za-z0-9_$]*")
 _SCALARS = {"integer": "number", "number": "number", "string": "string", "boolean": "boolean"}
 _FORMATS = {"bytes": "Uint8Array", "int64": "bigint", "date-time": "quorate.DateTime"}
+# The formats that the client knows. For any other, it gets only the type.
 _CHECKED = (*_FORMATS, "date", "time", "duration", "decimal", "uuid", "integer")
 _EXACT_MAX = 2**53  # JavaScript rounds integers from here on.
 _LIMITS = {"exclusiveMinimum": "gt", "minimum": "ge", "exclusiveMaximum": "lt", "maximum": "le"}
@@ -63,6 +64,8 @@ def typescript_of(catalogue: Schema) -> str:
 
 
 class _Writer:
+    """Converts schemas. `names` maps each key of `$defs` to a unique, valid name of a type."""
+
     def __init__(self, definitions: Mapping[str, Schema]) -> None:
         self._definitions = definitions
         self.names: dict[str, str] = {}
@@ -138,6 +141,7 @@ class _Writer:
         if "enum" in outline:
             return " | ".join(map(json.dumps, outline["enum"])) or "never"
         kind = outline.get("type", "unknown")
+        # A date-time that must have no offset stays a plain string.
         if outline.get("format") in _FORMATS and schema.get("x-has-offset") is not False:
             return _FORMATS[outline["format"]]
         if kind == "array":
@@ -202,6 +206,7 @@ def _bounds(schema: Schema) -> Schema:
 
 
 def _choice(schema: Schema) -> Schema:
+    """The outline of a reference, a union or an enumeration; empty for any other schema."""
     if "$ref" in schema:
         return {"$ref": schema["$ref"].rpartition("/")[2]}
     if options := schema.get("anyOf") or schema.get("oneOf"):
@@ -213,13 +218,16 @@ def _choice(schema: Schema) -> Schema:
 
 
 def _structure(schema: Schema) -> Schema:
+    """The outline of a scalar, an array or an object."""
     kind, form = schema.get("type"), schema.get("format")
+    # A format counts only together with the JSON type that carries it.
     if form in _CHECKED and kind == {"bytes": "object", "int64": "integer"}.get(form, "string"):
         return {"type": kind, "format": form}
     if kind in _SCALARS:
         return {"type": kind}
     keywords = ["type", "items", "prefixItems", "properties", "required", "additionalProperties"]
     keywords += ["minItems"] if "prefixItems" in schema else []
+    # The schema `true` allows anything, so it is dropped like a missing keyword.
     outline = {key: schema[key] for key in keywords if schema.get(key, True) is not True}
     for part in schema.get("patternProperties", {}).values():  # A dict whose keys have a pattern.
         outline["additionalProperties"] = part

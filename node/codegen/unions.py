@@ -15,7 +15,10 @@ TAGS = "x-tags"
 
 
 def mark_tags(schema: Any, definitions: Mapping[str, Schema]) -> Iterator[tuple[str, str]]:
-    """Add `TAGS` to the options that differ only in a tag. Yield the pairs that lack a tag."""
+    """Add `TAGS` to the options that differ only in a tag. Yield the pairs that lack a tag.
+
+    It changes *schema* in place, as the caller iterates.
+    """
     if isinstance(schema, list | dict):
         for part in schema.values() if isinstance(schema, dict) else schema:
             yield from mark_tags(part, definitions)
@@ -23,11 +26,12 @@ def mark_tags(schema: Any, definitions: Mapping[str, Schema]) -> Iterator[tuple[
         return
     options = [(option, definitions.get(_name(option), {})) for option in schema["anyOf"]]
     classes = [(option, definition) for option, definition in options if "properties" in definition]
-    for (first, one), (later, other) in combinations(classes, 2):
-        ours, theirs = one["properties"], other["properties"]
-        needed = {key for part in (first, one, later, other) for key in part.get("required", ())}
+    for (first, first_class), (later, later_class) in combinations(classes, 2):
+        ours, theirs = first_class["properties"], later_class["properties"]
+        parts = (first, first_class, later, later_class)
+        needed = {key for part in parts for key in part.get("required", ())}
         if not all(k in ours and k in theirs and _overlap(ours[k], theirs[k]) for k in needed):
-            continue
+            continue  # A required field tells the two apart.
         shared = [key for key in theirs if key in ours and _choices(theirs[key])]
         if tags := [key for key in shared if not _overlap(ours[key], theirs[key])]:
             for option in (first, later):  # For `tsc`, a missing tag would fit an unmarked one.
@@ -45,6 +49,7 @@ def _choices(schema: Schema) -> list[Any]:
 
 
 def _overlap(one: Schema, other: Schema) -> bool:
+    """Whether some value may fit both schemas."""
     if _choices(one) and _choices(other):
         return any(choice in _choices(other) for choice in _choices(one))
     shared = one.keys() & other.keys() & {"type", "format", "$ref", "items"}
