@@ -83,7 +83,7 @@ class DirectConnection:
         self._packer = msgpack.Packer(default=simplified)  # It belongs to the socket's owner.
         self._is_closed = False
         self._used_at = monotonic_seconds()
-        self._calls_to_skip = CALLS_BEFORE_OPENING
+        self._calls_to_skip = CALLS_BEFORE_OPENING  # This many further calls use the WebSocket.
 
     def submit(self, task: Mapping[str, object], extras: Mapping[str, Any]) -> DirectCall | None:
         """Send a task, and wait briefly for the response. Returns None if nothing was sent."""
@@ -102,7 +102,7 @@ class DirectConnection:
             raise
         if call is None:
             self.take_back(stream)
-        elif call.reply is not None:
+        elif call.reply is not None:  # Otherwise the call keeps the socket, to read on in `follow`.
             call.release()
         return call
 
@@ -127,7 +127,7 @@ class DirectConnection:
                 stream.close()
 
     def _usable_socket(self, stream: socket.socket | None) -> socket.socket | None:
-        """Return *stream* or a new socket, or None if this call should use the WebSocket."""
+        """Count this call. Return *stream*, a new socket in its place, or None for "WebSocket"."""
         now = monotonic_seconds()
         idle_seconds = now - self._used_at
         self._used_at = now
@@ -151,7 +151,7 @@ class DirectConnection:
         with socket.create_connection(self.websocket.address, OPEN_SECONDS) as plain:
             plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if self._parts.scheme != "https":
-                stream = plain.dup()
+                stream = plain.dup()  # The `with` block closes the original, also after an error.
             else:
                 context = self._credentials.tls_context
                 stream = context.wrap_socket(plain, server_hostname=self._parts.hostname)
@@ -184,7 +184,7 @@ class DirectCall:
         self._connection = connection
         self._owned = [stream]  # Whoever removes the socket must release it.
         self._received = b""
-        self._failure = ""
+        self._failure = ""  # Why no reply will come. Empty as long as one may.
         self._is_last = False  # Whether the server closes the connection after the response.
 
     def __enter__(self) -> None:
@@ -238,6 +238,7 @@ class DirectCall:
         on_readable()
 
     def _settle(self, response: asyncio.Future[Reply]) -> bool:
+        """Pass the reply or the failure, if any, to *response*. Returns whether that is done."""
         if not response.done():
             if self.reply is not None:
                 response.set_result(self.reply)
@@ -285,6 +286,7 @@ class DirectCall:
 
 
 def _type_of(problem: Mapping[str, object]) -> str:
+    """The `type` that a node gives to a problem with this code. A proxy's would have another."""
     return f"/docs#{problem.get('code')}"
 
 

@@ -41,9 +41,8 @@ class Callers:
         self.middleware: list[Middleware[Outgoing]] = [before_submit, traced]
         if (traceparent := settings.options.get("traceparent")) is not None:
             self.middleware.insert(1, partial(with_traceparent, traceparent))
-        self._cluster = known_cluster(
-            settings.urls
-        )  # Keeps the cluster's id known without callers.
+        # Never read. The reference keeps the cluster's id known while there is no caller.
+        self._cluster = known_cluster(settings.urls)
         self._by_loop: _ByLoop = {}
         weakref.finalize(self, _retire, self._by_loop).atexit = False
         _all.add(self)
@@ -72,6 +71,7 @@ class Callers:
             await caller.close()
 
     def _add(self, loop: asyncio.AbstractEventLoop) -> Caller:
+        """Create the caller for *loop*, and forget those of stopped loops without connections."""
         open_connections.abandon_orphans()
         for other in self._by_loop.copy():
             if not other.is_running() and not open_connections.are_on(other):

@@ -1,6 +1,7 @@
 """The base of the client's methods, and those that read and change tasks.
 
-They return plain dicts, which `quorate.types` describes. `client.py` submits tasks.
+`Calls` is the base, `Pages` has the methods for tasks, and the `…Filters` are their filters. The
+methods return plain dicts, which `quorate.types` describes. `client.py` submits tasks.
 """
 
 from __future__ import annotations
@@ -94,6 +95,7 @@ class Calls:
         self, name: str, body: Mapping[str, object], answer_seconds: float = REPLY_SECONDS
     ) -> Any:
         """Make a call that may have `keep_keys`, which nodes of 0.6 know only in `retry`."""
+        # False is the default, so omit it: then those nodes accept the call.
         fields = {key: value for key, value in body.items() if (key, value) != ("keep_keys", False)}
         try:
             return await self.call(name, fields, answer_seconds=answer_seconds)

@@ -184,6 +184,7 @@ class Client(
             ```
         """
         submission = submission_of(task, args, kwargs)
+        # This is `_middleware` and `_send_one`, inlined because every task passes through here.
         outgoing, callers = one_task(submission), self._callers.current()
         with entered(callers.middleware, outgoing):
             caller = callers.of_running_loop()
@@ -341,14 +342,9 @@ class Client(
 
     def _handle_of(self, reply: Reply, outgoing: Outgoing) -> Handle[Any]:
         value, submission = reply.value, outgoing.submissions[0]
-        return Handle(
-            self,
-            value["task_id"],
-            submission.returns,
-            reply.index,
-            "duplicate" in value and not _is_generated_id(outgoing, 0, value["task_id"]),
-            submission.reports,
-        )
+        task_id = value["task_id"]
+        existed = "duplicate" in value and not _is_generated_id(outgoing, 0, task_id)
+        return Handle(self, task_id, submission.returns, reply.index, existed, submission.reports)
 
     async def _send_message(self, outgoing: Outgoing, message: dict[str, Any]) -> Handle[Any]:
         submission, task = outgoing.submissions[0], outgoing.tasks[0]

@@ -114,6 +114,7 @@ class Transfers:
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
+        # When the previous part of the current message arrived. None between two messages.
         self._continued_at: float | None = None
         # The total transfer time. It grows only when data arrives, not during silence.
         self.seconds = 0.0
@@ -169,9 +170,9 @@ class Connection:
         self._numbers = itertools.count(1)
         self._calls: dict[int, asyncio.Future[Reply]] = {}  # Open calls, by their number.
         self._timed: dict[int, _Timed] = {}  # The calls with a timeout. They share `_timer`.
-        self._called = asyncio.Event()
+        self._called = asyncio.Event()  # Set by each call, for `next_call`.
         self._timer: asyncio.TimerHandle | None = None
-        self._timer_at = math.inf
+        self._timer_at = math.inf  # The loop time at which `_timer` fires.
         self._packer = msgpack.Packer(default=simplified)
         self._buffer = SendBuffer()
         self.transfers = Transfers()
@@ -259,17 +260,12 @@ class Connection:
             ReplyLost: the call may have been executed.
             TypeError, ValueError, OverflowError: the body cannot be serialized, or is too large.
         """
-        before = self._buffer.size
+        buffered_before = self._buffer.size
         number, response = self._adopt(sent) if sent else self.begin(name, body, extras, bytes_max)
         deadline = self._loop.time() + timeout_seconds + self._buffer.size / BYTES_PER_SECOND_MIN
-        self._timed[number] = _Timed(
-            name,
-            body,
-            self._buffer.size - before,
-            timeout_seconds,
-            deadline,
-            self.transfers.seconds,
-        )
+        size = self._buffer.size - buffered_before
+        transfer_seconds = self.transfers.seconds
+        self._timed[number] = _Timed(name, body, size, timeout_seconds, deadline, transfer_seconds)
         if deadline < self._timer_at:
             self._set_timer(deadline)
         try:
@@ -307,11 +303,11 @@ class Connection:
         response: asyncio.Future[Reply] = self._loop.create_future()
         if not self.knows_all_calls and body is not None:
             body = for_older_node(name, body, self._socket.protocol)
-            if body is None:
+            if body is None:  # The node is too old for the call, so refuse it in the node's place.
                 response.set_result(Reply(409, dict(UPGRADE_PENDING), 0))
                 return number, response
         if extras and (unknown := self._unknown_extras):
-            extras = {name: text for name, text in extras.items() if name not in unknown}
+            extras = {key: text for key, text in extras.items() if key not in unknown}
         frame = frames.packed_call(self._packer, number, name, body or {}, extras or {})
         if len(frame) > bytes_max:
             self._packer = msgpack.Packer(default=simplified)  # Its buffer would never shrink.
@@ -324,6 +320,7 @@ class Connection:
         return number, response
 
     def _adopt(self, sent: DirectCall) -> tuple[int, asyncio.Future[Reply]]:
+        """Like `begin`, for a call that was already sent on the `direct` connection."""
         number = next(self._numbers)
         response = self._calls[number] = self._loop.create_future()
         response.add_done_callback(lambda _response: self._calls.pop(number, None))
@@ -488,18 +485,19 @@ class Connection:
             response = self._calls.get(number)
             if response is None or response.done():
                 continue
-            more = self.transfers.seconds - call.transfer_seconds
+            extension = self.transfers.seconds - call.transfer_seconds
             if call.deadline > now:
                 earliest = min(earliest, call.deadline)
-            elif more > 0:
-                call.deadline, call.transfer_seconds = now + more, self.transfers.seconds
-                earliest = min(earliest, now + more)
+            elif extension > 0:
+                call.deadline, call.transfer_seconds = now + extension, self.transfers.seconds
+                earliest = min(earliest, call.deadline)
             else:
                 reason = f"no response to {call.name!r} within {call.timeout_seconds:g} seconds"
                 response.set_exception(ReplyLost(self.url, reason))
         self._set_timer(earliest)
 
     def _leave_cluster(self) -> None:
+        """Close the connection, from any thread, because the process has switched clusters."""
         with suppress(RuntimeError):  # Its event loop is closed.
             self._loop.call_soon_threadsafe(self.start_closing)
 

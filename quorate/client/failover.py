@@ -1,7 +1,7 @@
 """Failover: sends a call to one node after another until one answers or a time limit is reached.
 
 When a response is lost, the call is repeated on the next node only if a second execution does no
-harm (`schema.retry_safety`). This is true of most calls. The client chooses the id of a new object
+harm (`repeatable_calls.py`). This is true of most calls. The client chooses the id of a new object
 before the first attempt, so the object is created only once. Other writes refer to a specific
 object or lease, so executing them again has no further effect.
 """
@@ -58,14 +58,14 @@ CROWDED_WAIT_SECONDS = 1.0  # The duration of a long poll while its lane is full
 WAIT_SECONDS_MAX = 60.0
 # The pauses after each round through all URLs. The last value applies to all later rounds.
 _PAUSES_SECONDS = (0.05, 0.1, 0.2, 0.5, 1.0)
-_FULL = 429
+_FULL = 429  # The status of a refusal for lack of capacity.
 _OVERLOADED = "overloaded"
 # These errors are not retried, because the calling program must decide what to do.
 _LEFT_TO_CALLER = ("queue_full", "steps_full")
 # Error codes that concern the whole cluster. If one call gets such an error, others would too.
 _CLUSTER_WIDE = frozenset({_OVERLOADED, "cluster_full", "in_maintenance"})
 _UNKNOWN_FIELD = (UNKNOWN_FIELD, "is not a field that is known here")  # The second is of 0.1.0.
-_HINTS = frozenset({"origin", "origin_tenant", "implicit"})  # The client adds these by itself.
+_HINTS = frozenset({"origin", "origin_tenant", "implicit"})  # Fields that the client adds itself.
 _NOTHING: Mapping[str, object] = {}
 _RETRIED = frozenset({UNREACHED, _FULL, 503, LOST})
 
@@ -140,9 +140,9 @@ class Caller:
         self._nodes = nodes
         self._connections = Connections(nodes, credentials)
         self._route = LeaderRoute(urls, self._connections)
-        self._routed = WRITES if len(urls) > 1 else frozenset()
-        self._waiting = [_Permits(WAITING_MAX) for _ in range(LANES)]
-        self._calling = _Permits(CALLING_MAX)
+        self._routed = WRITES if len(urls) > 1 else frozenset()  # The calls that go to the leader.
+        self._waiting = [_Permits(WAITING_MAX) for _ in range(LANES)]  # For long polls, by lane.
+        self._calling = _Permits(CALLING_MAX)  # For all other calls.
         self.transfers = asyncio.Semaphore(TRANSFERS_MAX)
         self._replied_at = float("-inf")  # When a call was last answered.
         self._last_refusal: Reply | None = None  # The latest reply, if its call must be retried.
@@ -198,15 +198,15 @@ class Caller:
             TypeError, ValueError, OverflowError: *body* cannot be serialized. Nothing was sent.
         """
         patience = self.patience_seconds if patience_seconds is None else patience_seconds
-        clock = self._loop
-        began = now = clock.time()
+        began = now = self._loop.time()
         lane = self._free_lane() if wait else 0
         permits = self._waiting[lane] if wait else self._calling
         if sent is not None:
             permits = _Permits(0)  # The call was already sent, so it must not wait for a permit.
         elif not permits.take():
             await self._acquire(permits, began, patience + (WAIT_SECONDS_MAX if wait else 0))
-            began, now = max(began, self._replied_at), clock.time()
+            # Waiting for a permit uses up no patience as long as other calls are answered.
+            began, now = max(began, self._replied_at), self._loop.time()
         try:
             # If retries are turned off, the only attempt may take the full `answer_seconds`.
             call = _Call(name, body, extras, answer_seconds, began + patience, patience > 0)
@@ -215,10 +215,10 @@ class Caller:
                 call = self._as_long_poll(call, lane, wait, now + patience)
             while True:
                 reply = await self._attempt(self._nodes.first, call)
-                if 0 < reply.status < 400 or (reply.status == 503 and accepts_503):
+                if UNREACHED < reply.status < 400 or (reply.status == 503 and accepts_503):
                     return reply
                 await self._prepare_retry(call.url, call, reply)
-        except Oversized:
+        except Oversized:  # Unless this raises, the last line sends the call again with uploads.
             if not call.may_upload:
                 raise
         except Exception as error:
@@ -264,6 +264,7 @@ class Caller:
         timer: asyncio.TimerHandle
 
         def check() -> None:
+            """End the wait, unless another call's reply has moved the deadline meanwhile."""
             nonlocal timer
             until = max(began, self._replied_at) + seconds
             if clock.time() < until:
@@ -294,7 +295,7 @@ class Caller:
 
         The returned status is 0 if the node was not reached, and 504 if the response was lost.
         """
-        sent, call.sent = call.sent, None
+        sent, call.sent = call.sent, None  # It stands for the first attempt only.
         if read_only.checks and sent is None:
             read_only.check_call(call.name, call.body)
         connections = self._connections
@@ -310,7 +311,7 @@ class Caller:
                     connection = routed = await self._route.begin(home, call.name, call.body)
             call.url = connection.url
             seconds, extras = self._limits(call, connection)
-            before = connection.transfers.seconds
+            transfer_seconds = connection.transfers.seconds
             reply = await connection.call(
                 call.name,
                 call.body,
@@ -339,7 +340,7 @@ class Caller:
         self._leave_address(routed or home, call.lane, reply)
         self._last_refusal = reply
         if reply.status != UNREACHED:  # Extend the deadline by the time spent on large transfers.
-            call.until += connection.transfers.seconds - before
+            call.until += connection.transfers.seconds - transfer_seconds
         return reply
 
     def _leave_address(self, connection: Connection | None, lane: int, reply: Reply) -> None:
@@ -363,7 +364,11 @@ class Caller:
         return min(seconds, left + LATE_SECONDS), preferring_wait(call.extras, left)
 
     async def _prepare_retry(self, url: str, call: _Call, reply: Reply) -> None:
-        """Pause if needed before a retry on the next node. Raise if no retry is allowed."""
+        """Record the failure in *call*, turn to the next node, and pause if needed.
+
+        If the node has refused only hints that it does not know, remove them from *call* instead.
+        Raises the call's error if no retry is allowed.
+        """
         status, value = reply.status, reply.value
         if not _is_retried(reply):
             body = _without_unknown_hints(call, value)
@@ -374,8 +379,8 @@ class Caller:
         call.failures += 1
         call.may_be_executed |= status == LOST and call.name not in READS
         self._nodes.avoid(url)
-        is_over = call.may_be_executed and not is_repeatable(call.name, call.body)
-        if is_over or not await self._pause(call.failures, call.until):
+        is_unsafe = call.may_be_executed and not is_repeatable(call.name, call.body)
+        if is_unsafe or not await self._pause(call.failures, call.until):
             message = self._failure(url, value.get("detail", f"it answered with HTTP {status}"))
             if call.may_be_executed:
                 raise OutcomeUnknown(message)

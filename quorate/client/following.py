@@ -72,7 +72,7 @@ async def output_pages(poll: Poll, task_id: str, *, rewinds: bool) -> AsyncGener
         try:
             page = await poll("task_output", {"cursor": cursor, "replace": replace}, WAIT_SECONDS)
         except OutputGone as error:
-            gone = error
+            gone = error  # Treat the gap as an empty page that leads to the oldest kept value.
             page = {"items": [], "next": error.oldest, "restarted": error.is_restarted}
             page["rewound"] = error.rewound
         except RequestRefused as error:
@@ -81,6 +81,7 @@ async def output_pages(poll: Poll, task_id: str, *, rewinds: bool) -> AsyncGener
             detail = "the node cannot store the output of tasks: upgrade the cluster"
             raise RequestRefused(409, {"code": "upgrade_pending", "detail": detail}) from error
         cursor, values = page["next"], [item["value"] for item in page["items"]]
+        # A restart discards all earlier values, and a step that runs again only the newest.
         replaced = received.rewind(received.end if page["restarted"] else page["rewound"])
         restarted = _restarted(task_id) if page["restarted"] and replaced else None
         received.advance(len(values), missed=gone.missed if gone else 0)
@@ -138,7 +139,9 @@ async def changes(poll: Poll) -> AsyncGenerator[types.Task, None]:
 
 async def _next_state(poll: Poll, cursor: object) -> tuple[types.Task, object]:
     """Wait for a change or a timeout. Return the task, and a cursor that changes with the task."""
-    if not isinstance(cursor, tuple):  # A tuple stands in for the cursor that old nodes lack.
+    # Old nodes lack `watch_task`. For them, the task's status and progress serve as the cursor.
+    # From then on the cursor is a tuple, and `watch_task` is not tried again.
+    if not isinstance(cursor, tuple):
         try:
             reply = await poll("watch_task", {"cursor": cursor}, WAIT_SECONDS)
         except RequestRefused as error:

@@ -91,7 +91,8 @@ class Handle(Generic[R]):
     ) -> None:
         self.id = task_id
         self.is_duplicate = is_duplicate
-        self._known_index = known_index  # A log index at which the task exists, if known.
+        # A log index at which the task exists. It allows one stale read, which resets it to None.
+        self._known_index = known_index
         self._client = client
         self._returns = returns
         self._reports = reports
@@ -141,6 +142,7 @@ class Handle(Generic[R]):
     async def _result_of(self, task: types.Task) -> R:
         if error := NO_RESULTS.get(task["status"]):
             raise error(task)
+        # The task comes without a result that is large or hidden, which takes another request.
         is_left_out = "result_bytes" in task or "content_hidden" in task
         result = await self._client.result(self.id) if is_left_out else task["result"]
         return cast("R", self._typed(result))
@@ -241,7 +243,10 @@ class Handle(Generic[R]):
         return self._pin_id(task)
 
     def _pin_id(self, task: types.Task) -> types.Task:
-        """Adopt a debounced task's id. An alias from an outbox would move on to the next task."""
+        """Set `id` to that of *task* if it is debounced, and return *task*.
+
+        An id from an outbox may be an alias, which would later refer to the next debounced task.
+        """
         if task.get("debounce"):
             self.id = task["id"]
         return task
@@ -370,7 +375,7 @@ class Handle(Generic[R]):
             keep_keys: go forward from that step with the old keys, if nothing was undone.
             signals: "keep" reuses the signals that arrived after that step.
         """
-        self._known_index = None
+        self._known_index = None  # A stale read could miss this change.
         return await self._client.resume(
             self.id, from_step=from_step, keep_keys=keep_keys, signals=signals
         )
@@ -410,7 +415,7 @@ class Handle(Generic[R]):
             keep_keys: whether the local steps that have failed keep their `step_key`.
             alone: run a child even if its parent cannot wait for it again, and never learns of it.
         """
-        self._known_index = None
+        self._known_index = None  # A stale read could miss this change.
         return await self._client.retry(
             self.id,
             from_step=from_step,

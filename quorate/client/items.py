@@ -46,7 +46,7 @@ class Items:
                 )
         if shared := getattr(task, "options", {}).keys() & {"id", "idempotency_key"}:
             raise TypeError(f"{self.name}: many tasks cannot share the option {min(shared)}")
-        if check := getattr(task, "_check_iterables", None):
+        if check := getattr(task, "_check_iterables", None):  # A type's name has no such check.
             check(len(iterables))
         self._task, self._iterables = task, iterables
         self._zipped: Any = None  # The zipped iterables, from the first `take` on.
@@ -102,10 +102,12 @@ class Items:
             self._error = error
 
     def _begin(self, count: int) -> None:
+        """Set the limits of the next batch."""
         self._count_max, self._bytes = min(count, BATCH_TASKS_MAX), 0
         self._until = monotonic_seconds() + BATCH_SECONDS
 
     def _hand_over(self) -> list[Submission[Any]]:
+        """End the batch that is being filled, count its items as taken, and return it."""
         self._batch, self._next = self._next, []
         self.taken += len(self._batch)
         self._count_max = 0  # An item that comes after a pause is a batch of its own.
@@ -121,7 +123,7 @@ class Items:
         with suppress(*UNSENDABLE):  # Sending it gives the better message.
             packed = msgpack.packb(submission.data, default=simplified)
             self._bytes += len(packed)
-            # A generator may change one object, and yield it again.
+            # Keep a copy, because a generator may change one object and yield it again.
             submission.data = msgpack.unpackb(packed, strict_map_key=False)
         self._next.append(submission)
         is_full = len(self._next) >= self._count_max or self._bytes >= BATCH_BYTES
@@ -151,6 +153,7 @@ class AsyncItems(Items):
         if not any(isinstance(iterable, AsyncIterable) for iterable in self._iterables):
             return self.take(count)
         self._reader = self._reader or asyncio.create_task(self._read())
+        # After a pause, the reader is still filling the previous batch, or has an item ready.
         if not (self._next or self.pause or self._reader.done()):
             self._begin(count)
             self._filled = asyncio.get_running_loop().create_future()

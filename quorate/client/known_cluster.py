@@ -30,9 +30,8 @@ class KnownCluster:
         # cluster, because the old cluster may still be running.
         self.leave_listeners: dict[Callable[[], None], None] = {}
         self._member_urls: set[str] = set()  # The addresses that have sent `id`.
-        self._left = (
-            set() if left is None else left
-        )  # Replaced clusters, by `random_part` of the id.
+        # The clusters that were replaced, by `random_part` of the id.
+        self._left = set() if left is None else left
 
     def meet(self, url: str, cluster_id: str) -> None:
         """Check the id that the node at *url* has sent. Old nodes and new clusters send none.

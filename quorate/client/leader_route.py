@@ -49,6 +49,7 @@ class LeaderRoute:
             self._held.append(turn := self._loop.create_future())
             await turn
         self._in_flight += 1
+        # A write with an id is always safe to repeat, which saves the slower check.
         if self._leader is None or not (body.get("id") or is_repeatable(name, body)):
             return home
         return self._leader
@@ -102,6 +103,7 @@ class LeaderRoute:
             await asyncio.wait((self._searching,))
 
     async def _find(self, home: Connection) -> None:
+        """Connect to the leader, or to a witness if *home* leads, and follow their reports."""
         found = None if home.leadership is None else await self._search.run(home)
         if found is None:
             return
@@ -111,12 +113,13 @@ class LeaderRoute:
         else:
             self._witnesses[home] = found
             found.on_change = home.on_change = partial(self._check_home, home)
-        home.on_change()
+        home.on_change()  # The leader may have changed since the search chose this connection.
 
     def _search_ended(self, _searching: asyncio.Task[None]) -> None:
         self._searching = None
 
     def _check_leader(self, leader: Connection, home: Connection) -> None:
+        """Return to *home* if *leader* no longer leads."""
         if leads(leader, home):
             return
         self.avoid(leader)
@@ -124,11 +127,13 @@ class LeaderRoute:
             self._loop.call_later(REPLACED_SECONDS, self._close_if_unaware, leader)
 
     def _close_if_unaware(self, former: Connection) -> None:
+        """Close a former leader's connection if it knows no successor, so its calls fail over."""
         report = former.leadership
         if report is not None and report.leader in (None, report.node_id):
             self._pool.close_soon(former)
 
     def _check_home(self, home: Connection) -> None:
+        """Drop a witness that is of no more use, or prepare to leave a *home* that was replaced."""
         if (witness := self._witnesses.get(home)) is None:
             return
         if not watches(witness, home):
@@ -148,6 +153,7 @@ class LeaderRoute:
             self._timer = self._loop.call_later(ORDER_SECONDS, self._release)
 
     def _release(self) -> None:
+        """Let the held writes go on, in the order of their arrival."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

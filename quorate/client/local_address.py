@@ -41,8 +41,8 @@ def local_url() -> str:
 def offered(url: str) -> Iterator[bool]:
     """Offer *url* in place of port 5000. Yields whether clients without an address will use it."""
     with contextlib.ExitStack() as stack:
-        is_found = url == DEFAULT_URL
-        if not is_found and _offered_url() is None and _is_port_foreign():
+        will_be_used = url == DEFAULT_URL
+        if not will_be_used and _offered_url() is None and _is_port_foreign():
             # Another `quorate up` may hold the lock, or the user may have no home.
             with contextlib.suppress(OSError, RuntimeError):
                 path = _file()
@@ -52,8 +52,8 @@ def offered(url: str) -> Iterator[bool]:
                 file.truncate(0)
                 file.write(url.encode())
                 _holder_file(path).write_text(_identity(os.getpid()))
-                is_found = True
-        yield is_found
+                will_be_used = True
+        yield will_be_used
 
 
 def _offered_url() -> str | None:
@@ -66,6 +66,7 @@ def _offered_url() -> str | None:
 
 
 def _read_if_locked(path: Path) -> str | None:
+    """The file's text if its writer still holds the lock, so that our attempt to lock it fails."""
     with contextlib.suppress(OSError), path.open(encoding="utf-8") as file:
         try:
             files.lock(file.fileno(), is_shared=True)
@@ -83,6 +84,7 @@ def _is_held_here(path: Path) -> bool:
 
 
 def _identity(pid: int) -> str:
+    """A process's id and start time, because ids are reused. Empty if there is no such process."""
     from quorate.cluster.system import process_status  # noqa: PLC0415 - Few programs need it.
 
     status = process_status.status_of(pid)
@@ -108,6 +110,7 @@ def _is_port_foreign() -> bool:
                 status, kind = response.status, response.getheader("Content-Type", "")
     except (OSError, HTTPException):
         return False
+    # A node answers with JSON, and its refusals have the type `application/problem+json`.
     if status == HTTPStatus.OK:
         return "json" not in kind
     return status in {HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND} and "problem" not in kind

@@ -80,7 +80,7 @@ class Window:
 
     @property
     def capacity(self) -> int:
-        """How many tasks to submit now. A few free places are not worth a request."""
+        """How many tasks to submit now. Less than an eighth of the window is worth no request."""
         free = self._size - len(self.open)
         return 0 if self._has_failed or free < self._size // 8 else min(free, BATCH_MAX)
 
@@ -130,11 +130,12 @@ class Window:
 
     @asynccontextmanager
     async def _time_limit(self) -> AsyncIterator[None]:
+        """Apply the map's deadline to a block. The first use starts the clock."""
         now = asyncio.get_running_loop().time()
         if self._seconds is not None and self._until is None:
             self._until = now + self._seconds
         if self._until is None or now < self._until:
-            with suppress(TimeoutError):
+            with suppress(TimeoutError):  # The last line raises one with a message instead.
                 async with asyncio.timeout_at(self._until):
                     yield
                 return
@@ -147,6 +148,7 @@ class Window:
 
     async def _send(self, outgoing: Outgoing) -> None:
         handles = await self.client._send_many(outgoing)
+        # At first the handles share one follower. It starts one for each that is not done soon.
         self.open |= dict.fromkeys(handles, asyncio.create_task(self._follow_batch(handles)))
 
     async def _follow_batch(self, handles: list[Handle[Any]]) -> None:
@@ -192,6 +194,7 @@ async def _cancel_if_waiting(handle: Handle[Any]) -> None:
         return
     try:
         task = await handle.task()
+        # A workflow with steps has begun, even if it is not running at the moment.
         if task["status"] not in {*FINAL, "processing"} and not task.get("step_counts"):
             await handle.cancel()
     except RequestRefused as error:

@@ -1,4 +1,7 @@
-"""The iterators that `map` returns. They feed a `Window` from `Items` as the caller iterates."""
+"""The iterators that `map` returns. They feed a `Window` from `Items` as the caller iterates.
+
+`counting` is for `submit_each`, which takes its batches from `Items` too.
+"""
 
 from __future__ import annotations
 
@@ -51,6 +54,7 @@ class _Map:
             raise
 
     def note_stop(self, error: BaseException) -> None:
+        """Record that *error* has ended the map. `GeneratorExit` only means that it was closed."""
         if not (self.is_over or isinstance(error, GeneratorExit)):
             self.is_over, self._stopped_by = True, type(error).__name__
 
@@ -73,7 +77,7 @@ class _Map:
         items = self.items
         # In a `zip`, the map may yield all its results without being asked for its end.
         is_whole = self.yielded == (items.taken if items.has_ended else items.total())
-        is_silent = self.is_over or is_whole
+        is_silent = self.is_over or is_whole  # Before `close`, which may set `is_over`.
         close()
         if not is_silent:
             halfway = f"after result {self.yielded:,}, which cancels its waiting tasks"
@@ -95,7 +99,7 @@ class _Sized:
         return total
 
     def __bool__(self) -> bool:
-        return True
+        return True  # Otherwise Python would call `__len__`, which may raise.
 
     def __repr__(self) -> str:
         return f"<map of {self._map.items.name}, which runs only as you iterate, as with list(…)>"
@@ -130,6 +134,9 @@ class Results(_Sized, Generic[R_co]):
 class AsyncResults(_Sized, Generic[R_co]):
     """The results of `Handler.amap`, for `async for`."""
 
+    # `__anext__` sets `_reader` (the asyncio task that iterates) and `_loop` before it lets
+    # `notebooks.py` call `_stop`. `_closing` only keeps the closing task alive.
+
     def __init__(self, items: AsyncItems, window: Window) -> None:
         self._map = _Map(items, window)
         # If it is dropped, the event loop closes it.
@@ -148,8 +155,8 @@ class AsyncResults(_Sized, Generic[R_co]):
 
     def _stop(self, error: BaseException) -> None:
         reader = self._reader()
-        is_read_on = reader is not None and not reader.done()  # By a task in the background.
-        if not (is_read_on or self._map.is_over):
+        is_still_read = reader is not None and not reader.done()  # By a task in the background.
+        if not (is_still_read or self._map.is_over):
             self._map.note_stop(error)
             self._closing = self._loop.create_task(self.aclose())
 

@@ -48,6 +48,6 @@ def entered(middleware: Iterable[Middleware[T]], subject: T) -> AbstractContextM
                 stack = stack or _Entered()
                 stack.enter_context(scope)
     except BaseException:
-        with stack or _NOTHING:
+        with stack or _NOTHING:  # Exit those that were entered, so that they see the exception.
             raise
     return stack or _NOTHING

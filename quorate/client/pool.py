@@ -28,6 +28,7 @@ class Connections:
         self.cluster = known_cluster(nodes)
         # Opens a connection that is not part of the pool.
         self.connect = partial(Connection.open, credentials=credentials, cluster=self.cluster)
+        # The latest attempt to open each connection. It may be in progress, or have failed.
         self._opened: dict[_Key, asyncio.Task[Connection]] = {}
         # The established connections: the results of the asyncio tasks in `_opened`.
         self._ready: dict[_Key, Connection] = {}
@@ -96,6 +97,7 @@ class Connections:
         return connection
 
     async def _find_other_address(self, connection: Connection) -> str | None:
+        """Mark the connection's address as failed, and probe all URLs, including its own."""
         connection.avoid_address()
         return await silence.first_reachable(self._nodes, self.connect)
 
@@ -150,7 +152,7 @@ class Connections:
         self._nodes.avoid(connection.url)
         self.close_soon(connection)
         for (url, lane), other in self._ready.items():
-            if lane and url == connection.url:
+            if lane > 0 and url == connection.url:  # *connection* is the one of lane 0.
                 self.close_soon(other)
 
     def close_soon(self, connection: Connection) -> None:
@@ -161,6 +163,7 @@ class Connections:
 
 
 def _has_ended(opening: asyncio.Task[Connection]) -> bool:
+    """Whether the attempt has failed, or its connection has closed since."""
     if not opening.done():
         return False
     return opening.cancelled() or bool(opening.exception()) or opening.result().closed.is_set()

@@ -37,7 +37,7 @@ class Portal:
         # thread.
         self._lock = threading.RLock()
         self._loop: asyncio.AbstractEventLoop | None = None
-        self._join: Callable[[], None] | None = None
+        self._join: Callable[[], None] | None = None  # Waits for the thread. None: there is none.
 
     def loop_elsewhere(self) -> asyncio.AbstractEventLoop | None:
         """The loop, if it runs on its own thread, and the calling thread runs none."""
@@ -125,7 +125,7 @@ class Portal:
             self._is_closed = True
             begin_on(self._loop, _shut_down(self._loop, cleanup))
         if not self._is_on_loop():
-            join = self.start()
+            join = self.start()  # If callers have run the loop so far, the shutdown needs a thread.
             join()
 
     def _why_unusable(self) -> str | None:

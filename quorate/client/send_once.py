@@ -31,7 +31,7 @@ class AnswerNotReceived(aiohttp.ClientConnectionError):
 
 
 class SentOnce(aiohttp.ClientResponse):
-    """The `response_class` of every `ClientSession` in Quorate. Middleware needs aiohttp 3.12.
+    """The `response_class` of every `ClientSession`. A middleware would need aiohttp 3.12.
 
     After `aiohttp.ClientConnectorError` or `aiohttp.ConnectionTimeoutError`, the request of such a
     session was not sent.

@@ -25,10 +25,10 @@ async def until_frozen(connection: Connection, find_other: FindOther) -> str:
     now, transfers = asyncio.get_running_loop().time, connection.transfers
     while True:
         quiet_since = transfers.heard_at
-        if connection.is_idle:
+        if connection.is_idle:  # Silence counts only while a call waits for its response.
             await connection.next_call()
             quiet_since = now()
-        heard_at = transfers.heard_at
+        heard_at = transfers.heard_at  # If this changes, the node has sent something.
         await asyncio.sleep(quiet_since + QUIET_SECONDS - now())
         if transfers.heard_at != heard_at:
             continue
@@ -38,6 +38,7 @@ async def until_frozen(connection: Connection, find_other: FindOther) -> str:
         await asyncio.sleep(QUIET_SECONDS)
         while transfers.heard_at == heard_at:
             other = await find_other() if now() > arrives_at else None
+            # Check again, because the node may have answered during the search.
             if other is not None and transfers.heard_at == heard_at:
                 return other
             await asyncio.sleep(QUIET_SECONDS)
@@ -50,7 +51,7 @@ async def unless_frozen(find_other: FindOther) -> AsyncIterator[None]:
     async def watch() -> None:
         await asyncio.sleep(2 * QUIET_SECONDS)
         if await find_other():
-            limit.reschedule(0)
+            limit.reschedule(0)  # A deadline in the past ends the block at once.
 
     async with asyncio.timeout(None) as limit:
         watching = asyncio.create_task(watch())

@@ -2,6 +2,9 @@
 
 It locks no row. Several couriers may submit the same row, because a repetition is a duplicate. So a
 courier that hangs or dies holds up nobody. `relays.py` decides when a courier works.
+
+A *delay* is a temporary error, after which the row waits for another attempt. A row is *early* if
+the cluster may not know its dependencies yet. Row ids sort by age.
 """
 
 from __future__ import annotations
@@ -32,7 +35,7 @@ _DELAYS_MAX = 100_000  # For how many rows a courier remembers the kind of their
 # process's token, which may be in the middle of a rotation, or lack a role that others have.
 _FINAL_STATUSES = frozenset({400, 409, 413, 422})
 _UPGRADE_PENDING = "upgrade_pending"  # This 409 is temporary.
-# These refusals apply to all tasks of one type and queue, and the next ones to all tasks.
+# Refusals that apply to all tasks of one type and queue, and refusals that apply to all tasks.
 _QUEUE_WIDE = frozenset({"queue_full", "forbidden", "type_refused"})
 _CLUSTER_WIDE = frozenset({"unauthorized", "cluster_full", "idempotency_full"})
 
@@ -75,7 +78,7 @@ class Courier:
     def deliver_with_dependencies(self, row_id: str) -> RequestRefused | None:
         """Like `deliver`, for one row and the rows that it needs."""
         delay = self.deliver([row_id])
-        if _is_early(delay):
+        if _is_early(delay):  # Try again with the rows that it names as dependencies.
             delay = self._deliver_graph(self._graph_of(row_id))
         if _is_early(delay):  # A task with an id of the application's choice may be in any row.
             oldest = self._store.waiting(after="", limit=OLDER_ROWS_MAX)
@@ -97,12 +100,13 @@ class Courier:
         while (delay := self.deliver(ids)) is not None:
             unsent = [id_ for id_ in ids if id_ not in self._delivered]
             left = sorted(row.id for batch in batches(unsent) for row in self._store.read(batch))
-            if len(left) == len(ids):
+            if len(left) == len(ids):  # This round has delivered nothing.
                 break
             ids = left
         return delay
 
     def _send(self, rows: Sequence[Row]) -> _Sending:
+        """Submit the rows once, and record the outcomes. The caller must handle the early ones."""
         sending = _Sending(self._client)
         portal.run(sending.send(rows))
         self._delivered.update(sending.delivered)
@@ -226,12 +230,14 @@ class _Sending:
             self._record_refusal(tasks[0], error)
 
     def _without_delayed(self, tasks: list[_Task]) -> list[_Task]:
+        """Record a delay for each task whose queue or cluster takes none now. Return the rest."""
         for task in tasks:
             if (error := self._closed_queues.get(task.queue, self.failure)) is not None:
                 self.delays[task.row.id] = error
         return [task for task in tasks if task.row.id not in self.delays]
 
     async def _refusal_of(self, tasks: list[_Task], headers: dict[str, str]) -> Exception | None:
+        """Submit the tasks in one request. Returns the error, or None if they are stored."""
         try:
             # The client's middleware has run already, when the rows were made.
             await self._client._caller.call(
@@ -285,7 +291,7 @@ def _dependencies_of(row: Row) -> list[str]:
 
 
 def _reason(error: QuorateError) -> str:
-    return str(error).replace("tasks[0].", "")
+    return str(error).replace("tasks[0].", "")  # The position in a batch means nothing in a row.
 
 
 def _is_cluster_wide(error: QuorateError) -> bool:

@@ -53,7 +53,7 @@ class Relay:
         self._sweeps = _Sweeps(store, self._courier, self._stopped)
         # For each row that this process has added: whether its transaction is still open.
         self._expected: dict[str, Callable[[], bool]] = {}
-        self._rounds_begun = self._rounds_ended = 0
+        self._rounds_begun = self._rounds_ended = 0  # Counters, for `flush`.
         self._workers = 0  # How many workers want sweeps.
         self._has_leftovers = False  # Whether a sweep of all rows, even the newest, is due.
         self._problem: str | None = None  # The last kind of failure, until a sweep succeeds.
@@ -92,7 +92,7 @@ class Relay:
         Returns whether all are submitted or refused. It does not wait for their deletion, which an
         open transaction of the caller might block.
         """
-        if self.store.is_private or not forks.allows_threads():
+        if self.store.is_private or not forks.allows_threads():  # Do the threads' work here.
             if self._has_leftovers:
                 self._sweep_once()
             self._round()
@@ -104,7 +104,8 @@ class Relay:
             return was_tried and not (with_retries and self._problem)
 
         with self._changed:
-            last_round = self._rounds_begun + bool(self._expected)
+            # A round in progress may have missed the rows that are still expected.
+            last_round = self._rounds_begun + (1 if self._expected else 0)
             return self._changed.wait_for(is_over, timeout) and self._problem is None
 
     @contextlib.contextmanager
@@ -136,6 +137,7 @@ class Relay:
                 thread.join(STOP_SECONDS)
 
     def _start(self, work: Callable[[], None]) -> threading.Thread | None:
+        """Run *work* on a new thread. Returns None if no thread may or can be started."""
         if self.store.is_private or self._stopped.is_set() or not forks.allows_threads():
             return None
 
@@ -157,6 +159,7 @@ class Relay:
     # The rows of this process.
 
     def _follow(self) -> None:
+        """Make rounds while rows come. Delete the delivered ones periodically, and in a lull."""
         while self._wait_for_rows(IDLE_SECONDS, or_end=True):
             paused = 0.0
             while paused < DELETION_SECONDS:
@@ -168,6 +171,11 @@ class Relay:
             self._attempt(self._courier.delete_delivered)
 
     def _wait_for_rows(self, seconds: float, *, or_end: bool = False) -> bool:
+        """Wait up to *seconds* for an expected row, and return whether there is one.
+
+        If not, *or_end* also clears `_follower`, and the calling thread must end. That happens
+        under the same lock, so that `expect` never leaves a row to a thread that is ending.
+        """
         with self._changed:
             self._changed.wait_for(lambda: self._expected or self._stopped.is_set(), seconds)
             has_rows = bool(self._expected) and not self._stopped.is_set()
@@ -193,6 +201,7 @@ class Relay:
     # The rows of all processes.
 
     def _start_sweeps(self) -> None:
+        """Ask for a sweep of all rows. The caller must hold `_changed`."""
         self._has_leftovers = True
         self._sweeper = self._sweeper or self._start(self._sweep)
 
@@ -210,7 +219,7 @@ class Relay:
             takes_all, self._has_leftovers = self._has_leftovers, False
         self._attempt(lambda: self._sweeps.run(takes_all=takes_all))
         self._attempt(self._courier.store_delays)
-        with self._changed:
+        with self._changed:  # A failed attempt above has set `_has_leftovers` again.
             if self._problem is not None and not self._has_leftovers and not self._stopped.is_set():
                 self._problem = None
                 self._changed.notify_all()

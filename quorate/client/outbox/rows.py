@@ -121,7 +121,8 @@ def _check(body: dict[str, Any], *, characters: int) -> None:
         errors = SUBMISSION.read(plain(body)).errors
         if errors:
             raise ValueError(f"{body['type']}: {', '.join(' '.join(error) for error in errors)}")
-    # A float may take 4 characters here and 9 bytes in the cluster.
+    # Pack the data only if it could be too large. That takes less than 3 bytes for each character
+    # of the text: at worst, a float has 4 characters here and 9 bytes in the cluster.
     if characters * 3 > PAYLOAD_BYTES_MAX:
         size = len(pack(plain(body["data"])))
         if size > PAYLOAD_BYTES_MAX:
