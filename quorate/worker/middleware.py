@@ -125,7 +125,7 @@ def middleware(function: Callable[[Context], Iterator[None]], /) -> RunMiddlewar
     return RunMiddleware(function)
 
 
-def checked(items: Iterable[RunMiddleware]) -> tuple[RunMiddleware, ...]:
+def in_running_order(items: Iterable[RunMiddleware]) -> tuple[RunMiddleware, ...]:
     """Return *items* without repetitions. Raises `TypeError` if one is not middleware."""
     candidates = tuple(items)
     for item in candidates:

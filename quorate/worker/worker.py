@@ -37,7 +37,7 @@ from quorate.worker.loading import flask_context
 from quorate.worker.loading.declared import limits_in
 from quorate.worker.loading.handlers import by_type, on_thread
 from quorate.worker.loading.missing_limits import create_missing
-from quorate.worker.middleware import RunMiddleware, checked
+from quorate.worker.middleware import RunMiddleware, in_running_order
 from quorate.worker.outcomes import STOP_SIGNAL_SECONDS, Completed, Failed, Outcome
 from quorate.worker.processes.process_exit import note_abandoned_run
 from quorate.worker.processes.process_pool import Processes, ProcessSetup
@@ -235,7 +235,7 @@ class _Runner(SessionDriver):
         )
         super().__init__(_describe(self._handlers, settings), urls, credentials)
         self._resources = WorkerResources(resources, on_failure=self.stop_by_itself)
-        self._user_middleware = checked(middleware)
+        self._user_middleware = in_running_order(middleware)
         self._processes = Processes(
             settings.name,
             runs_max=settings.process_runs_max,
