@@ -53,7 +53,8 @@ def node_lane(node: str, evidence: Evidence, writes: Sequence[Row], scale: Scale
     if any(_overlap(led, fault) for _, _, led in leading for _, _, fault in faults):
         # The node still claimed to lead during the fault, so draw the two in separate rows.
         lines = [[*leading, *absences], faults]
-    lines += filter(None, (outages, list(_cluster_bars(evidence.observations, node))))
+    clusters = list(_cluster_bars(evidence.observations, node))
+    lines += [bars for bars in (outages, clusters) if bars]
     parts = [_draw_bars(line, scale, at * _BAR) for at, line in enumerate(lines)]
     y = len(lines) * _BAR
     gap = longest_outage(writes)
@@ -104,6 +105,7 @@ def _draw_bars(states: Iterable[_Bar], scale: Scale, y: float) -> Html:
             parts.append(tag("text", text, x=round(x + 4, 1), y=y + 10, class_="on"))
             continue
         right_of, left_of = x + width + 3, x - 3
+        # For each side of the bar: the label's left edge, its SVG anchor, and its CSS classes.
         sides = ((right_of, right_of, "beside"), (left_of - text_width, left_of, "beside end"))
         for left, anchor, style in sides:
             if _is_free(left, left + text_width, taken, scale):
@@ -128,11 +130,13 @@ def _fault_bars(name: str, faults: Sequence[Fault]) -> list[_Bar]:
 
 
 def _overlap(leading: Span, fault: Span) -> bool:
+    """Whether the node led for the whole fault, or for longer than a late report explains."""
     shared = min(leading.end, fault.end) - max(leading.begin, fault.begin)
     return shared >= min(OVERLAP_SECONDS, fault.end - fault.begin)
 
 
 def _by_label(writes: Sequence[Row]) -> dict[str, list[Row]]:
+    """Group the writes by operation, submissions first, and sort each group by time."""
     groups: dict[str, list[Row]] = {}
     for row in sorted(writes, key=lambda row: (marks.kind(row) != marks.SUBMIT, row.invoked)):
         groups.setdefault(f"{marks.kind(row)}s", []).append(row)

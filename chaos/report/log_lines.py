@@ -63,6 +63,7 @@ def _parse(line: str) -> tuple[float, str, str] | None:
 
 
 def _candidates(line: str) -> Iterator[tuple[str, str, str]]:
+    """Yield the time stamp, level and message once, if *line* is in the text or the JSON format."""
     if match := _STAMPED.fullmatch(line):
         stamp, level, _process, message = match.groups()
         yield stamp, level, message

@@ -85,6 +85,7 @@ def marks(points: Iterable[Point], *, line_min: float) -> Html:
     shapes: dict[tuple[Outcome, str], set[tuple[float, float]]] = {}
     lines: dict[Outcome, set[tuple[float, float, float]]] = {}
     for x, y, end, row in points:
+        # Snap to a grid of 2 by 0.5 units, so that the sets drop marks that cover each other.
         place = (round(x / 2) * 2.0, round(y * 2) / 2)
         shapes.setdefault((outcome(row), kind(row)), set()).add(place)
         if end - x >= line_min:

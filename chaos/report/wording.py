@@ -28,7 +28,7 @@ def format_witness(witness: Any) -> str:
         case Event():
             fields = {name: getattr(witness, name) for name in _EVENT_FIELDS}
             if witness.kind == "step":
-                fields["name"] = fields.pop("error")
+                fields["name"] = fields.pop("error")  # A `step` event has the step's name there.
             details = ", ".join(f"{name} {value}" for name, value in fields.items() if value)
             return f"entry {witness.index}, term {witness.term}: {witness.kind}, {details}"
         case Observation():

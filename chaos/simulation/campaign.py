@@ -22,6 +22,7 @@ from quorate.chaos.simulation.plan import Plan, draw
 from quorate.chaos.simulation.runner import Report, Verdict, simulate
 
 AFTER_SECONDS = 0.5  # How long a shortened plan runs after its last fault.
+GAP_SECONDS_MAX = 2.0  # The longest period without a fault in a shortened plan.
 
 
 def shrink(plan: Plan, fails: Callable[[Plan], bool], *, tries: int = 200) -> Plan:
@@ -33,6 +34,7 @@ def shrink(plan: Plan, fails: Callable[[Plan], bool], *, tries: int = 200) -> Pl
         tries_left -= 1
         return fails(candidate)
 
+    # Split the faults into `parts` and try to drop each. If none can go, try smaller parts.
     parts = 2
     while plan.faults and tries_left > 0 and parts <= 2 * len(plan.faults):
         for candidate in _without_a_part(plan, parts):
@@ -65,7 +67,7 @@ def _close_gaps(plan: Plan) -> Plan:
     faults: list[Fault] = []
     saved = last = 0.0
     for fault in plan.faults:
-        saved += max(0.0, fault.at - last - 2.0)
+        saved += max(0.0, fault.at - last - GAP_SECONDS_MAX)
         last = fault.at
         faults.append(fault._replace(at=fault.at - saved))
     return replace(plan, faults=tuple(faults), seconds=plan.seconds - saved)
@@ -176,8 +178,10 @@ def reports(
     # Spawned, not forked: a forked process would share the parent's open files.
     context = multiprocessing.get_context("spawn")
     ignore_ctrl_c = (signal.SIGINT, signal.SIG_IGN)  # This process reports it, and ends the others.
-    with context.Pool(jobs, signal.signal, ignore_ctrl_c, SEEDS_PER_PROCESS) as pool:
-        window: list[Any] = []
+    with context.Pool(
+        jobs, initializer=signal.signal, initargs=ignore_ctrl_c, maxtasksperchild=SEEDS_PER_PROCESS
+    ) as pool:
+        window: list[Any] = []  # The pending results, oldest first: enough to keep all jobs busy.
         for seed in numbers:
             if is_time_up():
                 break

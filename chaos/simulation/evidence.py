@@ -96,10 +96,18 @@ def _rows(number: int, attempt: Attempt) -> Iterator[Row]:
     is_ok = type_ is Type.OK
 
     def row(f: str, args: dict[str, Any], reply: Any) -> Row:
+        """Build a row. *reply* counts only if the request succeeded; otherwise it may be False."""
         return Row(
-            *(attempt.process, f, args, f"{attempt.process}-{number}"),
-            *(attempt.invoked, attempt.returned, type_, reply if is_ok else None),
-            *(attempt.node, attempt.index),
+            process=attempt.process,
+            f=f,
+            args=args,
+            request_id=f"{attempt.process}-{number}",
+            invoked=attempt.invoked,
+            returned=attempt.returned,
+            type=type_,
+            value=reply if is_ok else None,
+            node=attempt.node,
+            index=attempt.index,
         )
 
     if isinstance(request, Submit):
@@ -228,6 +236,7 @@ def _workflows(
     lists = [
         _step_list(read.request.task_id, read.index, read.value)
         for read in history.attempts
+        # Only a page that is both the first and the last has all steps.
         if isinstance(read.value, StepPage) and read.value.after is None and not read.value.more
     ]
     parents, notify, deliveries = {}, {}, {}

@@ -19,6 +19,7 @@ _PREFERRED = "preferred-leader"
     profile="narrow-links",
 )
 def _heartbeats_queue_up(stack: ExitStack) -> None:
+    # No peer has a protocol version this high, so nothing is paced.
     replace(stack, connection, "PACED_VERSION", lambda version: version + 100)
 
 

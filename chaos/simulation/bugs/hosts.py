@@ -148,6 +148,7 @@ def _handled_moments_missed(stack: ExitStack) -> None:
     profile=_CORRECTED,
 )
 def _past_dates_are_delays(stack: ExitStack) -> None:
+    # No cluster reaches a version this high, so the older rule stays in force.
     replace(stack, adding, "PAST_DATES_FROM", lambda version: version + 100)
 
     # In the simulation only schedules set `run_at`, and every version reports theirs as a date.

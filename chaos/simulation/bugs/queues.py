@@ -139,7 +139,7 @@ def _options_in_the_comparison(stack: ExitStack) -> None:
 )
 def _options_over_what_was_given(stack: ExitStack) -> None:
     def with_options(original: Any, spec: TaskSpec, options: Any) -> Any:
-        return original(spec._replace(left_out=-1), options)
+        return original(spec._replace(left_out=-1), options)  # All bits: every option is omitted.
 
     wrap(stack, type_options, "_with_options", with_options)
 

@@ -21,7 +21,7 @@ def _forget_votes(stack: ExitStack) -> None:
     def set_current_term(original: Any, self: Log, term: int, voted_for: str | None) -> None:
         count = len(self._records)
         original(self, term, voted_for)
-        del self._records[count:]
+        del self._records[count:]  # The vote stays in memory, but is never written.
 
     wrap(stack, Log, "setCurrentTerm", set_current_term)
 
@@ -82,7 +82,7 @@ def _commit_beyond_vouched(stack: ExitStack) -> None:
     def strip(original: Any, self: Engine, message: dict[str, Any]) -> None:
         commit = message["commit_index"]
         original(self, message)
-        message["commit_index"] = commit
+        message["commit_index"] = commit  # Undo the limit that the original has set.
 
     wrap(stack, Engine, "_strip_matching_prefix", strip)
 
@@ -125,7 +125,8 @@ def _votes_of_another_term(stack: ExitStack) -> None:
 def _vote_for_anyone(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
         def rule(self: Engine, peer: str, message: dict[str, Any]) -> bool:
-            message["last_log_term"] = self.log[-1][2] + 1
+            _command, _index, last_term = self.log[-1]
+            message["last_log_term"] = last_term + 1  # The candidate's log now looks newer.
             return bool(original(self, peer, message))
 
         return rule
@@ -144,7 +145,7 @@ def _commit_of_an_earlier_term(stack: ExitStack) -> None:
         original: Any, self: Engine, first: int, count: Any = None, size: Any = None
     ) -> Any:
         entries = original(self, first, count, size)
-        if count != 1:
+        if count != 1:  # pysyncobj reads one entry to check its term before it commits.
             return entries
         # Pretend that the entries are from the leader's own term.
         return [(command, index, self.term) for command, index, _ in entries]

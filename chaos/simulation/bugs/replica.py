@@ -134,7 +134,7 @@ def _clock_read_in_apply(stack: ExitStack) -> None:
 @planted("lease-token-reused", removes="lease tokens only increase")
 def _lease_token_reused(stack: ExitStack) -> None:
     def grant(original: Any, state: State, task: Any, worker: Any, **kwargs: bool) -> None:
-        if state.newest_token % 4 == 3:
+        if state.newest_token % 4 == 3:  # The counter sticks here, so the next token is repeated.
             state.newest_token -= 1
         original(state, task, worker, **kwargs)
 
@@ -164,7 +164,7 @@ def _submit_ids_forgotten(stack: ExitStack) -> None:
             task = state.task(new.id)
             if task is not None and task.status is TaskStatus.COMPLETED:
                 transitions._remove(state, task, None)
-                state.events.pop()
+                state.events.pop()  # Hide the `removed` event, which would excuse the new task.
         return original(state, command)
 
     wrap_command(stack, Submit, submit)

@@ -85,7 +85,7 @@ class Caller(ABC):
 
         Raises:
             NotServed: no process listened on the node.
-            Broken: the node died or closed the connection.
+            ConnectionBroken: the node died or closed the connection.
             TimeoutError: no reply came within *timeout_seconds*.
             QuorateError: the operation raised it.
         """

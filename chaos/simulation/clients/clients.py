@@ -34,7 +34,11 @@ from quorate.cluster.state_machine.new_task import (
     UniqueAmong,
 )
 from quorate.cluster.state_machine.queries import Query
-from quorate.cluster.state_machine.rule_versions import FLOW_CONTROL_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    CHOSEN_RETRIES_FROM,
+    FLOW_CONTROL_FROM,
+    OPTIONS_KEPT_FROM,
+)
 from quorate.cluster.state_machine.scheduling.commands import Register
 from quorate.cluster.state_machine.searches.queries import DeadPage, GetTask, TaskPage
 from quorate.cluster.state_machine.tasks.commands import Complete, CompleteBatch, Fail, Submit
@@ -151,6 +155,7 @@ class Client(Caller):
         async def operation(replica: Replica) -> Any:
             result = await replica.read(query, consistency=consistency, min_index=min_index)
             blocks = replica.machine.state.of(Archive).blocks
+            # Only now can the checks learn whether the node had lost a part of its archive.
             if query.skips_lost_bodies:
                 attempt.may_skip_tasks = bool(blocks and replica.reads.lost())
             return result
@@ -163,7 +168,7 @@ class Client(Caller):
         return attempt
 
     def _sending_seconds(self, attempt: Attempt) -> float:
-        """How long a command takes on a narrow link, behind this client's earlier ones."""
+        """Queue a command on the client's narrow link, and return how long it takes to leave."""
         rate, now = float(self.plan.knobs["client_bytes_per_second"]), self.world.now
         if not rate or not isinstance(attempt.request, Command):
             return 0.0
@@ -229,7 +234,7 @@ class Submitter(Client):
             await self.read(GetTask(tasks[0].id), kind=self.rng.choice(READ_KINDS))
 
     def _tagged(self, task: NewTask, tag: str) -> NewTask:
-        origin = tag if self.plan.chosen_retries and self.has_version(4) else None
+        origin = tag if self.plan.chosen_retries and self.has_version(CHOSEN_RETRIES_FROM) else None
         extras = (task.extras or NO_EXTRAS)._replace(submitted_by=tag, origin=origin)
         return task._replace(extras=extras)
 
@@ -238,6 +243,8 @@ class Submitter(Client):
         rng = self.rng
         mark = MARK.encode() if self.plan.body_bytes and self._tasks % 2 else b""
         uses_flow_control = self.plan.limiters and self.has_version(FLOW_CONTROL_FROM)
+        has_large_bodies = bool(self.plan.body_bytes)
+        left_out_masks = (0, ALL_LEFT_OUT, ALL_LEFT_OUT - 1)  # No option, all, all but the first.
         return NewTask.of(
             f"{self.name}-{self._tasks}",
             self._new_type(),
@@ -251,12 +258,10 @@ class Submitter(Client):
                 backoff=Backoff(initial_ms=200),
                 timeout_ms=rng.choice((None, 2_000)),
                 ttl_ms=rng.choice((None, None, 4_000)),
-                retention_ms=rng.choice(RETENTIONS_MS)
-                if self.plan.body_bytes
-                else RETENTIONS_MS[0],
+                retention_ms=rng.choice(RETENTIONS_MS) if has_large_bodies else RETENTIONS_MS[0],
             ),
             idempotency=self._new_key() if rng.random() < KEYED_SHARE else None,
-            left_out=rng.choice((0, ALL_LEFT_OUT, ALL_LEFT_OUT - 1)) if self.has_version(3) else 0,
+            left_out=rng.choice(left_out_masks) if self.has_version(OPTIONS_KEPT_FROM) else 0,
             **(self._flow_control() if uses_flow_control else {}),
         )
 

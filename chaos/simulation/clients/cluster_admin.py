@@ -33,7 +33,7 @@ class AdminRequest:
     """One request of the operator, and its outcome."""
 
     action: str  # "add", "remove" or "lead".
-    name: str
+    name: str  # The node. Empty if a leadership transfer names no target.
     outcome: Outcome = Outcome.OPEN
 
     def __str__(self) -> str:
@@ -111,6 +111,7 @@ class Operator(Caller):
             self._cluster.retire(node)
 
     async def _replace(self, node: SimulatedNode) -> None:
+        # The other members must be a majority without the lost host.
         if len(self._cluster.members) > 2 and node.name in self._cluster.members:
             self._cluster.retire(node)
             await self.rest(1.0)
@@ -122,7 +123,8 @@ class Operator(Caller):
 
     async def _until_known(self, action: str, name: str, operation: Operation) -> None:
         """Repeat the request until the membership is as requested."""
-        while (name in self._cluster.members) != (action == "add"):
+        must_be_member = action == "add"
+        while (name in self._cluster.members) != must_be_member:
             await self._request(action, name, operation)
             await self.rest(0.3)
 

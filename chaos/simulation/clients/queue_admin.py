@@ -12,7 +12,7 @@ from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQ
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.rule_versions import CHILD_RETRIES_FROM
+from quorate.cluster.state_machine.rule_versions import CHILD_RETRIES_FROM, DELETING_FROM
 from quorate.cluster.state_machine.scheduling.commands import Drain, PauseQueue, ResumeQueue
 from quorate.cluster.state_machine.scheduling.queries import ListWorkers
 from quorate.cluster.state_machine.searches.queries import ListDead, ListTasks
@@ -34,7 +34,7 @@ class Steward(Client):
     async def run(self) -> None:
         acts: tuple[Callable[[], Awaitable[None]], ...] = (
             *(self._pause, self._purge, self._drain, self._act_on_tasks, self._retry_checked),
-            *(self._retry_dead, self._remove_dead, self._act_on_one_task) * 2,
+            *(self._retry_dead, self._remove_dead, self._act_on_one_task) * 2,  # Twice as likely.
         )
         while True:
             await self.rest(self.plan.pause_seconds)
@@ -92,7 +92,9 @@ class Steward(Client):
     async def _act_on_one_task(self) -> None:
         page = await self._query(ListTasks(limit=10))
         if page is not None and page.tasks:
-            acts = (Cancel, Retry, DeleteTask) if self.has_version(4) else (Cancel, Retry)
+            acts = (
+                (Cancel, Retry, DeleteTask) if self.has_version(DELETING_FROM) else (Cancel, Retry)
+            )
             task_id, act = self.rng.choice(page.tasks).id, self.rng.choice(acts)
             await self.propose(act(task_id))
 

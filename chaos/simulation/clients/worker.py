@@ -21,7 +21,15 @@ from quorate.chaos.simulation.hosts.node import SimulatedNode
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.new_task import TypeOptions
-from quorate.cluster.state_machine.rule_versions import REPLAY_FROM, STEPS_FROM, THIRD_REPLAY_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    CHOSEN_RETRIES_FROM,
+    CODE_VERSIONS_FROM,
+    OPTIONS_KEPT_FROM,
+    PREFETCH_FROM,
+    REPLAY_FROM,
+    STEPS_FROM,
+    THIRD_REPLAY_FROM,
+)
 from quorate.cluster.state_machine.scheduling.commands import (
     Heartbeat,
     Leave,
@@ -66,16 +74,17 @@ class Worker(Client):
             await self._session(f"{self.name}-{self._sessions}", self.pick())
 
     async def _session(self, worker_id: str, home: SimulatedNode) -> None:
-        version = f"{self.code}{self._sessions}" if self.has_version(3) else None
+        version = f"{self.code}{self._sessions}" if self.has_version(CODE_VERSIONS_FROM) else None
+        # A separate generator, so that this choice does not shift the worker's other random draws.
         in_processes = seeded_rng(0, worker_id).random() < IN_PROCESSES
         register = Register(
             worker_id,
-            "",
-            QUEUES,
-            (),
-            (worker_id,) if self.plan.is_crowded else (),
-            self.slots,
-            home.name,
+            name="",  # `_register` puts the attempt's tag here.
+            queues=QUEUES,
+            types=(),
+            tags=(worker_id,) if self.plan.is_crowded else (),
+            slots=self.slots,
+            node=home.name,
             code_version=version,
             has_child_processes=self.has_version(4) and in_processes,
             takes_large=self.takes_large,
@@ -89,7 +98,7 @@ class Worker(Client):
             if (upgraded := self._with_abilities(register)) != register:
                 register = upgraded  # The cluster has been upgraded.
                 await self._register(register, home)
-            if self.rng.random() < DEPLOY_CHANCE and self.has_version(3):
+            if self.rng.random() < DEPLOY_CHANCE and self.has_version(OPTIONS_KEPT_FROM):
                 await self._set_options()
             epoch += 1
             offered = await self.write_until_known(partial(self._offer, worker_id, epoch))
@@ -112,6 +121,7 @@ class Worker(Client):
         """Add those of the worker's abilities to *command* that the cluster's version supports."""
         if self.has_version(STEPS_FROM):
             command = replace(command, runs_steps=self.runs_steps)
+        # The newest version of the rules that has changed replays and that the cluster has reached.
         rules = next(filter(self.has_version, (THIRD_REPLAY_FROM, REPLAY_FROM)), 1)
         return replace(command, replay=min(self.replay, newest_replay(rules)))
 
@@ -160,7 +170,7 @@ class Worker(Client):
     async def _set_options(self) -> None:
         """Set the options of the task types, as a worker does after a deployment."""
         options = tuple(TypeOptions(type_, self.rng.choice(QUEUES)) for type_ in TYPES)
-        stated = options[self.rng.choice((0, 0, 0, 1)) :]
+        stated = options[self.rng.choice((0, 0, 0, 1)) :]  # Sometimes the first type has none.
         await self.propose(SetTypeOptions(TYPES, stated))
 
     async def _heartbeat(
@@ -171,7 +181,7 @@ class Worker(Client):
         return await self.write(lambda _tag: Heartbeat(worker_id, tokens, home.name), node=home)
 
     def _offer(self, worker_id: str, epoch: int, _tag: str) -> Offer:
-        types = (*TYPES, DEADLY) if epoch % 2 and self.has_version(3) else ()
+        types = (*TYPES, DEADLY) if epoch % 2 and self.has_version(PREFETCH_FROM) else ()
         prefetch = tuple((type_, PREFETCH) for type_ in types)
         return Offer(worker_id, epoch, self.slots, is_standing=True, ahead=prefetch)
 
@@ -184,7 +194,9 @@ class Worker(Client):
         return attempt.value if attempt.outcome is Outcome.OK else ()
 
     async def _finish(self, lease: Lease) -> None:
-        for _ in range(self.rng.randrange(3) if self.plan.body_bytes else 0):
+        """Run a task, and at random complete, fail, release or abandon it."""
+        reports = self.rng.randrange(3) if self.plan.body_bytes else 0
+        for _ in range(reports):
             await self.write(lambda tag: Report(lease.task_id, lease.token, self.body(tag)))
         if ERROR_FIELD.encode() in lease.payload:
             error = json.loads(lease.payload)[ERROR_FIELD]
@@ -195,7 +207,11 @@ class Worker(Client):
         # Some runs take longer than their lease, so that their results arrive late.
         await self.rest(self.rng.choice((0.05, 0.05, 0.05, 0.05, 2.0)))
         retry_share = self.plan.chosen_retries
-        if retry_share and self.has_version(4) and self.rng.random() < retry_share:
+        if (
+            retry_share
+            and self.has_version(CHOSEN_RETRIES_FROM)
+            and self.rng.random() < retry_share
+        ):
             await self._choose_retry(lease)
             return
         chance = self.rng.random()

@@ -9,7 +9,9 @@ from quorate.chaos.simulation.hosts.clock import Rng
 
 BEHIND_MS = (-3.6e6, -172.8e6)  # An hour, or two days.
 SLEEP_MS = 120e3
-STEPS_BEGIN_BY = 10.0  # Lost time shows only if the clocks are right again before the run ends.
+# `correct_in_steps` begins by this second of a run or not at all, because lost time shows only if
+# the clocks are right again before the run ends.
+STEPS_BEGIN_BY = 10.0
 
 
 def set_back(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:

@@ -1,7 +1,8 @@
 """Fault generators: each yields one random fault, followed by the step that undoes it.
 
 A generator gets the fault's start time, the names of the nodes and a random number generator. The
-plan decides which generators a run uses, and how often.
+plan decides which generators a run uses, and how often. A fault's arguments are those of the
+function in `injector.py` that has the name of its kind.
 """
 
 from __future__ import annotations

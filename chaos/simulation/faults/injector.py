@@ -153,6 +153,7 @@ def slow_link(cluster: Cluster, name: Argument, low: Argument, high: Argument) -
 def slow_way(
     cluster: Cluster, source: Argument, target: Argument, low: Argument, high: Argument
 ) -> None:
+    """Delay the messages in one direction by *low* to *high* seconds."""
     direction = cluster.named(str(source)).name, cluster.named(str(target)).name
     cluster.network.unusual[direction] = Link((float(low), float(high)))
     cluster.judge.health.disturb_pairs([direction])

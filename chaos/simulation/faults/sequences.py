@@ -1,4 +1,9 @@
-"""Scripted fault sequences for workload profiles. Random faults rarely cause these situations."""
+"""Scripted fault sequences for workload profiles. Random faults rarely cause these situations.
+
+A fault's arguments are those of the function in `injector.py` that has the name of its kind. For
+`crash`: the node, the crash point, at which pass it dies, the seconds until its restart, and how.
+For `slow_way`: the source, the target, and the least and the greatest delay in seconds.
+"""
 
 from __future__ import annotations
 

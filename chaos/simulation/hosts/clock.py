@@ -48,6 +48,7 @@ class Event(asyncio.TimerHandle):
 
     __slots__ = ("args", "call", "context", "due_at", "is_timer", "process")
 
+    # Compare by identity: the base class compares fields that this class never sets.
     __eq__ = object.__eq__
     __hash__ = object.__hash__
 
@@ -131,13 +132,13 @@ class World:
         """Run all events that are due up to *until*."""
         heap = self._heap
         outside = asyncio._get_running_loop()
-        inside: SimulatedLoop | None = None
+        inside: SimulatedLoop | None = None  # The loop that asyncio now takes for the running one.
         asyncio._set_running_loop(None)
         try:
             while heap and heap[0][0] <= until and not self._is_halted:
                 when, _, event = heappop(heap)
                 call = event.call
-                if call is None:
+                if call is None:  # Cancelled.
                     continue
                 if when > self.now:
                     self.now = when

@@ -45,8 +45,9 @@ class Cluster:
         self._numbers = count(1)
         names = [self._next_name() for _ in range(plan.nodes)]
         self.nodes = [self._node(name, names) for name in names]
-        for node in self.nodes if plan.is_upgraded else ():
-            node.install(plan.former_version)
+        if plan.is_upgraded:
+            for node in self.nodes:
+                node.install(plan.former_version)
         for node, priority in zip(self.nodes, plan.priorities, strict=False):
             node.configure(leader_priority=priority)
             self.judge.preferred.priorities[node.name] = priority
@@ -123,7 +124,7 @@ class Cluster:
 
     @property
     def leader(self) -> SimulatedNode:
-        """The leader of the latest term. If no node leads now, the last known leader."""
+        """The leader of the latest term. If no node leads now, the one that this last returned."""
         self._leader = self._newest_leader()
         return self._leader
 
@@ -186,6 +187,7 @@ class Cluster:
         """Inject *fault* now, unless it targets a host that was removed."""
         self.world.record(str(fault).encode())
         if self.retired.isdisjoint(fault.args):
+            # Not `self.leader`, which remembers its result: a log line must not change the run.
             sentence = in_words(fault, leader=self._newest_leader().name)
             self.judge.log(f"{'repair' if fault.kind in REPAIRS else 'fault'}: {sentence}")
             injector.KINDS[fault.kind](self, *fault.args)

@@ -55,7 +55,7 @@ class Disk:
         self.originals: list[bytes] = []  # What each file contained before a fault damaged it.
         self.on_change: Callable[[], None] = lambda: None  # A file was replaced or removed.
         self._rng = rng
-        # How many more disk calls succeed before the process dies.
+        # During `interrupt`, how many more disk calls succeed before the process dies. Else None.
         self._calls_left: int | None = None
 
     def work_seconds(self) -> float:
@@ -92,7 +92,7 @@ class Disk:
         else:
             del file.content[file.durable_bytes + kept :]
 
-    # These faults are injected while no process is using the disk.
+    # Injected faults.
 
     def wipe(self) -> None:
         """Delete everything, as if the disk had been replaced by a new one."""

@@ -178,7 +178,7 @@ class SimulatedLoop:
         done = [task for task in self._tasks if task.done()]
         self._tasks = [task for task in self._tasks if not task.done()]
         for task in done:
-            if getattr(task, "_log_traceback", False):
+            if getattr(task, "_log_traceback", False):  # Set while nobody has retrieved the error.
                 error = task.exception()
                 self.call_exception_handler({"message": "a task failed", "exception": error})
 
@@ -187,12 +187,13 @@ class SimulatedLoop:
     ) -> asyncio.Future[T]:
         """Run *func* at a later virtual time; each executor runs one call at a time."""
         future: asyncio.Future[T] = self.create_future()
-        event = Event(None, self._work, (), None)
+        # The event belongs to no process, because a thread goes on while the loop is paused.
+        event = Event(process=None, call=self._work, args=(), context=None)
         event.args = (event, future, func, args)
         self.working[event] = partial(func, *args)
         done_at = max(self.world.now, self._busy_until.get(id(executor), 0.0))
         done_at += self._work_seconds()
-        if executor is not None:
+        if executor is not None:  # The default executor has many threads, so it is never busy.
             self._busy_until[id(executor)] = done_at
         self.world.push(done_at, event)
         return future

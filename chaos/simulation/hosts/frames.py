@@ -17,7 +17,10 @@ class FrameSizes:
         self._unsent = 0  # How many bytes of that frame are still to come.
 
     def of(self, write: bytes) -> int:
-        """Return the size of the frame in *write*, or of the whole frame if *write* is a part."""
+        """Return the size of the frame in *write*, or of the whole frame if *write* is a part.
+
+        Call this once for each write, in order: only the first part states the frame's size.
+        """
         if not write.startswith(_PART, _LENGTH_BYTES):
             return len(write)
         _, (part, _) = msgpack.unpackb(write[_LENGTH_BYTES:])

@@ -20,6 +20,7 @@ from quorate.chaos.simulation.hosts.streams import Closing, Connection, End, Ope
 # After a link is unblocked, TCP retransmits the delayed data within this time (RFC 6298).
 RETRANSMIT_SECONDS = 0.5
 BYTES_PER_SECOND = 125_000_000.0
+_EADDRINUSE, _ECONNRESET, _ECONNREFUSED = 98, 104, 111  # Linux's numbers, on every host.
 
 Observer = Callable[[str, str, float, bytes], None]  # Source, target, time sent, content.
 
@@ -79,7 +80,7 @@ class Network:
     def listen(self, process: SimulatedLoop, factory: Any, port: int) -> asyncio.Server:
         address = (process.host, port)
         if self.listener(*address) is not None:
-            raise OSError(98, f"port {port} of {process.host} is in use")
+            raise OSError(_EADDRINUSE, f"port {port} of {process.host} is in use")
         self._listeners[address] = ListeningPort(self, process, factory, port)
         return cast("asyncio.Server", self._listeners[address])
 
@@ -113,7 +114,7 @@ class Network:
         back = self.world.now + self.latency(*pair[::-1])
         listener = self.listener(*address)
         if listener is None or pair in self.refusals:
-            error = ConnectionRefusedError(111, f"nothing listens at {host}:{port}")
+            error = ConnectionRefusedError(_ECONNREFUSED, f"nothing listens at {host}:{port}")
             self.world.push(back, Event(process, _refuse, (connected, error), None))
             return
         args = (process, factory, listener, connected)
@@ -204,7 +205,9 @@ class Network:
             if connection.joins(host, other) and not connection.is_over:
                 for end in connection.ends:
                     end.outgoing.break_off()
-                    end.outgoing.send(Closing(ConnectionResetError(104, "connection reset")))
+                    end.outgoing.send(
+                        Closing(ConnectionResetError(_ECONNRESET, "connection reset"))
+                    )
 
     def _ends_of(self, host: str) -> list[End]:
         return [end for conn in self._connections for end in conn.ends if end.process.host == host]

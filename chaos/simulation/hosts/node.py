@@ -99,7 +99,7 @@ class WatchedHooks(Hooks):
             self.node.corruption = None
         super().apply(index, term, command)
         if self.parts.engine.is_out:
-            return
+            return  # The node is out of service, so its state does not count.
         witness = self.node.witness
         witness.applied(self.node, index, term, command, self.parts.machine.state_hash)
         if command is None:
@@ -217,6 +217,7 @@ class SimulatedNode:
         return self.replica is not None and self.process is not None and self.process.can_run
 
     def _next_settings(self) -> ReplicaSettings:
+        """The settings for this start. The disk quota rotates, from an offset set by the name."""
         quotas = self._disk_quotas or (None,)
         turn = self.starts + sum(self.name.encode())
         return replace(self._settings, disk_bytes_max=quotas[turn % len(quotas)])
@@ -295,11 +296,13 @@ class SimulatedNode:
         self.host.disk.cut_power()
 
     def _end(self, why: str) -> None:
+        """End the process. If *why* is "exit", it ended by itself, and is to be restarted."""
         process, self.process = self.process, None
         self.replica = None
         if process is None:
             return
         self.has_exited = why == "exit"
+        # Disk work in progress may partly happen, so this comes before the disk is disabled.
         for work in list(process.working.values()):
             self.host.disk.interrupt(work)
         self.host.disk.is_abandoned = True

@@ -13,7 +13,7 @@ from quorate.cluster.state_machine.snapshot import writer
 OUT_SECONDS = 5.0  # By then, a node with a wrong hash must have stopped applying entries.
 HEALED_SECONDS = 9.0  # By then, its whole state must be right.
 
-Finding = tuple[str, str]
+Finding = tuple[str, str]  # The broken rule, and what happened.
 
 
 class Corrupted:
@@ -45,6 +45,7 @@ class Corrupted:
 def compare_states(nodes: Sequence[SimulatedNode]) -> Iterator[Finding]:
     """Compare the states of nodes that have applied the same entries, section by section."""
     dumps = [(node.name, _packed_sections(node.replica.machine)) for node in nodes if node.replica]
+    # Compare each node with the first one, if there is any.
     for (first_name, first_sections), (name, sections) in product(dumps[:1], dumps[1:]):
         pairs = zip(sections, first_sections, strict=False)
         if differing := next((section[0] for section, first in pairs if section != first), None):
