@@ -63,6 +63,8 @@ class SnapshotCopy:
         remaining = (stored for stored in live.references if stored not in live.carried)
         async for part in self._with_bodies(remaining):
             yield part
+        # The snapshot does not list the bodies of archived tasks: the blocks' manifests do. They
+        # follow one range of body numbers at a time, each after a frame that announces their count.
         for number, manifests in live.archived.ranges.items():
             to_load = [manifest for manifest in manifests if manifest not in live.carried]
             loaded = live.carried | await self._load(to_load)

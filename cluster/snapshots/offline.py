@@ -126,8 +126,9 @@ def _snapshot_before(files: Files, until: Until) -> Backup:
         date_ms = machine.wall_time_ms + machine.calendar_offset_ms
         if index < until.log_index and date_ms < until.date_ms:
             return oldest
-    empty = Backup(StateMachine(bodies=DirectoryBodies(files)), SnapshotPoint(0, 0, unformed({})))
-    if oldest is not None and not _has_whole_log(files, empty.place):
+    start = SnapshotPoint(log_index=0, term=0, configuration=unformed({}))
+    empty = Backup(StateMachine(bodies=DirectoryBodies(files)), start)
+    if oldest is not None and not _has_whole_log(files, start):
         date = datetime.fromtimestamp(date_ms // 1000, UTC)
         raise StorageError(
             f"the oldest snapshot in {files.path('')} already contains entry {index} of "
@@ -159,7 +160,7 @@ def _entries_after(files: Files, place: SnapshotPoint) -> list[Entry]:
     """The log after the snapshot. Damage in segments that the snapshot covers does no harm."""
     names = segments.names(files)
     damage: StorageDamaged | None = None
-    for skipped in range(len(names)):
+    for skipped in range(len(names)):  # After damage, try again without the oldest segment.
         replayed = Replay(files)
         try:
             replayed.read(names[skipped:])
@@ -168,7 +169,7 @@ def _entries_after(files: Files, place: SnapshotPoint) -> list[Entry]:
             continue
         entries = replayed.entries
         if not entries or entries[0][1] > place.log_index + 1:
-            break
+            break  # The log does not reach back to the snapshot. (`entry[1]` is the index.)
         if any(index == place.log_index and term != place.term for _, index, term in entries):
             return []  # The snapshot came from the leader, and replaces this log.
         return [entry for entry in entries if entry[1] > place.log_index]

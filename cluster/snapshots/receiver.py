@@ -130,6 +130,7 @@ class SnapshotReceiver:
             self._stop(peer, number)
             return
         paused.connected.set()
+        # "got" acknowledges the written frames, and "have" says from which frame to repeat.
         for reply in (["got", number, paused.written], ["have", number, paused.queued]):
             self._driver.tell(peer, reply, channel=Channel.SNAPSHOT)
 
@@ -204,7 +205,7 @@ class SnapshotReceiver:
         """
         if not live.references:
             return
-        while True:
+        while True:  # Try again if the sender was silent only because the connection broke.
             await transfer.connected.wait()
             broken_at = transfer.broken_at
             shortfall = await self._bodies.receive(live, transfer.peer)
@@ -212,8 +213,8 @@ class SnapshotReceiver:
                 break
             if transfer.broken_at == broken_at:
                 raise StorageError("it does not answer requests for bodies")
-        missed, self._missed = self._missed, shortfall.bodies
-        if not shortfall.bodies <= missed:
+        missed_before, self._missed = self._missed, shortfall.bodies
+        if not shortfall.bodies <= missed_before:
             raise StorageError(f"it lacks {len(shortfall.bodies)} bodies")
 
     async def _write(self, write: Callable[[Any], None], content: bytes | str) -> None:
@@ -254,7 +255,7 @@ class _Transfer:
         self.frames: asyncio.Queue[bytes | None] = asyncio.Queue()
         self.task: asyncio.Task[None] | None = None
 
-    # These methods run on the storage thread, in order, even after the transfer was cancelled.
+    # These two methods run on the storage thread, in order, even after the transfer was cancelled.
 
     def open_draft(self, storage: Storage) -> None:
         self.draft = storage.open_draft()

@@ -60,7 +60,7 @@ class Scrubber:
         self._loop = asyncio.get_running_loop()
         self._next_at = self._loop.time() + seconds
         self._task: asyncio.Task[None] | None = None
-        self._last_pack = ""
+        self._last_pack = ""  # The name of the pack that was checked last; empty before the first.
         self.damage_found = 0  # How many damaged files were found since the node started.
 
     def poll(self) -> None:
@@ -94,7 +94,7 @@ class Scrubber:
             await self._on_thread(lambda: identity.write(storage, correct))
         if not await self._on_thread(lambda: self._has_checksum(disk_records.FILE)):
             self.found(f"{storage.path(disk_records.FILE)} is damaged")
-            memory.is_changed = True
+            memory.is_changed = True  # This makes the node write the file again.
 
     def _has_checksum(self, name: str) -> bool:
         try:
@@ -112,6 +112,7 @@ class Scrubber:
                 return
 
     async def _is_intact(self, name: str, expected: Checksum) -> bool:
+        """Compare the first `expected.size` bytes. The segment may grow while it is read."""
         actual = Checksum()
 
         def read_next() -> Checksum:
@@ -138,6 +139,7 @@ class Scrubber:
         segment = self._log.restate(index)
         self._driver.wake()
         ticked = asyncio.Event()
+        # Wait until the new segment has been written: only then does it have a checksum.
         while not any(name >= segment for name in list(self._log.checksums)):
             ticked.clear()
             self._driver.after_tick(ticked.set)
@@ -165,10 +167,10 @@ class Scrubber:
     async def _check_snapshot(self) -> None:
         """Read the newest snapshot. If it is damaged or missing, `kept` takes another one."""
         if self._log.first_index <= 1 and not file.names(self._storage):
-            return
+            return  # The log is complete, so no snapshot is needed.
         try:
             await self._read_snapshot()
-        except StorageError:
+        except StorageError:  # `kept` has noted the damage, so this call gets a new snapshot.
             await self._read_snapshot()
 
     async def _read_snapshot(self) -> None:

@@ -49,7 +49,7 @@ class SnapshotSender:
         self._kept = kept  # Provides a snapshot that contains the given entry.
         self._run = run  # Starts a background task.
         self._transfers: dict[str, _Transfer] = {}  # The transfer to each peer.
-        self._count = 0
+        self._count = 0  # The number of the newest transfer. Every message carries such a number.
 
     def send(self, peer: str, index: int) -> None:
         """Start sending *peer* a snapshot with the entry *index*, unless one is being sent."""
@@ -80,7 +80,7 @@ class SnapshotSender:
                 transfer.stop()
             elif connection is not None and connection.can_resume:
                 transfer.is_resuming = self._tell(transfer, "resume", transfer.term)
-            elif connection is not None:
+            elif connection is not None:  # The peer is back, but cannot resume.
                 transfer.stop()
 
     def message(self, peer: str, content: list[Any]) -> None:
@@ -100,6 +100,7 @@ class SnapshotSender:
                 raise WireError(f"invalid answer to a snapshot transfer: {content!r:.80}")
 
     def _resume(self, transfer: _Transfer, count: int) -> None:
+        """Send again what follows the *count* frames that the receiver has."""
         transfer.paused_at = None
         for number, content in enumerate(transfer.in_flight, transfer.acknowledged):
             if number >= count:
@@ -128,7 +129,7 @@ class SnapshotSender:
             may_send = await transfer.wait_for_credit() and engine.is_leader
             if not may_send or engine.term != term:
                 return
-            if transfer.paused_at is None:
+            if transfer.paused_at is None:  # Otherwise `_resume` sends it from `in_flight`.
                 self._tell(transfer, "frame", transfer.sent, content)
             reach("snapshot.frame_sent")
             transfer.note_sent(content)

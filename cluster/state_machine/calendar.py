@@ -53,7 +53,7 @@ def set_backs(state: State) -> list[SetBack]:
     """The jumps back that no jump forward has undone yet, the oldest first."""
     if not state.set_backs and state.calendar_offset_ms <= -SET_BACK_MS_MIN:
         # Earlier versions have only the offset, which begins at 0.
-        return [SetBack(0, 0, hides_outage=False)]
+        return [SetBack(offset_ms=0, date_ms=0, hides_outage=False)]
     return [SetBack(*values) for values in state.set_backs]
 
 
@@ -68,10 +68,11 @@ def _update_set_backs(state: State, command: SetCalendar) -> list[Correction]:
         jumps = [jump._replace(hides_outage=True) for jump in jumps]
     kept, undone = [], []
     for jump in jumps:
-        if jump.offset_ms - command.offset_ms >= SET_BACK_MS_MIN:
+        if jump.offset_ms - command.offset_ms >= SET_BACK_MS_MIN:  # The clocks are still behind it.
             kept.append((jump.offset_ms, jump.date_ms, jump.hides_outage))
-        size_ms = min(jump.offset_ms, command.offset_ms) - before_ms
+        size_ms = min(jump.offset_ms, command.offset_ms) - before_ms  # How much of it is undone.
         if size_ms > 0:
+            # What the calendar, with the offset until now, showed at the moment of the jump.
             since_ms = jump.date_ms - (jump.offset_ms - before_ms)
             undone.append(Correction(since_ms, min(jump.date_ms, now_ms), size_ms))
     state.set_backs = tuple(kept[-SET_BACKS_MAX:])

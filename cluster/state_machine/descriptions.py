@@ -29,7 +29,7 @@ def task_fields(task: NewTask) -> dict[str, Any]:
     extras = (values.pop("extras") or NO_EXTRAS)._asdict()
     extras["depends_on"] = f"{len(extras['depends_on'])} tasks" if extras["depends_on"] else None
     for name in ("runs_anyway", "forwards_output"):
-        extras[name] = extras[name] or None
+        extras[name] = extras[name] or None  # `summarized` leaves out None, but not False.
     idempotency = values.pop("idempotency")
     if idempotency is not None:
         values["idempotency_key"] = idempotency.key

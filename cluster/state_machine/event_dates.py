@@ -32,7 +32,7 @@ def date_ms(state: State, event: Event | Entry) -> int | None:
     """The calendar time of an event; None if an outage of unknown length may have followed it."""
     if place := bisect_right(state.wall_leads, event.index, key=itemgetter(0)):
         lead_ms = state.wall_leads[place - 1][1]
-    elif event.term == state.now.term:
+    elif event.term == state.now.term:  # No lead is recorded, but no leader has changed since.
         lead_ms = state.now.wall_ms - state.now.cluster_ms
     else:
         return None

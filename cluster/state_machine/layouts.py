@@ -68,6 +68,7 @@ class Layout(Generic[R]):
         columns = []
         for name, values in zip(names, zip(*rows, strict=True), strict=True):
             column = values
+            # The first comparison only saves the count for most columns that vary.
             if values[0] == values[-1] and values.count(values[0]) == len(values):
                 column = values[:1]
             if name in pack:
@@ -105,7 +106,7 @@ class Layout(Generic[R]):
 
 
 def _numbered(values: tuple[Any, ...]) -> tuple[tuple[Any, ...], bytes]:
-    """The distinct values, and for each record the index of its value."""
+    """The distinct values (256 at most), and for each record a byte with the index of its value."""
     distinct = tuple(dict.fromkeys(values))
     number_of = {value: number for number, value in enumerate(distinct)}
     return distinct, bytes(map(number_of.__getitem__, values))

@@ -206,6 +206,7 @@ class StateMachine:
         state, replies = self.state, []
         if state.flow.timers.first is not None and state.machine_version >= ONE_ORDER_FROM:
             usage.open_due(state)
+        # These collections are changed in place, so the loop sees what each command adds to them.
         fresh, opening, yielded = state.groups.fresh, state.flow.opening, state.groups.yielded
         for command in commands:
             self.running, state.last_task = command, ""
@@ -213,10 +214,11 @@ class StateMachine:
             try:
                 replies.append(COMMANDS[type(command)].handler(state, command))
             except NotLookedUp as error:
-                state.actor = None
-                replies.append(error.with_traceback(None))
+                state.actor = None  # The exception has skipped the wrapping command's own reset.
+                replies.append(error.with_traceback(None))  # The reply must keep no frames alive.
             has_work = fresh or opening or (yielded and state.machine_version >= ONE_ORDER_FROM)
-            # The timers go first, so that the children of a cancelled workflow do not start.
+            # When maintenance mode ends, lease nothing yet. The timers must go first, so that the
+            # children of a cancelled workflow do not start.
             if has_work and not (was_held and isinstance(innermost(command), EndMaintenance)):
                 scheduler.match(state)
         return replies

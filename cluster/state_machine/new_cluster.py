@@ -54,4 +54,4 @@ def hold(machine: StateMachine, reason: str, *, date_ms: int) -> None:
         cluster_time_ms=now.cluster_ms,
         wall_time_ms=now.wall_ms,
     )
-    machine.state.of(Maintenance).mode = Restriction(date_ms, reason, None)
+    machine.state.of(Maintenance).mode = Restriction(since_ms=date_ms, reason=reason, by=None)

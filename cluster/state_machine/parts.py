@@ -158,6 +158,7 @@ class Parts:
         if len(dict.fromkeys(names)) != len(names):
             raise ValueError(f"the names of sections must differ: {sorted(names)}")
         timers = [timer for part in parts for timer in part.timers]
+        # The next two assignments rely on the order of the members of `Urgency` and `Clock`.
         self.urgent, self.background, self.ordinary = (
             tuple(timer.run_due for timer in timers if timer.urgency is urgency)
             for urgency in Urgency

@@ -2,6 +2,7 @@
 
 All other modules only store payloads, drop them, and pass them to these functions or to
 `State.read`, which `tests/test_architecture.py` checks. A reference may be copied freely.
+So the functions that wrap a payload in an object, or search it for a text, are here too.
 """
 
 from __future__ import annotations
@@ -212,7 +213,7 @@ def around(
         outer, _ = of_fields({**fields, name: None})
         after = b"}" if size_of(payload) else b"null}"
         return outer.removesuffix(b"null}"), after, JSON
-    before = msgpack.packb({**fields, name: None})[:-1]
+    before = msgpack.packb({**fields, name: None})[:-1]  # Without the one byte of the None.
     if content_type != MSGPACK:
         size = size_of(payload).to_bytes(4, "big")
         before = b"".join([before, b"\xc6", size])  # The header of a binary value.
@@ -293,7 +294,7 @@ def _may_be_in(needle: _Needle, packed: bytes) -> bool:
 
 def _is_in_json(needle: _Needle, payload: bytes) -> bool:
     """Whether the search text occurs in a JSON string or number. All other syntax is ignored."""
-    parts = _without_escapes(payload).split(b'"')
+    parts = _without_escapes(payload).split(b'"')  # The odd parts are the contents of strings.
     if needle.without_escapes in b'"'.join(parts[1::2]):
         return True
     return needle.may_be_number and needle.plain in b'"'.join(parts[::2])

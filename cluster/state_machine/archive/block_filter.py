@@ -18,7 +18,7 @@ from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.state import State
 
 COMMON_BLOCKS: Final = 2_000  # A term that occurs in more blocks is not worth looking up.
-_TERMS_MAX: Final = 4
+_TERMS_MAX: Final = 4  # Further terms of a filter are not looked up in the index.
 _SORTED_PAGES_MAX: Final = 5_000  # With more, it is quicker to go through all pages.
 
 
@@ -26,7 +26,7 @@ def classes_of(state: State, task_filter: TaskFilter) -> list[TaskClass]:
     """The classes of the archived tasks that may match. This reads no block."""
     if task_filter.signal is not None or task_filter.needs_limit:
         return []
-    status, queue, type_ = task_filter[:3]
+    status, queue, type_ = task_filter.status, task_filter.queue, task_filter.type
     return [
         task_class
         for task_class in state.of(Archive).classes
@@ -57,8 +57,8 @@ class BlockFilter:
         """False if no task of *block* matches, now or later."""
         return (
             (self._indexed is None or block.number in self._indexed)
-            and _is_within(block.created[::-1], self._created)
-            and _is_within(block.finished[::-1], self._finished)
+            and _overlaps(block.created, self._created)
+            and _overlaps(block.finished, self._finished)
             and not block.classes.keys().isdisjoint(self.classes.keys())
         )
 
@@ -98,11 +98,17 @@ class BlockFilter:
                 if len(numbers) <= COMMON_BLOCKS:
                     content = self._state.read_archive(page.body)
                     numbers += blocks_in(content, hashed)
+                    # A page that is only not loaded yet does no harm: the query is asked again.
                     is_complete &= bool(content) or self._state.lacks_bodies()
         return numbers if is_complete and len(numbers) <= COMMON_BLOCKS else None
 
 
 def _is_within(span: tuple[int, int], period: tuple[int | None, int | None]) -> bool:
-    """Whether all of *span* is in *period*. With its ends swapped, whether any of it is."""
+    """Whether all of *span* is in *period*, which excludes its end. None is no limit."""
     start, end = period
     return (start is None or span[0] >= start) and (end is None or span[1] < end)
+
+
+def _overlaps(span: tuple[int, int], period: tuple[int | None, int | None]) -> bool:
+    start, end = period
+    return (start is None or span[1] >= start) and (end is None or span[0] < end)

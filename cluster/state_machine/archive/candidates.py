@@ -64,7 +64,7 @@ class Candidates:
                 yield number, block, at, place[_PLACE.size :]
 
     def row(self, number: int, block: int, at: int) -> bytes | None:
-        """The row of a candidate, if it is kept."""
+        """The row of a candidate, if it is cached. Also marks it for `release_behind`."""
         self._used[number] = block, at
         return self._rows[block].get(at) if block in self._rows else None
 

@@ -79,7 +79,7 @@ class Index:
         if self.has_filters:
             mark = int.from_bytes(hashed[:_MARK_BYTES], "big")
             pages = [page for page in bucket.pages if _may_have(page.bloom, mark)]
-        else:
+        else:  # A page cannot have a term above its `highest`, if that is set.
             pages = [page for page in bucket.pages if not page.highest or term <= page.highest]
         return blocks_in(bytes(bucket.postings), hashed), pages
 
@@ -163,7 +163,7 @@ def blocks_in(postings: bytes, hashed: bytes) -> list[int]:
     mark, found = hashed[:_MARK_BYTES], []
     at = postings.find(mark)
     while at >= 0:
-        if not at % POSTING_BYTES:
+        if not at % POSTING_BYTES:  # Elsewhere, the same bytes are not the mark of a posting.
             found.append(_block_at(postings, at))
         at = postings.find(mark, at + 1)
     return found
@@ -174,6 +174,7 @@ def _block_at(postings: bytes, at: int) -> int:
 
 
 def _filter_of(postings: bytes) -> bytes:
+    """A Bloom filter of the marks, by double hashing. `_may_have` must probe the same bits."""
     bloom = [0] * (len(postings) // POSTING_BYTES * _FILTER_BYTES_A_POSTING)
     bits = 8 * len(bloom)
     for at in range(0, len(postings), POSTING_BYTES):

@@ -74,8 +74,9 @@ def is_undecided(state: State, name: str) -> bool:
         state.task(name) is not None or carried_rows(state, name)
     ):
         return False
+    # An id has only one row, so it was decided above if the row is known. A key can have several.
     found = state.of(Archive).looked_up.get(name)
-    searched = 0 if found is None else found.newest_block
+    searched = 0 if found is None else found.newest_block  # The node has read up to this block.
     numbers, pages = _candidates(archive, name)
     return any(number > searched and number in archive.blocks for number in numbers) or any(
         page.last_block > searched for page in pages
@@ -145,7 +146,7 @@ def _candidates(
     numbers: list[int] = []
     pages: list[IndexPage] = []
     for number, section in archive.sections.items():
-        if is_key == (number == KEYS):
+        if is_key == (number == KEYS):  # Keys are only in that section, and ids only in the others.
             for index in [section.names, section.dated_ids] if is_dated else [section.names]:
                 in_memory, stored = index.find(name, hashed)
                 numbers += in_memory

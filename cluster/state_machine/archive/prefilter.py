@@ -40,7 +40,8 @@ _ends: Final = _reader(data=3, outcome=16)
 _specs: Final = _reader(queue=2)
 _decode: Final = msgspec.msgpack.Decoder().decode
 _as_json: Final = msgspec.json.Encoder().encode
-_FIRST_OF_MSGPACK: Final = b"\x80"  # JSON is lower, and msgpack only if it has a single byte.
+# JSON begins with a lower byte than this. A msgpack value does so only if it is a single byte.
+_FIRST_OF_MSGPACK: Final = b"\x80"
 
 
 class Prefilter:
@@ -71,9 +72,10 @@ class Prefilter:
         return self._digits is not None
 
     def choose(self, block: Block, rows: list[bytes]) -> dict[int, bytes]:
-        """The positions of the rows that may match.
+        """Map the position of each row that may match to packed references to bodies.
 
-        A row whose value is not empty can match only through these packed references to bodies.
+        The references are empty if the row itself may match. Otherwise the row matches only if
+        one of those bodies does, and the caller must search them.
         """
         chosen: Sequence[int] = range(len(rows))
         if block.gone:
@@ -96,7 +98,8 @@ class Prefilter:
         return found
 
     def _by_content(self, rows: list[bytes]) -> dict[int, bytes]:
-        if self._text is None:
+        """Like `choose`, for the needles alone. The keys are indexes into *rows*."""
+        if self._text is None:  # Arguments are only in the data. A text may be in the result too.
             columns, likely = [[head.data for head in _heads(rows)]], []
         else:
             ends = _ends(rows)
@@ -107,7 +110,7 @@ class Prefilter:
             for at in [at for at, value in enumerate(values) if type(value) is not bytes]:
                 if values[at].code == STORED_TYPE:
                     stored[at] = stored.get(at, b"") + values[at].data
-                else:
+                else:  # Another kind of value cannot be searched here, so it is not ruled out.
                     likely.append(at)
                 values[at] = b""
             likely += self.search(values)
@@ -115,6 +118,7 @@ class Prefilter:
 
 
 def _parts_of_errors(task_filter: TaskFilter) -> Iterable[str]:
+    """Texts that a matching error contains literally. "…" is the wildcard of a pattern."""
     if task_filter.error_variant not in (None, NO_VARIANT):
         yield from (task_filter.error_variant or "").split(" ", 1)
     for pattern in (task_filter.error, task_filter.error_group):

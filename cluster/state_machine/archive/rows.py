@@ -49,7 +49,7 @@ _rare_of_run: Final[Any] = attrgetter(*RARE_OF_RUN)
 _RARE_DEFAULTS: Final[Any] = ((None, None, False, False), _rare_of_run(blank_run()))
 _STATUSES: Final = {status.value: status for status in TaskStatus}
 _NO_TABLES: Final = Tables()
-_SHORT_BYTES: Final = 2_048
+_SHORT_BYTES: Final = 2_048  # `shortened` leaves a row of up to this size as it is.
 _ERROR_CHARACTERS_MAX: Final = 4_096  # A dependant keeps no more.
 
 
@@ -63,11 +63,13 @@ def pack(packer: Packer, task: Task, packed_spec: bytes) -> bytes:
     run = task.run
     assert run is not None, "an ended task must have a Run record"
     rare: Any = (_rare_of_task(task), _rare_of_run(run))
+    # Later versions added three values. Unset ones at the end are left out, so that a row without
+    # them has the same bytes as under version 4.
     if run.kept_until_ms:
         rare = (*rare, run.is_kept, run.other_code_was_cut_off, run.kept_until_ms)
     elif run.other_code_was_cut_off:
         rare = (*rare, run.is_kept, run.other_code_was_cut_off)
-    elif run.is_kept:  # Other rows stay as version 4 writes them.
+    elif run.is_kept:
         rare = (*rare, run.is_kept)
     return packer.pack(
         (

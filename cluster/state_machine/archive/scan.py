@@ -31,7 +31,7 @@ _ITEMS_PER_UNIT: Final = 16  # Blocks of a page, or classes of a block.
 _READ_WORK: Final = 10  # The fixed cost of reading a block.
 _BODY_WORK: Final = 4  # The fixed cost of reading a body.
 _BODY_BYTES_AT_ONCE: Final = 100_000
-_UNPACKING_FACTOR: Final = 3
+_UNPACKING_FACTOR: Final = 3  # How much more a content costs if it must be decoded.
 _PAGES_AT_ONCE: Final = 64  # A step reads the blocks of this many pages at once, if it has time.
 
 _Undecided = tuple[Stored, tuple[int, Block, int]]  # A body, and where its task is.
@@ -76,6 +76,7 @@ class Scan:
         for number, listed in self._filter.pages(first, sign):
             low, high = number << PAGE_BITS, ((number + 1) << PAGE_BITS) - 1
             low, high = (max(low, cursor + 1), high) if sign > 0 else (low, min(high, cursor - 1))
+            # The cursors just before this page's first task, and at its last one.
             start, end = (low - 1, high) if sign > 0 else (high + 1, low)
             yield Step(start, 0)  # The caller may stop here.
             while any(self._unread(listed)):
@@ -100,6 +101,7 @@ class Scan:
         """Add the candidates of as many blocks as one step may read, and return the work."""
         state, candidates = self._state, self._candidates
         batch, work = self._next_blocks(page)
+        # Ask for all bodies first, so that the missing ones are loaded together.
         for block in filter(batch.get, batch):
             state.read_archive(block.body)
         if state.lacks_bodies():  # The index may be missing too, so nothing is ruled out yet.
@@ -169,7 +171,7 @@ class Scan:
         row, work = self._candidates.row(number, block.number, at), 0
         if row is None:
             work = 0 if block.number in self._read else _read_work(block)
-            row = b"".join(self._columns(block).rows[at : at + 1])
+            row = b"".join(self._columns(block).rows[at : at + 1])  # Empty if the body is missing.
         return Step(number, work, (block.number, at, row))
 
     def _columns(self, block: Block) -> blocks.Columns:

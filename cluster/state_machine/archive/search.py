@@ -49,6 +49,7 @@ class Search:
         member has.
         """
         self._lost = lost
+        # None unless the filter asks for damaged tasks.
         self._lost_ranges = damage.ranges_of(lost) if task_filter.is_damaged else None
         task_filter = task_filter._replace(is_damaged=False)
         self._state = state
@@ -124,7 +125,7 @@ class Search:
 
     def _by_number(self, bound: int, sign: int) -> Iterator[SearchStep]:
         if self._lost_ranges is not None or not self._summaries_suffice():
-            self.counted_until = 0
+            self.counted_until = 0  # `count_covered` counts no readable block, so skip none.
         scan = Scan(self._state, self._block_filter, self._accepts, sign)
         for cursor, work, row in scan.after(bound):
             if row is None:
@@ -134,20 +135,22 @@ class Search:
             yield SearchStep(cursor, step.examined + work + ROW_WORK, step.task, step.surcharge)
 
     def _by_sort_key(self, bound: int, sign: int) -> Iterator[SearchStep]:
+        """The archived dead letters beyond *bound*. The spans of their blocks do not overlap."""
         prefilter = Prefilter(self._filter, self._block_filter.queues)
         dead = self._state.of(Archive).dead
         listed = dead.before((bound, 0))
         if sign > 0:
+            # Begin with the block that *bound* falls into, if any. `NEVER << 2` exceeds all keys.
             around = next(dead.before((bound, NEVER << 2)), None)
             is_inside = around is not None and around.sort_keys[1] > bound
             start = around.sort_keys[0] if around and is_inside else bound + 1
             listed = dead.after((start, 0))
         for block in listed:
-            near, far = block.sort_keys[::sign]
+            near, far = block.sort_keys[::sign]  # Its ends, in the direction of the search.
             tasks, work = list[Task](), SUMMARY_WORK
             if self._block_filter.may_have(block) and self._accepts(block):
                 before_block = sign * max(sign * bound, sign * near - 1)
-                yield SearchStep(before_block, 0, None)
+                yield SearchStep(before_block, 0, None)  # The caller may stop before the read.
                 packed = blocks.read(self._state, block).rows
                 chosen = sorted(prefilter.choose(block, packed))
                 tasks = self._tasks([(block.number, at, packed[at]) for at in chosen])
@@ -178,7 +181,7 @@ class Search:
         return not (has_terms or self._filter.reads_content or self._filter.reads_error)
 
     def _tasks(self, found: list[tuple[int, int, bytes]]) -> list[Task]:
-        """The tasks of these rows that match the simple filters. A missing row is empty."""
+        """The tasks of these rows that match the simple filters. Also notes them in `rows`."""
         by_task = {rows.unpack(row): (block, at, row) for block, at, row in found if row}
         selected = self._filter.select([*by_task])
         tasks = [task for task in selected if rows.class_of(task) in self._classes]

@@ -31,7 +31,7 @@ def highest_id_at(date_ms: int) -> str:
 def of_tasks(tasks: Iterable[Task]) -> list[str]:
     """The terms by which a search finds any of *tasks*, each once."""
     pairs: dict[tuple[str, str | None], None] = {}
-    spec = worker = version = None
+    spec = worker = version = None  # Those of the previous task, whose terms need no repeating.
     for task in tasks:
         extras, run = task.extras, task.run
         if task.spec is not spec:

@@ -27,6 +27,7 @@ def check(state: State) -> Iterator[str]:
         "tasks": (archive.tasks, sum([block.count for block in blocks])),
         "keys": (archive.keys, sum([block.count for block in key_blocks])),
         "classes": (archive.classes, sum([Counter(block.classes) for block in blocks], Counter())),
+        # The -1 makes an empty block fail too: it must have been dropped.
         "counts": ([b.count for b in blocks], [sum(b.classes.values()) or -1 for b in blocks]),
         "sizes": (archive.sizes, sum(sizes, Counter())),
         "bytes": (archive.task_bytes + archive.key_bytes, sum(stored)),

@@ -1,7 +1,8 @@
-"""Lets a bulk deletion drop *lost* blocks of the archive: those that no member has any more.
+"""Plans the next command of a bulk operation, given that bodies of the archive may be *lost*.
 
-A lost block cannot be read, so it is dropped only if its summary shows that the deletion selects
-all of its tasks.
+A body is lost if no member has it any more. The leader asks `PlanOperation`, which deals with such
+bodies before the operation's search goes on. A lost block cannot be read, so a deletion drops it
+(`DropBlocks`) only if its summary shows that the deletion selects all of its tasks.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ class DropBlocks(Command[Noted]):
     DropBlocks, code=63, since=DAMAGED_FROM, traffic=UPKEEP, scope=all_queues, describe=all_fields
 )
 def drop_blocks(state: State, command: DropBlocks) -> Noted:
-    """Change nothing if the operation has ended meanwhile."""
+    """Drop the blocks that still exist, unless the operation has ended meanwhile."""
     operation = archived_tasks.waiting(state)
     if operation is None or operation.id != command.operation_id:
         return Noted(is_news=False)
@@ -62,31 +63,35 @@ class PlanOperation(Query[Command[Noted] | None]):
 
     skips_lost_bodies: ClassVar[bool] = True
     lost: Callable[[], Collection[Stored]]
-    is_paused: Callable[[int], bool]
+    is_paused: Callable[[int], bool]  # Whether repairs leave out the block with this number.
 
 
 @answers(PlanOperation, scope=all_queues, hides=Hides.NOTHING)
 def plan_operation(state: State, query: PlanOperation) -> Command[Noted] | None:
-    """A deletion of damaged tasks includes the repairs, so that the next backup is complete."""
-    operation, command = archived_tasks.waiting(state), None
+    """The next drop, repair or search result; None if there is nothing to propose now."""
+    operation = archived_tasks.waiting(state)
     if operation is not None and (lost := query.lost()):
-        command = _plan_drop(state, operation, _lost_blocks(state, operation, lost)[:DROPPED_MAX])
-        repairs_too = operation.filter is not None and operation.filter.is_damaged
-        if command is None and repairs_too and state.of(Maintenance).mode is None:
-            command = repairs.plan_repairs(state, repairs.PlanRepairs(query.lost, query.is_paused))
-        if operation.kind is OperationKind.ERASE:  # A lost page of the index would hide tasks.
-            command = repairs.plan_repairs(state, repairs.PlanRepairs(query.lost, query.is_paused))
-            if command is not None and state.of(Maintenance).mode is not None:
-                return None
-    return command or archived_tasks.plan_action(state, archived_tasks.PlanAction(query.lost))
+        if blocks := _lost_blocks(state, operation, lost):
+            return _plan_drop(state, operation, blocks[:DROPPED_MAX])
+        # A deletion of damaged tasks makes repairs so that the next backup is complete. An erasure
+        # must have them, because a lost page of the index would hide tasks. Maintenance mode
+        # allows no repairs, so the deletion goes on without them, and the erasure waits.
+        in_maintenance = state.of(Maintenance).mode is not None
+        selects_damaged = operation.filter is not None and operation.filter.is_damaged
+        if operation.kind is OperationKind.ERASE or (selects_damaged and not in_maintenance):
+            repair = repairs.plan_repairs(state, repairs.PlanRepairs(query.lost, query.is_paused))
+            if repair is not None:
+                return None if in_maintenance else repair
+    return archived_tasks.plan_action(state, archived_tasks.PlanAction(query.lost))
 
 
-def _plan_drop(state: State, operation: Operation, blocks: list[Block]) -> Command[Noted] | None:
-    if not blocks:
-        return None
+def _plan_drop(state: State, operation: Operation, blocks: list[Block]) -> Command[Noted]:
     if state.machine_version >= DAMAGED_FROM:
         return DropBlocks(operation.id, tuple([block.number for block in blocks]))
-    return RemoveArchived(tuple([BlockChange(b.number, b.count, None) for b in blocks]), None)
+    # Older rules have no `DropBlocks`. This drops the same blocks, but does not count their tasks
+    # in the operation's progress.
+    changes = [BlockChange(block.number, rows_before=block.count, removed=None) for block in blocks]
+    return RemoveArchived(tuple(changes), why=None)
 
 
 def _lost_blocks(state: State, operation: Operation, lost: Collection[Stored]) -> list[Block]:

@@ -1,4 +1,4 @@
-"""The archive as a part of the state."""
+"""The archive as a part of the state: its snapshot sections, its timers, and `SetArchive`."""
 
 from __future__ import annotations
 
@@ -79,6 +79,7 @@ def _dump_head(state: State) -> Contents:
             (number, section.names.width, section.dated_ids.highest, section.names.swept)
             for number, section in archive.sections.items()
         ],
+        # Left out unless it is set, so that the section stays as older versions write it.
         *([archive.paused_until_ms] if archive.paused_until_ms else []),
     )
 

@@ -195,7 +195,8 @@ class PlanRemovals(Query[Command[Noted] | None]):
 @answers(PlanRemovals, scope=all_queues, hides=Hides.NOTHING)
 def plan_removals(state: State, query: PlanRemovals) -> Command[Noted] | None:
     """Remove expired and deleted rows before evicting any others. Raises `BlockFailed`."""
-    archive, history = state.of(Archive), disk_quota.evicted_archive(state)
+    archive = state.of(Archive)
+    history = disk_quota.evicted_archive(state)  # (is_dead, queue) to evict; None if nothing is.
     due: Iterable[Block] = takewhile(lambda block: _has_expired(state, block), archive.due)
     command = expire(state, query, due, rewrites=history is not None)
     if command is None and history is not None:
@@ -205,7 +206,8 @@ def plan_removals(state: State, query: PlanRemovals) -> Command[Noted] | None:
         command = _removal(_evict(state, query, *history, need), disk_quota.EVICTED)
     if command is None and quota.is_archive_too_large(state):
         is_dead = all(section in (KEYS, DEAD) for section in archive.sections)
-        command = _removal(_evict(state, query, is_dead, None, NEVER), quota.EVICTED)
+        # Only a block that is gone frees the memory of its summary, so all of its rows are evicted.
+        command = _removal(_evict(state, query, is_dead, queue=None, need=NEVER), quota.EVICTED)
     return command
 
 
@@ -216,7 +218,10 @@ def _removal(changes: list[BlockChange], why: str | None) -> RemoveArchived | No
 def expire(
     state: State, query: PlanRemovals, due: Iterable[Block], *, rewrites: bool
 ) -> Command[Noted] | None:
-    """Remove the expired rows of the first blocks. With *rewrites*, also rewrite them early."""
+    """Plan to remove the expired rows of the first blocks; with *rewrites*, to rewrite them too.
+
+    For a block that is too large to rewrite, the plan is to move rows back into memory instead.
+    """
     now_ms, changes = state.now.wall_ms, []
     # An oversized block that only needs a rewrite waits for newer rules, or for free memory.
     may_restore = state.machine_version >= BOUNDED_BLOCKS_FROM and not quota.is_memory_short(state)
@@ -224,7 +229,7 @@ def expire(
     for block in _for_one_command(ready, query, BLOCKS_MAX):
         with _wrapping_errors(block):
             if block.body in query.lost:
-                changes.append(BlockChange(block.number, block.count, None))
+                changes.append(BlockChange(block.number, block.count, removed=None))
             elif (columns := blocks.read(state, block)).rows:
                 remaining = _remaining(block, columns)
                 expired = [at for at in remaining if columns.expiries[at] <= now_ms]
@@ -248,7 +253,7 @@ def _evict(
     changes = []
     for block in _for_one_command(oldest, query, 1 if queue is None else BLOCKS_MAX):
         if block.body in query.lost:
-            return [BlockChange(block.number, block.count, None)]
+            return [BlockChange(block.number, block.count, removed=None)]
         with _wrapping_errors(block):
             columns = blocks.read(state, block)
             evicted = _rows_to_evict(state, block, columns, queue, need)
@@ -263,7 +268,7 @@ def _rows_to_evict(
 ) -> list[int]:
     """The first rows of *queue* with *need* bytes; more if the rest is too large to rewrite."""
     remaining, evicted = _remaining(block, columns), []
-    surplus = 0
+    surplus = 0  # The bytes that must go as well, because no rows can move back into memory.
     if need > 0 and (state.machine_version < BOUNDED_BLOCKS_FROM or quota.is_memory_short(state)):
         surplus = sum([len(columns.rows[at]) for at in remaining]) - REWRITTEN_BYTES_MAX
     for at in remaining:

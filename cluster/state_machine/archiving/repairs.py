@@ -87,7 +87,7 @@ def plan_repairs(state: State, query: PlanRepairs) -> Command[Noted] | None:
         if block.manifest.body in lost
         or (block.number in archive.to_rewrite and damage.may_refer_to(block, ranges))
     )
-    plan = removals.PlanRemovals((), query.is_paused)
+    plan = removals.PlanRemovals(lost=(), is_paused=query.is_paused)
     command = removals.expire(state, plan, due, rewrites=True)
     if command is None and state.machine_version >= BOUNDED_BLOCKS_FROM:
         return next(_rebuilt_pages(state, lost), None)

@@ -118,6 +118,7 @@ def _oldest_keys(state: State) -> Block | None:
 def _is_enabled(state: State) -> bool:
     """A small state has nothing to archive, and a tiny quota is too small for the indexes."""
     settings = state.of(Archive).settings
+    # The quota must hold two indexes with full buckets, at 8 bytes a posting.
     return (
         0 < settings.block_rows * sizes.KEY_BYTES <= state.bytes_used
         and state.machine_version >= ARCHIVE_FROM
@@ -170,6 +171,7 @@ def _unstaged(state: State, count: int) -> list[list[Task]]:
 
 
 def _due_ms(state: State, task: Task) -> int:
+    """When to stage *task*: at once if ended tasks take too much memory, else after `after_ms`."""
     archive = state.of(Archive)
     ended_bytes = state.bytes_ended - archive.task_memory - state.of(Store).evictable.memory
     allowance = state.memory_bytes_max // HISTORY_DIVISOR - archive.task_memory
@@ -213,6 +215,7 @@ def _section_of(task: Task) -> int:
     expiry_ms = blocks.expiry_of(task)
     if expiry_ms == NEVER:
         return KEPT
+    # The retention is measured in units of 2**20 ms (17 minutes). Two bits are a factor of four.
     return DEAD + 1 + ((expiry_ms - blocks.finished_ms(task)) >> 20).bit_length() // 2
 
 
@@ -221,7 +224,7 @@ def _add(archive: Archive, section: int, task: Task, size: int) -> int:
     staged = archive.staged.get(section)
     if staged is None:
         staged = archive.staged[section] = Staged()
-    staged.sort_keys.pop(task.id, None)
+    staged.sort_keys.pop(task.id, None)  # A task that has ended again moves to the end.
     staged.sort_keys[task.id] = task.sort_key
     staged.size += max(size, ROW_BYTES)
     return staged.size
@@ -259,8 +262,8 @@ def _fullest_section(state: State) -> int | None:
     size, section = max([(0, 0), *[(staged.size, at) for at, staged in archive.staged.items()]])
     if size * SMALLEST_DIVISOR >= archive.settings.block_rows * ROW_BYTES:
         return section
-    is_next = state.tables.ended.first is None
-    return DEAD if is_next and DEAD in archive.staged else None
+    has_only_dead = state.tables.ended.first is None  # Eviction would take dead letters next.
+    return DEAD if has_only_dead and DEAD in archive.staged else None
 
 
 def _seal(state: State, section: int) -> None:
@@ -270,7 +273,7 @@ def _seal(state: State, section: int) -> None:
     for task_id, sort_key in archive.staged.pop(section).sort_keys.items():
         task = state.task(task_id)
         if task is None or task.sort_key != sort_key or not task.status.is_final:
-            continue
+            continue  # It was removed or retried after it was staged.
         if _is_misplaced(state, section, task):
             _add(archive, _section_of(task), task, sizes.task_bytes(task))
             continue
@@ -357,7 +360,10 @@ def _seal_keys(state: State) -> None:
     archive.newest_block += 1
     body = state.store_outside(blocks.write_keys(keys))
     created = keys[0].created_ms, keys[-1].created_ms
-    block = Block(archive.newest_block, KEYS, body, None, {}, len(keys), {}, created)
+    block = Block(
+        archive.newest_block, KEYS, body,
+        manifest=None, sizes={}, count=len(keys), classes={}, created=created,
+    )  # fmt: skip
     summaries.add(state, block)
     _index(state, block, [terms.KEY_PREFIX + key.slot for key in keys], [])
     _spend(state, len(keys) // 4)
@@ -380,4 +386,5 @@ def _index(state: State, block: Block, names: list[str], search_terms: list[str]
 
 
 def _spend(state: State, units: int) -> None:
+    """Charge the entry's budget of work. The callers' *units* are rough costs by row count."""
     state.units_left = max(state.units_left - units, 1)  # The timer takes the last unit itself.

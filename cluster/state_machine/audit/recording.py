@@ -75,7 +75,7 @@ def _describe(outer: Audited[Any]) -> dict[str, Any]:
 @handles(Audited, code=71, since=AUDIT_FROM, traffic=UPKEEP, scope=all_queues, describe=_describe)
 def apply_audited(state: State, outer: Audited[Any]) -> Any:
     """Apply the inner command, and record it."""
-    subjects = changing_subjects(state, outer)
+    subjects = changing_subjects(state, outer)  # This needs the state before the command.
     events_before = len(state.events)
     reply = REGISTRY.commands[type(outer.command)].handler(state, outer.command)
     if has_changed(reply, has_events=len(state.events) > events_before):
@@ -141,7 +141,7 @@ def record_restore(state: State, *, date_ms: int) -> None:
     """Record that this state was restored, which explains the gap in the trail since the backup."""
     if state.machine_version >= AUDIT_FROM:
         wall_ms = max(state.now.wall_ms, date_ms - state.calendar_offset_ms)
-        _record(state, wall_ms, "restore", None, (None, "{}"), is_done=True)
+        _record(state, wall_ms, action="restore", by=None, subject=(None, "{}"), is_done=True)
 
 
 def _record(

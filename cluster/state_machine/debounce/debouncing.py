@@ -41,7 +41,7 @@ _US_PER_SECOND: Final = 1_000_000
 
 
 class Forecast:
-    """Predicts what the debounced submissions of one command will do. It changes no state."""
+    """Predicts what the debounced submissions of one command will do. `State` is only read."""
 
     def __init__(self, state: State) -> None:
         self._state = state
@@ -51,10 +51,15 @@ class Forecast:
         self.stored = 0  # The bytes by which the stored bodies will grow.
 
     def refusal(self, new: NewTask, existing: Task | NewTask | None) -> Refused | None:
-        """Why *new* is refused. It must repeat *existing*, the earlier task with its id."""
+        """Why *new* is refused, if it is. *existing* is the earlier task with its id, if any.
+
+        An id may be used again only by a repetition: for the same key, and with nothing newer.
+        """
         state, slot = self._state, slot_of(new)
-        if (refused := _refusal(state, _options_of(new))) or existing is None:
+        if refused := _refusal(state, _options_of(new)):
             return refused
+        if existing is None:
+            return None
         newest = self._newest_rank(slot)
         is_same_key = slot_of(existing) == slot
         if is_same_key and (newest is None or _rank_after(state, new, newest) is None):
@@ -62,7 +67,10 @@ class Forecast:
         return Refused(Refusal.ID_CONFLICT, f"the id {new.id} is in use: use another id")
 
     def adds_task(self, new: NewTask) -> bool:
-        """Whether *new*, whose id is unused, will become a task."""
+        """Add *new*, whose id is unused, to the forecast. Return whether it will become a task.
+
+        Call this once for each submission, in order: each affects the answers for later ones.
+        """
         state, slot = self._state, slot_of(new)
         newest = self._newest_rank(slot)
         rank = _rank_after(state, new, newest)
@@ -161,7 +169,10 @@ def _refusal(state: State, debounce: Debounce) -> Refused | None:
 
 
 def _rank_after(state: State, new: NewTask, newest: Rank | None) -> Rank | None:
-    """The rank of *new*, or None unless it is newer than *newest*."""
+    """The rank of *new* if it is newer than *newest*, or else None.
+
+    Versions decide if both have one, and otherwise times do.
+    """
     debounce, now_us = _options_of(new), _now_us(state)
     made_us = now_us if debounce.made_us is None else debounce.made_us
     rank = Rank(debounce.version, made_us, new.id)
@@ -171,6 +182,7 @@ def _rank_after(state: State, new: NewTask, newest: Rank | None) -> Rank | None:
     if is_same_version and new.id == newest.submission_id and debounce.made_us is None:
         return None  # The newest submission was delivered again.
     if rank.version is not None and newest.version is not None:
+        # A version whose task was abandoned may be submitted anew, but not by a late delivery.
         is_later = debounce.made_us is None or made_us > newest.seen_us
         is_wanted_again = is_same_version and newest.is_abandoned and is_later
         return rank if rank.version > newest.version or is_wanted_again else None
@@ -188,6 +200,7 @@ def _unstarted(state: State, record: DebounceKey) -> Task | None:
 
 
 def _store_record(state: State, new: NewTask, record: DebounceKey) -> None:
+    """Store *record*, after noting in it the alias and the time of the submission *new*."""
     if new.id > record.last_alias and tail_of(new.id) == tail_of(record.slot[1]):
         record = record._replace(first_alias=record.first_alias or new.id, last_alias=new.id)
     debounce, rank = _options_of(new), record.rank

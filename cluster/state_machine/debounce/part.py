@@ -56,7 +56,7 @@ def get_merged(state: State, query: GetMerged) -> Merged | None:
     record = matching[0]
     task = state.task(record.task_id)
     is_id_reused = task is not None and task.number != record.task_number
-    has_joined = "" < record.first_alias <= query.alias
+    has_joined = record.first_alias != "" and record.first_alias <= query.alias
     if is_id_reused or (query.must_have_joined and not has_joined):
         return None
     return Merged(record.task_id, queue=record.slot[0])

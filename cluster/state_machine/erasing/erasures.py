@@ -183,6 +183,7 @@ def _busy_workers(state: State, tenant: str) -> list[int]:
 
 def _outdated_blocks(state: State, operation: Operation) -> Iterator[Block]:
     """The blocks to rewrite, including those that lost the tenant's tasks before the erasure."""
+    # A block's `rewrite_ms` is its first removal plus this setting, so later removals don't count.
     until_ms = (operation.emptied_ms or 0) + state.of(Archive).settings.rewrite_ms
     return (
         block for block in state.of(Archive).to_rewrite.values() if block.rewrite_ms <= until_ms

@@ -34,8 +34,8 @@ _PERIOD_WORK: Final = 500
 
 
 def remove(state: State, tenant: str) -> bool:
-    """Remove as much as one command may. Return whether that was all."""
-    schedules: dict[str, None] = {}
+    """Remove as much as one command may, and erase the names in events. True if that was all."""
+    schedules: dict[str, None] = {}  # `_delete_schedules` adds the names of those it deletes.
     costs = chain(
         _delete_schedules(state, tenant, schedules),
         _remove_weights(state, tenant),
@@ -44,6 +44,7 @@ def remove(state: State, tenant: str) -> bool:
         _remove_uploads(state),
         _forget_unique_periods(state, tenant),
     )
+    # The generators are lazy: this line does the removals, and stops when the budget is spent.
     is_all = all(work < WORK_MAX for work in accumulate(costs))
     without_names = partial(_without_names, tenant, schedules)
     state.ring = state.ring.rewritten(without_names)
@@ -82,6 +83,7 @@ def _reset_limits(state: State, tenant: str) -> Iterator[int]:
 
 def _remove_statistics(state: State, tenant: str) -> Iterator[int]:
     table, name = state.of(Statistics).tenants, tenant.encode()
+    # A row begins with its key, whose second item is the tenant.
     table.open = {key: row for key, row in table.open.items() if key[1] != tenant}
     for periods in table.tiers:
         for at, period in enumerate(periods):

@@ -150,6 +150,7 @@ def _replace_limit(
         flow.remove(existing)
         limit.owners = existing.owners
     flow.add(limit)
+    # Pauses and rates are kept by tenant, so they carry over only if `per_tenant` stays the same.
     if existing is not None and existing.settings.per_tenant == limit.settings.per_tenant:
         limit.pauses = existing.pauses
         _keep_rates(state, existing.limiters, limit.limiter)
@@ -230,7 +231,7 @@ def recount_tenants(state: State) -> None:
         limiter.used = 0
     for spec in list(_running_specs(state)):
         for limiter, units in flow.limiters_of(spec):
-            if limiter.siblings is not None:
+            if limiter.siblings is not None:  # Only a tenant's limiter has siblings.
                 _count(state, limiter, units)
     for limiter in limiters:
         flow.settle(limiter)

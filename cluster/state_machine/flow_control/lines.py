@@ -107,6 +107,7 @@ class TenantLine(LimitLine):
         return [waiter for waiter in waiters_of(task_list) if waiter in line]
 
     def _step(self, task_list: TaskList) -> None:
+        """Pass *task_list*. At a shared limit, pass all lists of a tenant that is at its limit."""
         self._steps_left -= 1
         limiters = self._queue.tenant_limiters
         is_full = (
@@ -133,5 +134,6 @@ def waiters_of(task_list: TaskList) -> list[Waiter]:
 def _walk_for(limiter: Limiter, queue: Queue) -> Walk:
     tenants = queue.tenants
     assert tenants is not None, "the queue of such a line must have tenants"
+    # Only a tenant's limiter has siblings. Its walk is limited to that tenant.
     only = None if limiter.siblings is None else tenants.by_name[limiter.tenant]
     return Walk(tenants.order(), only)

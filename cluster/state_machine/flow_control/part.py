@@ -78,7 +78,7 @@ def _queue_rows(state: State, tables: Tables) -> Iterator[Row]:
     for queue in tables.queues:
         if clock or queue.settings != NO_SETTINGS:
             rates = _busy_rates(state, {} if queue.limiter is None else {None: queue.limiter})
-            free_from = sum(free_from for _, free_from in rates)
+            free_from = sum(free_from for _, free_from in rates)  # The only rate's, or 0 if idle.
             yield queue.name, queue.settings, clock, queue.served, free_from
 
 

@@ -6,6 +6,7 @@ not depend on which lists the scheduler pass has hidden or opened.
 `savings.py` decides about each candidate. At a per-tenant limit, the candidates are the first tasks
 of all lanes. At a shared limit, each sub-queue has one candidate: its first task that no per-tenant
 reason holds back. `records/ready/sub_queues.py` explains lanes, sub-queues and bundles.
+A limiter is per tenant if it has `siblings`, and otherwise shared.
 """
 
 from __future__ import annotations
@@ -141,6 +142,7 @@ def _savings_at(state: State, claim: Claim) -> list[Saving]:
     """Savings against *claim*: all of them if `claim.is_last`, else at least one if any exists."""
     found = [savings.saving_by_suspect(state, suspects, claim) for suspects in state.ready.suspects]
     limiter = claim.limiter
+    # Without a rate, nothing is at risk if even the largest waiter would still fit after the claim.
     if limiter.rate is not None or not limiter.has_capacity(claim.units + limiter.largest):
         for waiter, units in _waiters_ahead(state, claim):
             found.extend(_savings_in(state, waiter, units, claim))
@@ -201,7 +203,7 @@ def _savings_in(state: State, waiter: Waiter, units: int, claim: Claim) -> list[
 
 
 def _savings_in_bundle(state: State, bundle: Bundle, claim: Claim) -> list[Saving | None]:
-    bundle.partition.sorted_sub_queues()
+    bundle.partition.sorted_sub_queues()  # For its side effect: it brings the order up to date.
     if state.machine_version < ONE_ORDER_FROM:
         lanes = _former_lanes_ahead(bundle, claim)
         return [savings.saving_by(state, first_of(lane), claim) for lane in lanes]
@@ -246,7 +248,7 @@ def _members_ahead(entry: BundleEntry, task: Task | None) -> Iterator[LimitedSub
         if task is not None and not is_ahead(first_of(lane), task):
             return
         yield lane.sub_queue
-        if lane.sub_queue is entry:
+        if lane.sub_queue is entry:  # The entry is one sub-queue, so its other lanes add nothing.
             return
 
 

@@ -155,7 +155,9 @@ def _is_blocked(state: State, saver: Task) -> bool:
     # Earlier rules ask the indexes, in which a limiter with free units may not be reopened yet.
     flow = state.flow
     for waiter in lines.waiters_of(list_of(saver)):
-        for limiter, units in waiter.limiters if waiter.closed_limiters else ():
+        if not waiter.closed_limiters:
+            continue
+        for limiter, units in waiter.limiters:
             _, is_closed = limiter.waiters[waiter]
             if is_closed and not (limiter in flow.opening and limiter.admits(units, flow.now_ms)):
                 return True

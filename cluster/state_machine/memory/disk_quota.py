@@ -91,10 +91,10 @@ def evicted_archive(state: State) -> tuple[bool, str] | None:
     for (is_dead, queue), size in state.of(Archive).sizes.items():
         recent = disk.histories.get((is_dead, queue))
         ranks.append((is_dead, -size - (0 if recent is None else recent.size), queue))
-    is_dead, rank, queue = min(ranks)
-    largest = disk.ranking.first
+    is_dead, rank, queue = min(ranks)  # The largest queue; dead letters sort last.
+    largest = disk.ranking.first  # Its key is (is_dead, queue) too.
     if largest is not None and (largest.key[0], -largest.size) < (is_dead, rank):
-        return None
+        return None  # The tasks of another queue, in memory, go first.
     has_others = state.tables.ended.first is not None
     if is_dead and (has_others or state.of(Store).evictable.count > 0):
         return None  # Dead letters are evicted last.
@@ -110,7 +110,7 @@ def next_evicted(state: State, oldest: Task) -> Task | None:
     disk = state.disk
     largest = disk.ranking.first
     if largest is None or (largest.key[0] and not is_dead_letter(oldest)):
-        return oldest
+        return oldest  # `key[0]` means dead letters, which are evicted last.
     archive, values = state.of(Archive), state.of(Store).evictable
     ended = sum([n for status, n in state.tables.tally.by_status.items() if status.is_final])
     ended -= archive.tasks

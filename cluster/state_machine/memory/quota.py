@@ -67,7 +67,7 @@ def claim(
         stored=stored,
     )
     if refused is None:
-        state.bytes_used -= later
+        state.bytes_used -= later  # `claim_bytes` has reserved these too.
     return refused
 
 
@@ -198,6 +198,7 @@ def is_archive_too_large(state: State) -> bool:
 def next_evicted(state: State) -> Task | None:
     """The next task to evict, or None if memory and disk are within the eviction threshold."""
     if is_memory_short(state):
+        # While the quota itself holds, wait for the leader to evict blocks of the archive instead.
         return None if is_archive_too_large(state) and is_left(state, 0) else _oldest(state)
     if not is_disk_short(state) or disk_quota.evicted_archive(state) is not None:
         return None

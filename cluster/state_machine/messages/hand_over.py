@@ -39,10 +39,12 @@ def task_ended(state: State, task: Task) -> None:
 
     next_task = equal_task(state, task, unread) or _start_next(state, task)
     steps.discard(state, task, unread)
+    # One unit of work for each message, and a fixed three for the hand-over itself.
     steps.spend(state, (len(unread) + 3) * steps.STEPS_A_UNIT)
     for step in unread:
         assert step.outcome is not None, "a signal must have its data"
         signals.store(state, next_task, signal_of(step.name)[0], step.outcome, is_message=True)
+    # Each message takes its allowance along, and this hand-over has used one of them.
     steps.of(state, next_task).hand_overs += min(task_steps.hand_overs, len(unread)) - 1
     task_steps.next_task = next_task.id
 

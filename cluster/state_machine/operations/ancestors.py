@@ -29,7 +29,7 @@ ANCESTOR_COST: Final = 30  # Examining an ancestor costs as much as this many pl
 
 
 class Target(NamedTuple):
-    """The task that an action changes because of a matching task: that task, or an ancestor."""
+    """The task that an action changes because of a match: that task, an ancestor, or none."""
 
     task: Task | None
     is_skipped: bool = False  # Whether it must report that the matching task stays as it is.
@@ -75,6 +75,7 @@ def target(
         # A deletion stops at a descendant in a hidden queue, so it may not reach the last task.
         leads_down = not hidden or at > hidden[-1]
         if leads_down and (deletion := state.of(Deletions).deferred.get(task.number)):
+            # It will be deleted when it ends. That is a skip only if another request has asked.
             return Target(None, is_skipped=deletion.operation_id != operation.id)
         if at > 0 and compensates(chain[at - 1], task):
             return _SKIPPED

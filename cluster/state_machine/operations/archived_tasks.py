@@ -59,7 +59,7 @@ _REMOVING: Final = (OperationKind.DELETE, OperationKind.ERASE)
 
 
 def may_match(state: State, operation: Operation) -> bool:
-    """Whether the archive may have a task that *operation* would change."""
+    """Whether the leader must search: the archive may have a match, or *operation* needs that."""
     is_damaged = operation.filter is not None and operation.filter.is_damaged
     if is_damaged or operation.over_ms or operation.kind in _WITH_ANCESTORS:
         return True
@@ -101,7 +101,7 @@ def act_on_found(state: State, command: ActOnFound) -> Noted:
         for task_id, _ in command.tasks:
             if task := lookups.known_task(state, task_id):
                 list(relatives.lineage(task))
-    relatives.find = lookups.known_task
+    relatives.find = lookups.known_task  # From here on, a lookup must not raise.
     state.actor = operation.by
     done_before = operation.done
     for task in _targets(state, operation, command):
@@ -142,6 +142,7 @@ def _change(state: State, operation: Operation, relatives: Relatives, task: Task
 
 
 def _retry_child(state: State, operation: Operation, relatives: Relatives, child: Task) -> bool:
+    """Retry or skip *child*. As in `_change`, False means only that there is no space."""
     if dormancy.objection(state, child):
         operation.skipped += 1
         return True
@@ -152,13 +153,14 @@ def _retry_child(state: State, operation: Operation, relatives: Relatives, child
             operation.skipped += 1
         return True
     retry = Retry(child.id, keeps_keys=operation.keeps_keys, visible=visible)
-    if retries.carry_out(state, relatives, child, path, retry):
+    if retries.carry_out(state, relatives, child, path, retry):  # It returns a refusal, or None.
         return False
     operation.count(child)
     return True
 
 
 def _resume(state: State, operation: Operation, relatives: Relatives, task: Task) -> bool:
+    """Resume *task*, or count why it stays. As in `_change`, False means that there is no space."""
     retry = resumes.retry_of(operation, task.id)
     path = resumes.plan(state, relatives, task, retry, operation.group)
     if path == "compensated":
@@ -168,17 +170,18 @@ def _resume(state: State, operation: Operation, relatives: Relatives, task: Task
         if excluded is task:  # The descendants of an excluded task are not counted.
             operation.skipped += 1
         return True
-    if isinstance(path, str):
+    if isinstance(path, str):  # A `resumes.LeftOut`: the reason for leaving the task out.
         if path in ("skipped", "cancelled"):
             operation.skipped += 1
         return True
     if run := resumes.exclusive_run(state, task, path):
+        # Runs of this schedule must not overlap, so only the oldest one is resumed.
         is_oldest = run.schedule not in operation.schedules
         operation.schedules[run.schedule] = None
         if run.is_busy or not is_oldest:
             operation.skipped += 1
             return True
-    if retries.carry_out(state, relatives, task, path, retry):
+    if retries.carry_out(state, relatives, task, path, retry):  # It returns a refusal, or None.
         return False
     operation.count(task)
     return True

@@ -88,6 +88,7 @@ def purge_queue(state: State, command: PurgeQueue) -> Started | Refused:
             queue=command.queue,
             type=None,
             cursor=state.newest_number + 1,
+            # A purge uses `end` only to spare the debounced tasks that get new data later.
             end=state.newest_arrival if state.machine_version >= DEBOUNCE_FROM else 0,
             total=total,
         ),
@@ -143,6 +144,7 @@ def act_on_tasks(state: State, command: ActOnTasks) -> Started | Refused:
             f"match a filter need version {FILTERS_FROM}",
             ("early_filter", state.machine_version),
         )
+    # Find the part of the request that needs the newest rules. With 0, no part needs later ones.
     what, since = LATER_ACTIONS.get(command.action, ("", 0))
     if command.filter.is_of_incidents and since < INCIDENTS_FROM:
         what, since = "this filter", INCIDENTS_FROM
@@ -251,6 +253,7 @@ def _request_of(operation: Operation) -> tuple[object, ...]:
 
 
 def _digest(operation: Operation) -> bytes | None:
+    """The digest of the filter. A finished operation may have only that, and no filter."""
     filter_ = operation.filter
     return operation.digest if filter_ is None else digest_of(Packer().pack(filter_.plain))
 
@@ -278,7 +281,7 @@ def advance(state: State) -> bool:
     if filtered_actions.awaits_children(state):
         return deleting.delete_next(state)
     if archived_tasks.may_match(state, operation):
-        operation.reads_archive = True
+        operation.reads_archive = True  # From now on, the leader searches for it.
         return False
     state.actor = operation.by
     if operation.filter is not None:
@@ -326,6 +329,7 @@ class _Scan(NamedTuple):
 
 
 def _waiting(state: State, operation: Operation) -> Iterator[tuple[int, Task | None]]:
+    """Find the tasks of a purge. Also adds the waiting tasks that must stay to `skipped`."""
     listing = state.tables.listing
     for number, task in listing.before(operation.cursor, TaskFilter(queue=operation.queue)):
         if task is None:

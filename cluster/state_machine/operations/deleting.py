@@ -102,7 +102,8 @@ def child_ended(state: State, child: Task) -> None:
     deletion = state.of(Deletions).deferred.pop(child.number, None)
     if deletion is not None and child.status.is_final:
         parent = (child.extras or NO_EXTRAS).parent or ""
-        later = Deletion(deletion.queues, deletion.by, None)
+        later = Deletion(deletion.queues, deletion.by, operation_id=None)  # `defer` has counted it.
+        # This range of numbers has only the child.
         state.of(Deletions).orphans.append(Orphans(parent, child.number - 1, child.number, later))
 
 
@@ -116,6 +117,7 @@ def needs_search(state: State) -> bool:
     if page is None or page.number > first.until >> PAGE_BITS:
         return False
     child = next(in_memory(state, first), None)
+    # If the very next number is a child in memory, no archived child can come before it.
     is_next = child is not None and child.number == first.after + 1
     return first.after < first.until and not is_next
 

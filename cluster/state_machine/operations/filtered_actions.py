@@ -70,7 +70,7 @@ def advance(state: State, operation: Operation, filter_: TaskFilter) -> None:
         task = None if result is None else result.task
         chain = [] if task is None else ancestors.lineage(state, operation, task)
         above = _matching(state, operation, filter_, chain[:-1]) if len(chain) > 1 else []
-        if result is None or above is None:
+        if result is None or above is None:  # The leader must first search stored bodies.
             operation.awaits_matches = True
             break
         operation.cursor = result.cursor
@@ -85,7 +85,7 @@ def advance(state: State, operation: Operation, filter_: TaskFilter) -> None:
             break
     else:
         is_over = True
-    for task in found:
+    for task in found:  # Only now, because a change alters the lists that the search walks.
         change(state, operation, task)
     if is_over and not awaits_children(state):
         state.of(Operations).finish(operation, state.now.cluster_ms)
@@ -100,11 +100,15 @@ def awaits_children(state: State) -> bool:
 
 
 def decide(state: State, operation: Operation, chain: list[Task], above: list[Task]) -> Task | None:
-    """The task to change for the match that ends *chain*. *above* are its matching ancestors."""
+    """The task to change for the match that ends *chain*. *above* are its matching ancestors.
+
+    A match that must be reported as skipped is counted in `operation.skipped`.
+    """
     if not concerns(state, operation, chain[-1]):
         return None
     target = target_of(state, operation, chain, above)
-    operation.skipped += target.is_skipped
+    if target.is_skipped:
+        operation.skipped += 1
     return target.task
 
 

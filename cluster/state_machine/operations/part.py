@@ -47,7 +47,7 @@ def _stored(filter_: TaskFilter | None) -> Row | None:
 
 
 def _load(loading: Loading, *rows: Row) -> None:
-    for id_, _, kind, *rest in rows:
+    for id_, _namespace, kind, *rest in rows:
         operation = Operation(id_, OperationKind(kind), *rest)
         if operation.filter is not None:
             operation.filter = TaskFilter.of_plain(operation.filter)

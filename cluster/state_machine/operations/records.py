@@ -121,7 +121,9 @@ class Operations:
         Operations with a pace come last, so that they delay no other, in the order of `due_ms`.
         """
         paced = None
-        for operation in self.open.values() if self.open else ():  # This saves a call if idle.
+        if not self.open:  # This saves a call if idle.
+            return None
+        for operation in self.open.values():
             if operation.is_held or operation.emptied_ms is not None:
                 continue
             if not operation.over_ms:

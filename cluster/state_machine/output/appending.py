@@ -68,7 +68,7 @@ def emit(state: State, command: Emit) -> Appended | Refused:
 
     output = _output_of(state, run)
     if command.steps or run.steps is not None or forwarding.is_wanted(task):
-        step_output.sources_of(state, run, output)
+        step_output.sources_of(state, run, output)  # It creates `output.sources` if necessary.
     batch = _new_values(output, command, run)
     appended = _append(state, output, batch, OUTPUT_BYTES_MAX, quota.left_for_output(state))
     if appended.added:
@@ -163,6 +163,7 @@ def _append(state: State, stream: Stream, batch: _NewValues, size_max: int, left
 
 def _forward(state: State, task: Task, sources: Sources, batch: _NewValues) -> None:
     """Append *batch* to the output of the workflows to which *task* forwards its output."""
+    # Each receiver forwards to the next, so `batch` and `sources` are carried from one to the next.
     for receiver in forwarding.receivers(state, task):
         left = quota.left_for_output(state)
         renamed = [(receiver.source_for(sources, source), count) for source, count in batch.sources]

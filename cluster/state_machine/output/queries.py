@@ -70,10 +70,11 @@ def get_output(state: State, query: GetOutput) -> OutputPage | None:
         return page
     output = step_output.current(run)
     sources = None if output is None else output.sources
+    # The lease that last replaced values. A cursor with an older token may point past such values.
     epoch = run.lease_token if sources is None else sources.epoch
     if epoch > after.lease_token:
         page = _after_replacement(page, query, epoch, sources)
-    if output is None or epoch < after.lease_token:
+    if output is None or epoch < after.lease_token:  # In the second case, the cursor is ahead.
         return page
     count = page.next.count
     missed = max(0, output.dropped - count)

@@ -55,9 +55,10 @@ def count(view: Viewpoint, problems: Problems) -> Work:
                 key = event.queue, "" if task is None else task.spec.type
                 outcomes.setdefault(key, {}).setdefault(event.worker_id, []).append(event)
         yield CHUNK
+    # Whether events are dropped so fast that those kept span less than `_BUSY_MS`.
     is_busy = state.ring.dropped != START and view.cluster_ms - events[0].time_ms < _BUSY_MS
     for (queue, type_), by_worker in outcomes.items():
-        if type_:
+        if type_:  # The type is empty for the events of tasks that are gone.
             # A task that is not kept after its end may have been of any type.
             for worker_id, unknown in outcomes.get((queue, ""), {}).items():
                 completed = [event for event in unknown if event.kind == "completed"]
@@ -78,17 +79,18 @@ def _add_failing(
     for worker_id, failures in failing.items():
         worker = view.state.tables.workers.get(worker_id)
         if worker is None or worker.number not in view.state.groups.of_worker:
-            continue
+            continue  # It takes no more tasks.
         meanwhile = [event for event in others if event > failures[0]]
         failed = len(_failures(meanwhile))
         successes = len(meanwhile) - failed
         if is_busy and successes < _SUCCESSES_MIN:
             successes += _running_elsewhere(view, subject, failing)
+        # The worker is to blame only if the others have mostly succeeded in the same time.
         is_alone = (
             successes >= max(_SUCCESSES_MIN, failed) and len(failures) >= _SHARE_FACTOR * failed
         )
         if is_alone and all(map(view.sees, worker.queues)):
-            problem = Subject(FAILING_WORKER, subject.queue, "", worker.name, worker_id)
+            problem = Subject(FAILING_WORKER, subject.queue, name=worker.name, worker_id=worker_id)
             tally = tally_of(problems, problem, Tally)
             since_ms = view.as_wall_ms(failures[0].time_ms)
             tally.count += len(failures)

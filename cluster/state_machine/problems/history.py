@@ -57,12 +57,14 @@ class Runs:
         """
         newest_ms = percentile_ms(self.periods[0].ran, 25) if self.periods else 0
         slow, earlier = Figures(), self.periods.copy()
+        # A period is about as slow if its lower quartile is at least a quarter of the newest one's.
         while earlier and 4 * percentile_ms(earlier[0].ran, 25) >= newest_ms >= SLOW_MS:
             slow.add(earlier.pop(0).plain)
         has_lasted = slow.attempts >= _SLOW_RUNS_MIN and slow.last_ms - slow.first_ms >= MINUTE_MS
         if not earlier or not has_lasted or now_ms - slow.first_ms > _NEW_NORMAL_MS:
             return None
-        # The period in which the change began has runs of both sorts.
+        # The period in which the change began has runs of both sorts. It is used only if the others
+        # have too few runs, and then the median takes the place of the 90th percentile.
         usual, percent = Figures(), 90
         for period in earlier[1:]:
             usual.add(period.plain)
@@ -72,7 +74,8 @@ class Runs:
         bound_ms = max(SLOW_MS, _SLOWER_FACTOR * percentile_ms(usual.ran, percent))
         median_ms = percentile_ms(slow.ran, 50)
         goes_on = now_ms - slow.last_ms <= MINUTE_MS or running_ms >= bound_ms
-        if median_ms < bound_ms or not goes_on or 2 * usual.completed < usual.attempts:
+        mostly_failed = 2 * usual.completed < usual.attempts  # Such runs show no usual duration.
+        if median_ms < bound_ms or not goes_on or mostly_failed:
             return None
         return Slowdown(slow.attempts, slow.first_ms, median_ms, percentile_ms(usual.ran, 50))
 
@@ -108,6 +111,8 @@ class Flow:
         """Whether the backlog grew in each minute, and by more than random arrivals explain."""
         counts = [self.waiting_before(minutes) for minutes in range(TREND_MINUTES, 0, -1)]
         is_rising = all(0 < a < b for a, b in zip(counts, [*counts[1:], self.waiting], strict=True))
+        # Random arrivals and ends have a variance of their total number, 2 * ended + growth. The
+        # growth must exceed two standard deviations.
         return is_rising and self.growth * self.growth > 4 * (2 * self.ended + self.growth)
 
     def drained_in_ms(self) -> int | None:
@@ -143,8 +148,9 @@ def read_runs(view: Viewpoint, running: list[Key]) -> Generator[int, None, dict[
 def read_flows(view: Viewpoint, waiting: dict[str, int]) -> Generator[int, None, dict[str, Flow]]:
     """The flow of each queue in *waiting*, which has their current numbers of pending tasks."""
     flows = {name: Flow(count) for name, count in waiting.items()}
-    table = view.state.of(Statistics).queues
-    for period in _newest_first(table) if flows else ():
+    if not flows:
+        return flows
+    for period in _newest_first(view.state.of(Statistics).queues):
         end_ms = period.start_ms + SAMPLE_MS
         age_ms = view.wall_ms - end_ms
         if age_ms >= (TREND_MINUTES + 1) * MINUTE_MS:
@@ -169,6 +175,7 @@ def _newest_first(table: Table) -> list[Period]:
     """Periods that cover the table's whole time span: the shortest ones that it still has."""
     periods: list[Period] = []
     end_ms = 0
+    # Go from the coarsest tier to the finest. Each covers the time that the next finer one lacks.
     for tier in range(len(table.tiers) - 1, -1, -1):
         last_ms = table.open_ms - (RANGES_MS[tier - 1] if tier else 0)
         for period in table.tiers[tier]:

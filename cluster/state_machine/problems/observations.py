@@ -93,12 +93,14 @@ class Observations:
         return max(times, default=None)
 
     def _note_step(self, view: Viewpoint, before: _Progress) -> None:
+        """If the task has changed a step after a long quiet time, record how long that took."""
         took_ms = view.cluster_ms - before.since_ms
         task = view.state.tables.tasks.get(before.task_id) if took_ms >= _LONG_STEP_MS else None
         if task is None or _marks_of(task)[0] <= before.marks[0]:
             return
         key = task.spec.queue, task.spec.type
         if took_ms >= self.longest_step_ms(view, key):
+            # Store it as the newest item, and keep at most `OPEN_ROWS_MAX` items.
             self._steps.pop(key, None)
             newest = list(self._steps.items())[1 - OPEN_ROWS_MAX :]
             self._steps = {**dict(newest), key: (took_ms, view.cluster_ms)}
@@ -112,7 +114,8 @@ class Observations:
             yield len(profiles)
         for chunk in chunks(list(view.state.groups.by_profile)):
             for profile in chunk:
-                for queue in profile[0]:
+                queues, *_ = profile
+                for queue in queues:
                     served.setdefault(queue, {})[profile] = view.cluster_ms
             yield CHUNK
         self._served = served

@@ -137,6 +137,7 @@ class Judge:
         self._by_worker: dict[int, list[Running]] = {}
         self._by_limiter: dict[LimiterKey, list[Running]] = {}
         self._percentiles: dict[tuple[Key, int], int | None] = {}  # The cache of `_earlier_ms`.
+        # What was judged already: by a limiter's key, a partition and type, or a key holder's id.
         self._obstacles: dict[Hashable, Obstacle | None] = {}
 
     def prepare(self) -> Work:
@@ -147,7 +148,8 @@ class Judge:
             for run in chunk:
                 spec = run.task.spec
                 self._by_worker.setdefault(run.worker_number, []).append(run)
-                for limiter, _ in state.flow.limiters_of(spec) if spec.has_limiters else ():
+                limiters = state.flow.limiters_of(spec) if spec.has_limiters else ()
+                for limiter, _ in limiters:
                     self._by_limiter.setdefault(limiter.key, []).append(run)
                 self._slots_used[spec.queue] += 1
                 if run.ran_ms >= history.SLOW_MS:
@@ -173,7 +175,8 @@ class Judge:
         return next(filter(None, full), None)
 
     def stall_behind(self, obstacle: Obstacle, queue: str) -> Stall:
-        """The tally for the tasks of *queue* that wait for *obstacle*."""
+        """Record *obstacle* in the tally for the tasks of *queue* that wait for it; return that."""
+        # All ordering keys of a queue share one tally, so their names are left out.
         name = f"{obstacle.kind} {'' if obstacle.kind == KEY else obstacle.name}"
         stall = tally_of(self._problems, Subject(STALLED, queue, name=name), Stall)
         stall.obstacles[obstacle.holders[0].id if obstacle.holders else ""] = obstacle
@@ -209,6 +212,7 @@ class Judge:
             yield 1
 
     def _earlier_ms(self, spec: SharedSpec, percent: int) -> int | None:
+        """A percentile of the earlier runs, or the longest step if longer; None without history."""
         key = spec.queue, spec.type
         if (key, percent) not in self._percentiles:
             ran_ms = self._runs.get(key, Runs()).percentile_ms(percent)
@@ -265,7 +269,9 @@ class Judge:
             quiet_ms = now_ms - max(due_ms, joined_ms, flow.last_active_ms)
             obstacle = None
             if quiet_ms >= BOUND_MIN_MS:
-                obstacle = Obstacle(SLOTS, "", (), quiet_ms, BOUND_MIN_MS, has_runs=False)
+                obstacle = Obstacle(
+                    SLOTS, "", holders=(), quiet_ms=quiet_ms, bound_ms=BOUND_MIN_MS, has_runs=False
+                )
         return self._obstacles.setdefault(key, obstacle)
 
     def _add_line(self, holder: Task, obstacle: Obstacle) -> None:
@@ -292,6 +298,7 @@ class Judge:
                 continue
             if run.quiet_ms >= self._bound_ms(run, 100):
                 waiting, schedules = _held_up_by(view, run.task)
+                # A run that a stall names already is reported again only if more waits for it.
                 if waiting or schedules or run.task.id not in holders:
                     self._add_long_run(run, waiting, schedules)
             elif run.is_assumed:
