@@ -157,6 +157,7 @@ def without_none(options: Options) -> Options:
     return cast("Options", {name: value for name, value in options.items() if value is not None})
 
 
+# Options that need no conversion. A submission that has no others takes a shortcut.
 _SENT_AS_GIVEN = frozenset({"id", "idempotency_key", "key", "meta", "priority", "queue", "tenant"})
 _NAMES = ("idempotency_key", "key", "tenant", "unique_key")
 
@@ -165,7 +166,9 @@ def requested(options: Mapping[str, Any]) -> dict[str, Any]:
     """Return *options* as fields of a request, with seconds and with names of declarations."""
     if None in options.values():
         options = without_none(options)
-    for name in _NAMES:  # These may be integers, such as a database's ids, but are sent as text.
+    # These may be integers, such as a database's ids, but are sent as text. A bool is `Integral`
+    # too, but stays as it is, so that validation refuses it.
+    for name in _NAMES:
         if name in options and type(value := options[name]) not in (str, bool):
             options = {**options, name: str(int(value)) if isinstance(value, Integral) else value}
     if _SENT_AS_GIVEN.issuperset(options) and type(options.get("queue")) is not Queue:
@@ -197,7 +200,7 @@ def _ids_of(tasks: object) -> list[object]:
 
 def _notification_of(notify: object) -> dict[str, object]:
     fields: dict[str, Any] = dict(notify) if isinstance(notify, Mapping) else {"type": notify}
-    if hasattr(fields.get("type"), "submission"):
+    if hasattr(fields.get("type"), "submission"):  # A handler.
         fields["type"] = fields["type"].name
     if isinstance(fields.get("on"), tuple):
         fields["on"] = list(fields["on"])
@@ -303,7 +306,7 @@ class Submission(Generic[R_co]):
         submission: Submission[Any] = Submission(body.pop("type"), body.pop("data", None))
         submission.options = body  # No warning of unknown options: the writer has got one.
         submission.argument = argument
-        submission._implicit = None
+        submission._implicit = None  # Unknown, unless the text lists them.
         if type(names) is list:
             entries = entries_of(body)
             submission._implicit = {name: entries[name] for name in entries if name in names}
@@ -320,6 +323,7 @@ class Submission(Generic[R_co]):
                 self._add_time(body)
             if self.argument == ALL_ARGUMENTS and is_marked(self.data):
                 body["data"] = comparable(self.data, self.options)
+            # The cluster compares a repetition with the first submission, except for these options.
             if ("id" in self.options or "idempotency_key" in body) and self._implicit is not None:
                 body["implicit"] = implicit_names(self)
         if self.argument is not None:
@@ -353,6 +357,7 @@ def check_data(submissions: Iterable[Submission[Any]], error: Exception) -> None
     """If a value has caused *error*, raise an error that names its task, argument and path."""
     if not may_blame_value(error):
         return
+    # If a node has refused the value, the keys of its dicts were sent as they are.
     converts_keys = not isinstance(error, RequestRefused)
     for submission in submissions:
         are_several = submission.argument == ALL_ARGUMENTS and isinstance(submission.data, dict)

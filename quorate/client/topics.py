@@ -32,7 +32,7 @@ class Subscription:
         self._on_gap = on_gap
         self._query = {"prefix": prefix} if prefix else {}
         self._unread: deque[Message] = deque()
-        self._has_gap = False
+        self._has_gap = False  # Whether `on_gap` is due. It runs before the next message is read.
         self._gap_callback: asyncio.Future[object] | None = None  # A running async `on_gap`.
 
     def __aiter__(self) -> Self:
@@ -56,8 +56,8 @@ class Subscription:
         """Wait for `on_gap`. A reader's timeout must not cancel it, or it might never finish."""
         await asyncio.wait([callback])
         self._gap_callback = None
-        self._has_gap = callback.cancelled()
-        callback.result()
+        self._has_gap = callback.cancelled()  # Then the gap is not handled yet.
+        callback.result()  # Raises the callback's error.
 
     def _next_through(self, portal: Portal) -> Message:
         """`__anext__` for `BlockingClient`. A plain `on_gap` runs on the reader's thread."""
@@ -75,6 +75,7 @@ class Subscription:
         self._unread.extend(Message(item["topic"], item["data"]) for item in page["messages"])
 
     def _call_on_gap(self) -> object:
+        """Mark the gap as handled, and call `on_gap`. The result may have to be awaited."""
         self._has_gap = False
         return None if self._on_gap is None else self._on_gap()
 

@@ -1,4 +1,9 @@
-"""Convert plain values, which JSON and msgpack can represent, to annotated types."""
+"""Converts between annotated types and plain values, which JSON and msgpack can represent.
+
+A *form* is a plain value that stands for a typed one. To *read back* is to convert a form as the
+receiver would, and to compare what *arrives* with the original. A value is *clear* if it is not
+encrypted. The functions at the end get the annotations of a handler from its signature.
+"""
 
 from __future__ import annotations
 
@@ -97,8 +102,9 @@ class Annotation:
         self._is_result = is_result  # If true, its values are not written by `write`.
         self._allows_misfits = is_result or is_enforced  # If true, they cause no warning.
         self._is_of_json = _is_of_json(hint)
-        self._scalars = _scalars_in(hint)
+        self._scalars = _scalars_in(hint)  # Empty unless the hint is one scalar type, or optional.
         self._restores_floats = is_result and self._is_of_json and non_finite.has_floats(hint)
+        # Whether `read` may refuse a string, such as "maybe" for a bool, or "1.000" for an int.
         self._refuses_text = bool in self._scalars or self._scalars == {int}
         exact = frozenset(SCALARS) if hint in _ANYTHING else self._scalars
         self.exact_types = frozenset() if self.is_encrypted else exact  # They need no check.
@@ -129,7 +135,7 @@ class Annotation:
 
     def mute_writing(self) -> None:
         """Stop `write` from warning about values."""
-        self._warned.add(None)
+        self._warned.add(None)  # `write` names no owner, so None is the key of its warnings.
 
     def note(self, text: str) -> str:
         """Return a warning about data, and log it once. *text* continues the parameter's name."""
@@ -206,11 +212,11 @@ class Annotation:
     def _spot_check(self, conversion: Conversion, value: Any, owner: str | None) -> None:
         """Warn if one of the first results of its kind changes. To check all is too slow."""
         key = (owner, conversion.kind_of(value))
-        if (key, READ_BACK_MAX) in self._read_back:
+        if (key, READ_BACK_MAX) in self._read_back:  # The last spot check of this kind is done.
             if self._losses is None:
                 once.mark(self.checked, key)
             return
-        number = 1
+        number = 1  # Claim the first number that is still free.
         while not once.mark(self._read_back, (key, number)):
             number += 1
         with suppress(Exception):  # Storing or reading the result reports the same error.
@@ -233,6 +239,7 @@ class Annotation:
     def _warn_of_keys(
         self, conversion: Conversion, form: Any, arrived: Any, owner: str | None
     ) -> None:
+        """Warn if reading *form* drops a key that its class does not declare."""
         if owner in self._warned:
             return
         for record, key in undeclared_keys(conversion.shape, form):
@@ -247,7 +254,8 @@ class Annotation:
         losses = self._losses
         if losses is None or owner in self._warned or (loss := losses.first_in(value)) is None:
             return
-        if (self._scalars or not self._is_of_json) and not isinstance(loss, LostBehaviour):
+        is_converted = bool(self._scalars) or not self._is_of_json
+        if is_converted and not isinstance(loss, LostBehaviour):
             with suppress(*UNSENDABLE):  # A conversion, or the user's validator, may fix it.
                 arrived = self.read_clear(plain(self.result_form(value, owner)))
                 if type(arrived) in self._scalars:
@@ -331,7 +339,7 @@ class Annotation:
             return value
         if self._is_of_json:
             if type(value) is str and self._refuses_text:
-                self.read_clear(value)
+                self.read_clear(value)  # Only to raise now what the receiver would raise.
             form = value
         elif (conversion := self._conversion) is None:
             return self._unconverted(value)
@@ -345,7 +353,7 @@ class Annotation:
         """The usual plain form, or pydantic's JSON if only that is read back as *value*."""
         try:
             form, arrived = self._usual_form(conversion, value)
-        except UNSENDABLE as error:
+        except UNSENDABLE as error:  # This includes `Misfit`.
             if forms := conversion.json_forms_of(value):
                 return forms[0]
             if isinstance(error, Misfit):
@@ -356,7 +364,9 @@ class Annotation:
             raise explained(error, value) or error from None
         if are_equal(value, arrived):
             return form
-        if not (conversion.has_serializers and (forms := conversion.json_forms_of(value))):
+        # The value arrives unequal. That is a fault only if a serializer's form would do better.
+        forms = conversion.json_forms_of(value) if conversion.has_serializers else []
+        if not forms:
             self._warn_of_keys(conversion, form, arrived, owner)
             return form
         if not conversion.is_serialized_form(form, arrived):
@@ -365,18 +375,20 @@ class Annotation:
         return form
 
     def _usual_form(self, conversion: Conversion, value: Any) -> tuple[Any, Any]:
-        first: Misfit | None = None
+        """The first form that is read back unchanged, and what arrives. Or raises `Misfit`."""
+        first_misfit: Misfit | None = None
         for form in conversion.forms_of(value):
             try:
                 arrived = self.read_clear(form)
             except Misfit as misfit:
-                first = first or misfit
+                first_misfit = first_misfit or misfit
                 continue
             if (changed := conversion.change(value, arrived)) is None:
                 return form, arrived
-            first = first or Misfit(f"cannot be sent as {self!r}: {_describe_change(changed)}")
-        assert first is not None
-        raise first
+            if first_misfit is None:
+                first_misfit = Misfit(f"cannot be sent as {self!r}: {_describe_change(changed)}")
+        assert first_misfit is not None
+        raise first_misfit
 
     @property
     def is_known(self) -> bool:
@@ -509,6 +521,7 @@ def resolved(annotation: Any, function: Callable[..., Any]) -> Any:
         return evaluated(annotation, function)
     except Exception:  # noqa: BLE001 - An annotation may be any expression.
         text = getattr(annotation, "__forward_arg__", annotation)
+    # A type that cannot be evaluated must still be encrypted if one of its names asks for that.
     is_encrypted = any(map(has_encrypted, named_in(text, [module_of(function)])))
     return f"Encrypted[{text}]" if is_encrypted and not has_encrypted(text) else text
 

@@ -71,6 +71,7 @@ def _dropped(shape: Shape, value: Any) -> Iterator[Dropped]:
     if isinstance(shape, Record):
         yield from _of_record(shape, value)
     elif isinstance(shape, Choice):
+        # Assume the type of the union that drops the fewest keys.
         options = (list(_dropped(part, value)) for part in shape.parts if may_take(part, value))
         yield from min(options, key=len, default=())
     elif isinstance(shape, Entries) and isinstance(value, dict):
@@ -156,6 +157,7 @@ def _members(record: Record | Items) -> list[tuple[Member, Shape]]:
 
 
 def _with_field_alias(member: Member, kind: type) -> Member:
+    """Apply the last alias that a note, the default or a dataclass field's metadata declares."""
     notes = get_args(member.hint)[1:] if get_origin(member.hint) is Annotated else ()
     defaults = getattr(kind, "_field_defaults", {})
     default: Any = getattr(member.field, "default", defaults.get(member.name))
@@ -189,7 +191,9 @@ def shapes_by_key(record: Record | Items) -> dict[str, Shape | None]:
     shapes: dict[str, Shape | None] = {}
     for member, shape in _members(record):
         notes = getattr(member.field, "metadata", ())
+        # A validator for "*" applies to all fields. A note with a `func` is a validator too.
         is_changed = {member.name, "*"} & changed or any(hasattr(note, "func") for note in notes)
+        # A key that only begins an `AliasPath` keeps this None: its value is not the field's.
         shapes |= dict.fromkeys(path[0] for path in member.read_from)
         shapes |= dict.fromkeys((member.written_as, *member.keys), None if is_changed else shape)
     return shapes

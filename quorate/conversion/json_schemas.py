@@ -52,9 +52,11 @@ def json_schemas(
     unknown gets the keyword `UNDESCRIBED`. If a schema has a format and several types, the first is
     the usual one. *is_public* says whether to show a default, given its class, field and value.
     """
+    # Pydantic takes a class and not an instance, so *is_public* must be an attribute of a subclass.
     forms = type("Forms", (_PlainForms,), {"_is_public": staticmethod(is_public)})
     inputs = [(at, mode, _adapter(annotation)) for at, (annotation, mode) in enumerate(annotations)]
     found, shared = TypeAdapter.json_schemas(inputs, schema_generator=forms)
+    # `adapter_of` has wrapped each type in a tuple of one item.
     schemas = [found[at, mode]["prefixItems"][0] for at, mode, _ in inputs]
     for schema, (annotation, _) in zip(schemas, annotations, strict=True):
         if not annotation.is_known and annotation.hint is not inspect.Parameter.empty:
@@ -158,7 +160,9 @@ class _PlainForms(GenerateJsonSchema):
         return {keyword: options, **described}
 
     def _tagged(self, option: Schema, discriminator: Any) -> Schema:
-        for keyword in option.keys() & {"oneOf", "anyOf"}:
+        """Make the tag a required field of *option*, or of each option of a nested union."""
+        if keywords := option.keys() & {"oneOf", "anyOf"}:
+            keyword = next(iter(keywords))
             return option | {keyword: [self._tagged(sub, discriminator) for sub in option[keyword]]}
         if "$ref" not in option:
             return option
@@ -254,7 +258,8 @@ class _PlainForms(GenerateJsonSchema):
         key = self.generate_inner(schema["keys_schema"])
         if "$ref" in key:
             key = self.get_schema_from_definitions(key["$ref"]) or {}
-        if choices := [key["const"]] if "const" in key else key.get("enum"):
+        choices = [key["const"]] if "const" in key else key.get("enum")
+        if choices:
             texts = [value if isinstance(value, str) else json.dumps(value) for value in choices]
             described["propertyNames"] = {"enum": texts}
         elif key.get("type") == "integer":
@@ -264,6 +269,7 @@ class _PlainForms(GenerateJsonSchema):
         return described
 
     def default_schema(self, schema: Any) -> Schema:
+        """Show a default only if its JSON is exact and stable, and if it is public."""
         described = super().default_schema(schema)
         default = described.get("default")
         if type(default) is float and not isfinite(default):  # JSON has no infinity.
@@ -273,13 +279,14 @@ class _PlainForms(GenerateJsonSchema):
             with suppress(TypeError, ValueError):
                 if _is_constant(dump_model(schema["default"])):
                     described["default"] = default
+        # Pydantic shows no default for a factory, but these always give the same empty value.
         if (factory := schema.get("default_factory")) in (list, set, frozenset, tuple, dict):
             default = {} if factory is dict else []
         elif self.mode == "validation" and is_model(factory):
             default = {}
         if default in ([], {}):
             described["default"] = default
-        if schema.get("default", ...) is None:
+        if "default" in schema and schema["default"] is None:
             described.pop("default", None)
             described = or_null(described) | {"default": None}
         is_public = schema.get("is_public") or "const" in described
@@ -308,6 +315,7 @@ class _PlainForms(GenerateJsonSchema):
 
 
 def _adjustment_by(schema: Any) -> Schema:
+    """The keyword `ADJUSTED`, if *schema* is a validator of the user's. Otherwise empty."""
     is_users = "function" in schema and not _is_pydantics(schema["function"]["function"])
     return {ADJUSTED: True} if is_users else {}
 

@@ -39,11 +39,12 @@ def restored(value: Any, hint: Any) -> Any:
     if type(value) is str:
         is_number = value in _TEXTS.values() and float in options and str not in options
         return float(value) if is_number else value
-    inner = [get_args(option)[-1:] for option in options if get_origin(option) is type(value)]
-    if len(inner) != 1 or not inner[0]:
+    containers = [get_args(option) for option in options if get_origin(option) is type(value)]
+    if len(containers) != 1 or not containers[0]:  # The type of the items is not certain.
         return value
+    item_hint = containers[0][-1]
     if {str, list, dict}.isdisjoint(map(type, value.values() if type(value) is dict else value)):
         return value  # This is quick, even for a long vector.
     if type(value) is dict:
-        return {key: restored(item, *inner[0]) for key, item in value.items()}
-    return [restored(item, *inner[0]) for item in value]
+        return {key: restored(item, item_hint) for key, item in value.items()}
+    return [restored(item, item_hint) for item in value]

@@ -138,7 +138,7 @@ def _adapter_of_class(kind: type) -> TypeAdapter[Any]:
 def has_serializers(schema: Any) -> bool:
     """Whether a core schema customizes what pydantic dumps, apart from a model's aliases."""
     queue = [schema]
-    for node in queue:
+    for node in queue:  # The list grows.
         if type(node) is list or type(node) is tuple:
             queue += node
         elif type(node) is dict and type(node.get("type")) is not str:  # Such as fields by name.
@@ -193,6 +193,7 @@ def _despite_strictness(adapter: TypeAdapter[Any], value: object, error: Validat
 
     In JSON, strict types accept the plain forms of their values and nothing else.
     """
+    # Strictness causes errors such as `date_type` and `is_instance_of`.
     if not any(detail["type"].endswith(("_type", "_of")) for detail in error.errors()):
         raise error
     try:
@@ -204,6 +205,7 @@ def _despite_strictness(adapter: TypeAdapter[Any], value: object, error: Validat
     try:
         return adapter.validate_json(text)[0]
     except ValidationError as in_json:
+        # If JSON has cured the first error, that one was only strictness and would mislead.
         place = error.errors()[0]["loc"]
         is_same = any(detail["loc"] == place for detail in in_json.errors())
         raise (error if is_same else in_json) from None

@@ -70,7 +70,7 @@ class ResultType:
         if kind is float or (kind is int and not self._is_exact):
             return isinstance(value, int | float)
         if kind not in (*_SCALARS, list, dict):
-            return True
+            return True  # `read_clear` checks the other types when it converts them.
         if not isinstance(value, kind):
             return False
         if not (arguments and self._is_exact):
@@ -106,6 +106,7 @@ def encrypted_parameters(function: Callable[..., Any]) -> dict[str, Annotation]:
     """The annotations of those parameters of any callable in which `Encrypted` occurs."""
     if isinstance(function, partial):
         return encrypted_parameters(function.func)
+    # The key None means that the result cannot be cached: it is stored, but never looked up.
     try:
         key: object = (function.__module__, *function.__annotations__.items())
         if type(function) not in (FunctionType, MethodType):

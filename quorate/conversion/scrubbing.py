@@ -48,7 +48,7 @@ class RunSecrets:
     key_id: str | None = None  # Of the first value that the run has decrypted.
     warnings: tuple[str, ...] = ()  # About what the run has stored in clear.
     _known: _SecretTexts | None = None
-    _reported: tuple[RunSecrets, ...] = ()
+    _reported: tuple[RunSecrets, ...] = ()  # At most two generations of reports, the newest last.
 
     @property
     def has_values(self) -> bool:
@@ -58,11 +58,15 @@ class RunSecrets:
     def add(self, value: Any) -> None:
         """Mask the texts and numbers in this plain value from now on."""
         known = self._ensure_known()
-        for text in (value,) if type(value) is str else _texts_in(value):
+        texts = (value,) if type(value) is str else _texts_in(value)
+        for text in texts:
             known.add(text)
 
     def reporting(self) -> RunSecrets:
-        """Where to add encrypted output, progress and checkpoints. Old ones are forgotten."""
+        """Return where to add encrypted output, progress and checkpoints.
+
+        If the newest generation is full, this starts another one and forgets the oldest.
+        """
         with self._ensure_known().lock:
             known = self._reported[-1]._known if self._reported else None
             if not self._reported or (known is not None and known.size > REPORTED_BYTES_MIN):
@@ -95,7 +99,10 @@ class RunSecrets:
         return text
 
     def scrub_value(self, value: Any, around: tuple[int, ...] = ()) -> Any:
-        """Return *value* itself if it shows no secret, and otherwise a scrubbed copy or text."""
+        """Return *value* itself if it shows no secret, and otherwise a scrubbed copy or text.
+
+        *around* has the ids of the enclosing containers, because a value may contain itself.
+        """
         if value is None or type(value) is bool:
             return value
         if isinstance(value, dict | list | tuple) and id(value) not in around:
@@ -106,9 +113,10 @@ class RunSecrets:
             if all(new is old for new, old in zip(clean, items, strict=True)):
                 return value
             if isinstance(value, dict):
-                pairs = zip(items, clean, strict=True)  # The keys come first, and then the values.
+                count = len(items) // 2  # The keys come first, and then the values.
+                pairs = zip(items[:count], clean[:count], strict=True)
                 keys = (old if _is_name(old) else new for old, new in pairs)
-                return dict(zip(keys, clean[len(clean) // 2 :], strict=False))
+                return dict(zip(keys, clean[count:], strict=True))
             return clean if isinstance(value, list) else tuple(clean)
         try:
             text = str(value)
@@ -142,10 +150,10 @@ class _SecretTexts:
         self.lock = threading.RLock()  # Reentrant, because a finalizer may log at any time.
         self._texts: set[str] = set()
         self._in_order: list[str] = []
-        self._indexed = 0
+        self._indexed = 0  # How many texts of `_in_order` are in the three fields below.
         self._forms: set[str] = set()
         self._lengths: dict[str, tuple[int, ...]] = {}  # Of the longer forms and heads, by head.
-        self._parts: set[str] = set()
+        self._parts: set[str] = set()  # The forms' substrings of `PART_CHARACTERS`.
 
     def add(self, text: str) -> None:
         if text not in self._texts:
@@ -157,12 +165,15 @@ class _SecretTexts:
         """Where *text* shows a value, or a part of one."""
         self._index()
         is_few = len(self._forms) <= _SEARCHED_FORMS_MAX
-        for start, end in self._searched(text) if is_few else self._looked_up(text):
+        matches = self._searched(text) if is_few else self._looked_up(text)
+        for start, end in matches:
             is_word = not (text[start - 1 : start].isalnum() or text[end : end + 1].isalnum())
             if is_word or end - start > WORD_CHARACTERS_MAX:
                 yield start, end
+        if not self._parts:
+            return
         # Python and pydantic shorten the values that they quote. Only the ends of a text are kept.
-        for start in _starts_in(text) if self._parts else ():
+        for start in _starts_in(text):
             if text[start : start + PART_CHARACTERS] in self._parts:
                 yield start, start + PART_CHARACTERS
 
@@ -188,8 +199,9 @@ class _SecretTexts:
         with self.lock:
             count = len(self._in_order)
             for text in self._in_order[self._indexed : count]:
-                for form in _forms_of(text) if len(text.strip()) >= CHARACTERS_MIN else ():
-                    self._add_form(form)
+                if len(text.strip()) >= CHARACTERS_MIN:
+                    for form in _forms_of(text):
+                        self._add_form(form)
             self._indexed = count
 
     def _add_form(self, form: str) -> None:
@@ -213,6 +225,7 @@ def _masked(text: str, spans: Iterable[tuple[int, int]]) -> str:
 
 
 def _starts_in(text: str) -> Iterator[int]:
+    """The indexes at which a part can start, within `_END_CHARACTERS` of either end."""
     count = len(text) - PART_CHARACTERS + 1
     yield from range(min(count, _END_CHARACTERS))
     yield from range(max(count - _END_CHARACTERS, _END_CHARACTERS), count)

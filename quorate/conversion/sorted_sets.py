@@ -90,7 +90,7 @@ def _sorted(items: list[Any]) -> Iterator[Any]:
 
 
 def _key(item: Any) -> tuple[str, Any]:
-    """A key that compares with that of any other item."""
+    """A key that compares with that of any other item. A space sets groups apart from classes."""
     if isinstance(item, Enum):
         return type(item).__name__, str(item.name)
     if isinstance(item, int | float | Decimal) and str(item).lower() != "nan":
@@ -115,6 +115,7 @@ def _keeping_order(method: Callable[..., Any]) -> Callable[..., Any]:
 
 
 _SORTED: dict[type, type] = {set: SortedSet, frozenset: SortedFrozenSet}
+# The built-in methods return plain sets, so wrap each method that returns a new set.
 _OPERATORS = [f"__{side}{name}__" for name in ("and", "or", "sub", "xor") for side in ("", "r")]
 _METHODS = ["copy", "union", "intersection", "difference", "symmetric_difference"]
 for _plain, _sorted_class in _SORTED.items():

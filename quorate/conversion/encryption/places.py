@@ -56,7 +56,7 @@ class Places:
             return {key: self._at(key).replace(item, function) for key, item in data.items()}
         if type(data) is list and self._of_items:
             return [self._of_items.replace(item, function) for item in data]
-        return function(data)
+        return function(data)  # It does not have the annotated form, so all of it may be secret.
 
     def check(self, value: Any) -> None:
         """Raise `TypeError` if an object in *value* has an encrypted field in a clear place."""
@@ -87,6 +87,8 @@ class Places:
     def clear_places(self, name: str, around: tuple[list[Any], ...] = ()) -> Iterator[str]:
         """Name the places that stay clear. `[]` stands for each item, and `*` for each key.
 
+        *around* has the types of the enclosing values, to notice a type that contains itself.
+
         Raises:
             TypeError: there are endlessly many.
         """
@@ -96,7 +98,8 @@ class Places:
             raise TypeError(f"the type of {name} contains itself: make the whole value Encrypted")
         elif not self.is_whole:
             fields = self._of_fields.items() or [("*", self._of_values)]
-            for step, places in (("[]", self._of_items), *((f".{k}", v) for k, v in fields)):
+            parts = [("[]", self._of_items), *((f".{key}", places) for key, places in fields)]
+            for step, places in parts:
                 if places is not None:
                     yield from places.clear_places(name + step, (*around, self._options))
 
@@ -115,6 +118,7 @@ class Places:
         return described or True
 
     def _at(self, key: Any) -> Places:
+        """The places in the value under *key*. An undeclared key's value is encrypted whole."""
         if self.is_clear:
             return self
         return self._of_fields.get(key, _WHOLE) if self._of_fields else (self._of_values or _WHOLE)
@@ -131,12 +135,14 @@ class Places:
 
     @cached_property
     def _of_fields(self) -> dict[str, Places]:
+        """The places under each key that a field of one of the classes is written or read as."""
         of_any_key = [get_args(option)[1] for option in self._options if _is_dict(option)]
         hints: dict[str, list[Any]] = {}
         for kind in filter(_is_record, self._options):
             for member in members_of(kind):
                 hint = _fields_of(kind).get(member.name, Any)
                 for key, *deeper in ((member.name,), (member.written_as,), *member.read_from):
+                    # With an `AliasPath`, the field lies somewhere inside the key's value.
                     key_hint = ENCRYPTED_ANY if deeper and has_encrypted(hint) else hint
                     hints.setdefault(key, [*of_any_key]).append(key_hint)
         return {key: Places(*key_hints) for key, key_hints in hints.items()}
@@ -179,14 +185,17 @@ def without_mark(hint: Any) -> Any:
 
 def named_in(hint: Any, namespaces: list[Namespace]) -> Iterator[Any]:
     """What the names in the texts of an annotation stand for, if it cannot be evaluated whole."""
-    text = hint.__forward_arg__ if isinstance(hint, ForwardRef) else hint
-    if get_origin(hint) is not Literal:
-        for argument in get_args(hint)[: 1 if get_origin(hint) is Annotated else None]:
+    origin, arguments = get_origin(hint), get_args(hint)
+    if origin is not Literal:  # Its strings are values, and so are the notes of `Annotated`.
+        for argument in arguments[:1] if origin is Annotated else arguments:
             yield from named_in(argument, namespaces)
-    for name in _NAME.findall(text) if type(text) is str else ():
-        first, *others = name.split(".")
+    text = hint.__forward_arg__ if isinstance(hint, ForwardRef) else hint
+    if type(text) is not str:
+        return
+    for name in _NAME.findall(text):
+        first, *attributes = name.split(".")
         found = next(meanings(first, namespaces), None)
-        yield reduce(lambda owner, part: getattr(owner, part, None), others, found)
+        yield reduce(lambda owner, part: getattr(owner, part, None), attributes, found)
 
 
 def _parts_of(hint: Any) -> Iterable[Any]:
@@ -224,7 +233,9 @@ def _fields_of(kind: Any) -> dict[str, Any]:
     fields = {member.name: hints.get(member.name, member.hint) for member in members}
     for name, hint in fields.items():
         if named := tuple(named_in(hint, modules_of(kind))):
-            fields[name] = GenericAlias(object, (hint, *named))  # A type of unknown form.
+            # The hint has unevaluated text. This wrapper lets `has_encrypted` see what the text
+            # names. Its form is unknown, so the field is then encrypted as a whole.
+            fields[name] = GenericAlias(object, (hint, *named))
     return fields
 
 

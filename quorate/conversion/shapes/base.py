@@ -1,4 +1,9 @@
-"""What every shape can do, and the shapes that have no parts."""
+"""Shapes: trees that mirror an annotation, with one node for each type in it.
+
+A shape adjusts plain data for pydantic, and checks that a value *arrives* as it was *sent*, which
+means that reading its plain form gives the same value. This module has the base classes, the shapes
+without parts, and the helpers for that check.
+"""
 
 from __future__ import annotations
 
@@ -206,6 +211,7 @@ class Validated(Shape):
         return self._inner.trimmed(value, data, keeps_unset=keeps_unset)
 
     def check(self, sent: Any, arrived: Any) -> None:
+        # The validator may change the value, so only a change to another class is examined.
         if type(sent) is not type(arrived) and self.holds(arrived):
             self._inner.check(sent, arrived)
 

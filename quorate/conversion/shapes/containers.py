@@ -82,6 +82,7 @@ class Items(Composite):
             check_parts(zip(range(len(sent)), self._shapes(), sent, arrived, strict=False))
 
     def _check_unordered(self, sent: Collection[Any], arrived: Collection[Any]) -> None:
+        """Raise unless each sent item has arrived. An equal item is found without a search."""
         by_value: dict[Any, Any] = {}
         with suppress(TypeError):  # Items of a list need not be hashable.
             by_value = {item: item for item in arrived}
@@ -98,6 +99,7 @@ class Entries(Composite):
 
     @cached_property
     def parts(self) -> Sequence[Shape]:
+        """The shapes of the keys and of the values. One that is not annotated is `Any`."""
         return [self._shape_of(arg) for arg in (*get_args(self.hint), Any, Any)[:2]]
 
     @cached_property
@@ -148,7 +150,8 @@ class Entries(Composite):
             raise Changed(sent, arrived)
         keys, values = self.parts
         if list(sent) != list(arrived) and sent.keys() == arrived.keys():  # They were sorted.
-            same = {key: key for key in arrived}
-            arrived = {same[key]: arrived[key] for key in sent}
+            # Restore the order, but keep the arrived keys: equal keys may differ in their type.
+            arrived_keys = {key: key for key in arrived}
+            arrived = {arrived_keys[key]: arrived[key] for key in sent}
         check_parts(zip(sent, repeat(keys), sent, arrived, strict=False))
         check_parts(zip(sent, repeat(values), sent.values(), arrived.values(), strict=False))

@@ -33,6 +33,8 @@ _encode = msgspec.msgpack.Encoder().encode
 
 
 class Conversion:
+    """Reads and writes the plain forms of one type, with pydantic and the type's shape."""
+
     def __init__(self, hint: Any, *, is_result: bool) -> None:
         """If pydantic does not support the type, this may raise any exception."""
         self.shape = shape_of(hint, is_result=is_result)
@@ -164,6 +166,7 @@ class Conversion:
         return writer_of(self.shape), equality_suffices(self.shape)
 
     def _field(self, value: Any, key: str) -> Any:
+        """The part of *value* that was read from *key*, or None if there is none."""
         if isinstance(value, Mapping):
             return value.get(key)
         names = (
@@ -204,6 +207,8 @@ def _refuse_guess(text: str, value: Any, *, place: str = "") -> None:
         raise Ambiguous(f"{place}it may mean {value} or {value}000: write it without the point")
     if not (hasattr(value, "toordinal") and _NO_UNIX_TIME.fullmatch(text)):
         return
+    # Was the number read as a Unix time? Up to 8 digits give a year up to 1973, and 12 or 14 digits
+    # are meant as a date with a time, such as 203001311200.
     is_since_1970 = value.year <= 1973 or len(text) >= 12
     if is_since_1970 and f"{value:%Y%m%d}" != text[:8]:
         raise Ambiguous(f"{place}a number is no date: write it like 2030-01-31")

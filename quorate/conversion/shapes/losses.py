@@ -68,6 +68,7 @@ class Losses:
         self._shape = shape
         self._is_converted = is_converted
         self._allows_misfits = allows_misfits
+        # The shapes in which a loss can occur. The search skips all others.
         self._searched = {_ANY} | {
             part for part in shape.walk() if not is_converted or any(map(_may_lose, part.walk()))
         }
@@ -84,6 +85,7 @@ class Losses:
         return None
 
     def _search(self, shape: Shape, value: Any) -> None:
+        """Raise the first `Loss` in *value*. The methods `_in_…` do so for one kind of shape."""
         if shape not in self._searched:
             return
         if _is_open(shape):
@@ -135,7 +137,7 @@ class Losses:
         if simple is not value and isinstance(value, Mapping):
             _check_lookup(value)
         options = shape.parts if isinstance(shape, Choice) else [shape]
-        losses = []
+        losses = []  # One option without a loss is enough.
         for option in options:
             try:
                 if _is_open(option):
@@ -146,7 +148,7 @@ class Losses:
                 losses.append(loss)
         if losses:
             raise losses[0]
-        self._in_anything(value)
+        self._in_anything(value)  # No option takes the value, so it arrives as if unannotated.
         if self._allows_misfits:
             return None
         actual = _name(type(value))
@@ -198,6 +200,7 @@ class Losses:
 
 
 def _is_open(shape: Shape) -> bool:
+    """Whether the type converts nothing, like `Any`."""
     return type(shape) is Shape or shape.hint is Hashable
 
 
@@ -222,7 +225,7 @@ def _check_keys(entries: Mapping[Any, Any]) -> None:
         return
     for key in entries:
         if not isinstance(key, str):
-            plain({key: None})
+            plain({key: None})  # Raises if the key cannot be sent at all, which is no loss.
             kind = _name(type(key))
             raise Loss(f"a dict's keys can arrive only as str, not {kind}", hint=f"dict[{kind}, …]")
 
@@ -247,6 +250,7 @@ def _check_lookup(entries: Mapping[Any, Any]) -> None:
                 f"{_name(kind)} arrives as dict, with only one value for each key",
                 advice=f"Send {{key: it.{getter}(key) for key in it}} as a dict[str, list[str]]",
             )
+        # A case-insensitive mapping finds a key in another case, although it does not list that.
         swapped = (key.swapcase() for key in entries if isinstance(key, str))
         other = next((key for key in swapped if key != key.swapcase()), None)
         if other and other in entries and other not in list(entries):

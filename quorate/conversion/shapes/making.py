@@ -46,6 +46,7 @@ class _Shapes:
         if not issubclass(kind, Composite):
             return kind(bare_type)
         for known in self._known:
+            # Unions are equal in any order, but their order matters to pydantic.
             if known.hint == hint and get_args(known.hint) == get_args(hint):
                 return known
         self._known.append(kind(hint, self))

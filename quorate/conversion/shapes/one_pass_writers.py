@@ -65,6 +65,7 @@ def _equality_suffices_for(shape: Shape) -> bool:
         return False
     if shape.is_dict or shape.is_model:
         return shape.is_dict or has_pydantics_equality(shape.kind)
+    # A dataclass's `__eq__` can be trusted if `dataclasses` has generated it, in `__create_fn__`.
     code = getattr(vars(shape.kind).get("__eq__"), "__code__", None)
     is_generated = code is not None and code.co_qualname.startswith("__create_fn__.")
     return is_generated and all(field.compare for field in dataclasses.fields(shape.kind))
@@ -106,7 +107,7 @@ class _Writers:
         if not _is_usual(record):
             return _leaf
         if record not in self._fields:
-            self._fields[record] = {}
+            self._fields[record] = {}  # First, because the next line may come back to this record.
             self._fields[record] |= {member.name: self.of(part) for member, part in record.members}
         writers = self._fields[record]
         if record.is_dict:
@@ -139,6 +140,7 @@ def _of_model(record: Record, writers: dict[str, Writer], *, is_option: bool) ->
     kind = record.kind
     keys = {member.name: member.written_as for member, _ in record.members}
     aliases = {name: key for name, key in keys.items() if key != name}
+    # The fields that are left out if unset. In a union, a tag must stay to identify the class.
     omissible = [
         (member.name, member.field)
         for member, part in record.members
@@ -196,7 +198,7 @@ def _of_items(write_item: Writer) -> Writer:
             return data
         if type(value) is set or type(value) is frozenset:
             for item in value:
-                _leaf(item)
+                _leaf(item)  # Only to raise `Unusual` for an item that is not simple.
             return plain(value)  # It sorts the items.
         return _leaf(value)
 

@@ -114,6 +114,7 @@ class Record(Composite):
             if path is not None:
                 _put(prepared, path, shape.prepared(_at(data, path)))
             elif member.written_as in data and member.written_as not in self._read_keys:
+                # The field was written under another key than pydantic reads, so move it.
                 _put(prepared, member.path, shape.prepared(prepared.pop(member.written_as)))
         return prepared
 
@@ -127,7 +128,7 @@ class Record(Composite):
         fields = self.fields_of(value)
         set_fields = value.__pydantic_fields_set__ if self.is_model else fields
         trimmed = dict(data)
-        moved = []
+        moved = []  # They are put in last, because a new key may be another field's old one.
         for member, shape in self.members:
             name, key = member.name, member.written_as
             if name not in fields or key not in data:
@@ -152,15 +153,15 @@ class Record(Composite):
         has_same_type = isinstance(arrived, dict) if self.is_dict else type(sent) is type(arrived)
         if not has_same_type:
             raise Changed(sent, arrived)
-        ones, others = self.fields_of(sent), self.fields_of(arrived)
+        sent_fields, arrived_fields = self.fields_of(sent), self.fields_of(arrived)
         for name, shape in self._compared:
-            one, other = ones.get(name, _NOTHING), others.get(name, _NOTHING)
-            if one is _NOTHING or (type(one) is type(other) in SCALARS and one == other):
+            before, after = sent_fields.get(name, _NOTHING), arrived_fields.get(name, _NOTHING)
+            if before is _NOTHING or (type(before) is type(after) in SCALARS and before == after):
                 continue
-            if other is _NOTHING:
+            if after is _NOTHING:
                 raise Changed(sent, arrived)
             try:
-                shape.check(one, other)
+                shape.check(before, after)
             except Changed as changed:
                 changed.path.insert(0, name)
                 changed.is_in_table |= self.is_table

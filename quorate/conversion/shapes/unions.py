@@ -83,9 +83,14 @@ class Choice(Composite):
         return options[0].prepared(data) if len(options) == 1 else data
 
     def _by_plain_form(self, data: Any, options: list[Shape]) -> Any:
-        """Choose the option whose value has exactly this plain form."""
+        """Prepare *data* for the option whose value has exactly this plain form.
+
+        Raises:
+            ValueError: several options could have written it.
+        """
+        # The prepared data and the value of each such option, by the value's class and `repr`.
         found = {}
-        readings: dict[type, Any] = {}
+        readings: dict[type, Any] = {}  # What each option reads, even if that has another form.
         for shape in options:
             prepared = shape.prepared(data)  # If a part is ambiguous, so is the whole.
             with suppress(ValueError, TypeError, OverflowError):
@@ -106,10 +111,10 @@ class Choice(Composite):
         if not found:  # Perhaps another version of the program has written it.
             return options[0].prepared(data) if len(options) == 1 else data
         prepared, value = next(iter(found.values()))
-        try:
+        try:  # See what pydantic would choose by itself.
             chosen = self._shape_of.converter(self)(prepared)
         except ValueError:
-            chosen = ...
+            chosen = ...  # Not None, which may be a value of the union.
         is_unconverted = type(chosen) is type(data) and chosen == data
         if len(found) > 1 and self._shape_of.is_result and not is_unconverted:
             raise ValueError(f"it may be {' or '.join(text[:50] for _, text in found)}")
@@ -141,6 +146,7 @@ class Choice(Composite):
         if not held and type(sent) is type(arrived):  # Some of its items are to be converted.
             containers = [part for part in self.parts if isinstance(part, Items | Entries)]
             held = [shape for shape in containers if shape.holds(arrived)]
+        # One type without a change is enough. Otherwise report the change that the first one sees.
         if held and not any(passes(shape, sent, arrived) for shape in held[1:]):
             try:
                 held[0].check(sent, arrived)
