@@ -90,6 +90,7 @@ class LocalRun:
         shared = Shared(asyncio.get_running_loop(), new_replay=partial(_LocalReplay, self))
         variables = contextvars.copy_context()
         variables.run(refused_calls.set, self.refused_calls)
+        # The caller may be in an `except` block. That must not turn steps into compensations.
         variables.run(compensation.of_program.set, sys.exception())
         run = HandlerRun(
             on_thread(self._program.handlers[lease["type"]]),

@@ -200,6 +200,7 @@ class LazyGroup(click.Group):
         for name, entry in sorted(_plugin_commands().items()):
             summaries[name] = SUMMARIES.get(name) or _as_command(entry.load()).get_short_help_str()
         width = max(map(len, summaries))  # The summaries of all groups begin in the same column.
+        # Each group removes its commands from `summaries`, so the last one gets those that remain.
         for heading, names in {**GROUPS, OTHERS_HEADING: tuple(summaries)}.items():
             rows = [(name.ljust(width), summaries.pop(name)) for name in names if name in summaries]
             if rows:

@@ -38,6 +38,8 @@ from quorate.node.commands.until import parse_until
 from quorate.protocol.wire.timestamps import format_ms
 from quorate.runtime.terminal import echo
 
+_STDIN = 0  # Its file descriptor.
+
 
 @click.command()
 @click.argument("file", type=BACKUP_FILE)
@@ -147,7 +149,7 @@ def restore(
     _check_ids(replaced)
     if data is not None:
         check_empty(data)
-    source = file or io.BufferedReader(_open_standard(0, "rb", "standard input"))
+    source = file or io.BufferedReader(_open_standard(_STDIN, "rb", "standard input"))
     content = places.read_backup(
         source, identities or (), spool=partial(_spool, data), is_strict=is_check
     )
@@ -156,7 +158,8 @@ def restore(
     echo(f"{places.name_of(source)} {verdict}: {_summary(content)}")
     host = RealHost()
     if data is not None:
-        replaced += (_source_id(content),) if is_replacing else ()
+        if is_replacing:
+            replaced += (_source_id(content),)
         cluster_id = lineage.successor_id(host.token(), replaced)
         prepare_maintenance(content.machine, is_requested=is_held, date_ms=host.wall_ms())
         write_data(content, data, cluster_id=cluster_id, wall_ms=host.wall_ms())
@@ -199,6 +202,7 @@ def _retired_notice(successor: str) -> str:
 
 
 def _check_retired(content: Backup, replaced: tuple[str, ...], *, is_replacing: bool) -> None:
+    """Warn of a retired node's backup, or refuse it if it replaces others but not its successor."""
     _, successor = retirement.unmarked(content.place.configuration.cluster_id)
     if not successor or lineage.random_part(successor) in map(lineage.random_part, replaced):
         return
@@ -211,7 +215,7 @@ def _check_retired(content: Backup, replaced: tuple[str, ...], *, is_replacing: 
 
 
 def _check_ids(ids: tuple[str, ...]) -> None:
-    if len(ids) >= lineage.REPLACED_MAX:
+    if len(ids) >= lineage.REPLACED_MAX:  # One place is left for `--replace`.
         most = lineage.REPLACED_MAX - 1
         raise click.UsageError(f"--replace-id is given {len(ids)} times, the limit is {most}")
     for cluster_id in ids:

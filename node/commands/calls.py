@@ -1,4 +1,7 @@
-"""Functions that the client commands share: open a client, and wait for bulk operations."""
+"""Functions that the client commands share: clients, prompts and bulk operations.
+
+It also has the options of bulk operations, and the command groups that list by default.
+"""
 
 from __future__ import annotations
 
@@ -64,7 +67,9 @@ class ListGroup(click.Group):
         super().__init__(*args, **kwargs)
         short = "List all. This is the default command."
         self.add_command(
-            click.Command("list", None, self.callback, self.params, self.help, short_help=short)
+            click.Command(
+                "list", callback=self.callback, params=self.params, help=self.help, short_help=short
+            )
         )
 
 
@@ -74,13 +79,14 @@ def defer_to_subcommand(context: click.Context, **options: object) -> bool:
     Raises:
         click.UsageError: the user has given another option, which the subcommand would not get.
     """
-    for option in context.command.params if context.invoked_subcommand else ():
-        source = context.get_parameter_source(str(option.name))
-        if option.name not in options and source is ParameterSource.COMMANDLINE:
-            context.fail(
-                f"{option.opts[0]} has no effect before `{context.invoked_subcommand}`:"
-                " write it after that word"
-            )
+    if context.invoked_subcommand:
+        for option in context.command.params:
+            source = context.get_parameter_source(str(option.name))
+            if option.name not in options and source is ParameterSource.COMMANDLINE:
+                context.fail(
+                    f"{option.opts[0]} has no effect before `{context.invoked_subcommand}`:"
+                    " write it after that word"
+                )
     if isinstance(context.command, click.Group):
         context.default_map = dict.fromkeys(context.command.commands, options)
     return context.invoked_subcommand is not None

@@ -123,16 +123,16 @@ def _parse_date(text: str, notation: Notation) -> tuple[str, int, int]:
     match = _YEAR_LAST.fullmatch(text)
     if match is None:
         raise ValueError("is not a date with a year of four digits: write it like 2030-01-31")
-    first, second = int(match[1]), int(match[3])
+    first, separator, second, year = int(match[1]), match[2], int(match[3]), match[4]
     if notation.date_order is not None:
         is_day_first = notation.date_order == "dmy"
     elif max(first, second) > len(_MONTHS) or first == second:
         is_day_first = first > second
-    elif match[2] == ".":  # Countries that write points put the day first.
+    elif separator == ".":  # Countries that write points put the day first.
         is_day_first = True
     else:
         raise Ambiguous("may begin with the day or the month: pass --date-order dmy or mdy")
-    return (match[4], second, first) if is_day_first else (match[4], first, second)
+    return (year, second, first) if is_day_first else (year, first, second)
 
 
 def _parse_month(text: str) -> int | None:

@@ -74,10 +74,10 @@ def doctor(
 
 
 def _show(findings: Sequence[Finding], *, only_strict_fails: bool) -> None:
-    for level, message, advice, nodes, detail, check, _ in findings:
-        text = ": ".join(filter(None, (", ".join(nodes), message, detail)))
-        head = f"{level:<{_LEVEL_WIDTH}}{check:<{_CHECK_WIDTH}}"
-        for line in (*_wrap(text), *_wrap(advice or "")):
+    for finding in findings:
+        text = ": ".join(filter(None, (", ".join(finding.nodes), finding.message, finding.detail)))
+        head = f"{finding.level:<{_LEVEL_WIDTH}}{finding.check:<{_CHECK_WIDTH}}"
+        for line in (*_wrap(text), *_wrap(finding.advice or "")):
             echo(head + line)
             head = " " * len(head)
     counts = Counter(finding.level for finding in findings)

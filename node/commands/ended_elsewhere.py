@@ -1,7 +1,8 @@
 """Reports how the tasks of a backup or an old disk differ from a cluster's, for `resubmit`.
 
 The backup or disk is the *source*, and *here* means the cluster. A *twin* is a task that the
-cluster has under another id (see `twins.py`). This module neither submits nor cancels tasks.
+cluster has under another id (see `twins.py`). This module neither submits nor cancels tasks. Its
+only change to the cluster is that `compare` copies keys.
 """
 
 from __future__ import annotations
@@ -76,10 +77,11 @@ _STALE = (
     "undone or started over in the source, but here AS THEY WERE BEFORE THAT; replace them with"
     " the workflows of the source, which `quorate resume` then repairs safely"
 )
+# The kinds that `compare` reports, in the order of its output: by rising urgency.
 _KINDS = (
-    *(_DONE, _EXPIRED, _DEAD, _NEEDLESS, _CHILD, _OPEN_CHILD, _FAILED, _UNWANTED, _TWICE),
-    *(_OPEN, _FINISHED, _HALF_UNDONE, _UNDONE),
-)  # By rising urgency.
+    _DONE, _EXPIRED, _DEAD, _NEEDLESS, _CHILD, _OPEN_CHILD, _FAILED, _UNWANTED, _TWICE, _OPEN,
+    _FINISHED, _HALF_UNDONE, _UNDONE,
+)  # fmt: skip
 _REMEDIES = {
     _FINISHED: "cancel --force {ids}",
     _UNDONE: "cancel --force {ids}",
@@ -108,16 +110,23 @@ async def compare(
         found |= await _look_up(client, twin_ids)
         for task in batch:
             twin = twins.ids.get(task.id)
-            kind = _difference(task, found.get(twin or task.id), has_twin=twin is not None)
-            if kind in (_UNDONE, _HALF_UNDONE):
-                with suppress(TaskUnknown):  # The cluster may already be repairing the task.
-                    if _restart_lead(task, await client.steps_page(task.id)) < 0:
-                        kind = None
+            id_here = twin or task.id
+            here = found.get(id_here)
+            kind = _difference(task, here, has_twin=twin is not None)
+            if kind in (_UNDONE, _HALF_UNDONE) and await _is_being_repaired(client, task):
+                continue
             if kind:
-                id_here = twin or task.id
-                lines[kind].append((id_here, describe(state, task, twin, found.get(id_here))))
+                lines[kind].append((id_here, describe(state, task, twin, here)))
     for kind, listed in lines.items():
         _print_kind(kind, listed)
+
+
+async def _is_being_repaired(client: Client, task: Task) -> bool:
+    """Whether the cluster has started *task* over more recently than the source."""
+    try:
+        return _restart_lead(task, await client.steps_page(task.id)) < 0
+    except TaskUnknown:
+        return False
 
 
 def _print_kind(kind: str, listed: list[tuple[str, str]]) -> None:
@@ -132,6 +141,7 @@ def print_commands(ids: list[str], command: str) -> None:
     """Print *command* with the *ids* in place of `{ids}`. Many ids take several commands."""
     for start in range(0, len(ids), _IDS_PER_COMMAND):
         batch = " ".join(ids[start : start + _IDS_PER_COMMAND])
+        # Only the last `{ids}` is replaced: a file name before it may contain braces too.
         echo(f"quorate {batch.join(command.rsplit('{ids}', 1))}", err=True)
 
 
@@ -143,7 +153,8 @@ async def list_stale(client: Client, state: State, tasks: Iterator[Task], source
         if steps is None or task.spec.is_child or task.status in SETTLED:
             continue
         is_undone = compensations.ends_with_compensation(steps)
-        if not is_undone and RETRIES_FROM not in (steps.discarded or ()):
+        has_started_over = RETRIES_FROM in (steps.discarded or ())
+        if not (is_undone or has_started_over):
             continue
         with suppress(TaskUnknown):
             page = await client.steps_page(task.id)
@@ -180,6 +191,7 @@ async def _unfinished_tree(client: Client, task_id: str) -> list[str]:
 def _is_before_compensations(here: list[types.Step], steps: Steps) -> bool:
     """Whether the cluster lacks a compensation of the source, and has completed no extra step."""
     done = {step.name for step in steps.by_name.values() if step.status is StepStatus.COMPLETED}
+    # A colon marks Quorate's own steps, such as those for dependencies and patches.
     work = (row for row in here if row["kind"] in ("function", "task") and ":" not in row["name"])
     if not done.issuperset(row["name"] for row in work if row["status"] == "completed"):
         return False
@@ -189,13 +201,14 @@ def _is_before_compensations(here: list[types.Step], steps: Steps) -> bool:
 
 def _restart_lead(task: Task, here: types.StepPage) -> int:
     """Positive if the source has started *task* over more recently, negative if the cluster has."""
-    steps = steps_of(task) or Steps(0)
+    steps = steps_of(task) or Steps(epoch=0)
     return (steps.discarded or {}).get(RETRIES_FROM, 0) - here["discarded"].get(RETRIES_FROM, 0)
 
 
 async def list_further_along(client: Client, state: State, twins: Twins, tasks: list[Task]) -> None:
     """Print those of the *tasks* that both sides have, and that came further in the source."""
-    lines, undone = [], []
+    entries = []  # For each task, its line and the commands that send its signals again.
+    undone = []
     for task in tasks:
         if (steps := steps_of(task)) is None:
             continue
@@ -205,22 +218,23 @@ async def list_further_along(client: Client, state: State, twins: Twins, tasks: 
             page = await client.steps_page(task_id)
         except TaskUnknown:
             continue
+        # The handler's steps and the signals have a number, as in `charge#1`. Dependencies do not.
         numbered = (step for step in steps.by_name.values() if "#" in step.name)
-        added = (step for step in numbered if step.kind is not StepKind.SLEEP)
-        extra = [step for step in added if (step.name, step.task_id) not in here]
+        with_effect = (step for step in numbered if step.kind is not StepKind.SLEEP)
+        extra = [step for step in with_effect if (step.name, step.task_id) not in here]
         line = describe(state, task, twins.ids.get(task.id))
         is_active = page["status"] not in FINAL and _restart_lead(task, page) >= 0
         is_compensating = compensations.ends_with_compensation(steps)
         if is_compensating and any(map(compensations.is_compensation, extra)):
             if is_active:
-                undone.append((twins.ids.get(task.id) or task.id, line))
+                undone.append((task_id, line))
         elif names := [step.name for step in extra]:
             named = as_json(names[:_NAMED_MAX]) + (" and more" if len(names) > _NAMED_MAX else "")
             signals = (step for step in extra if step.kind is StepKind.SIGNAL)
             commands = (_signal_command(state, task_id, steps, signal) for signal in signals)
-            lines.append((f"{line}  {named}", *filter(None, commands)))
-    if lines:
-        echo(f"{number_of_tasks(len(lines))} {_FURTHER}:", *chain(*lines), err=True)
+            entries.append((f"{line}  {named}", *filter(None, commands)))
+    if entries:
+        echo(f"{number_of_tasks(len(entries))} {_FURTHER}:", *chain(*entries), err=True)
     _print_kind(_HALF_UNDONE, undone)
 
 
@@ -234,7 +248,8 @@ def _signal_command(state: State, task_id: str, steps: Steps, step: Step) -> str
     except (StorageDamaged, TypeError, ValueError):
         return None
     ids = [f"--id={id_}" for id_, name in (steps.signal_ids or {}).items() if name == step.name]
-    words = ["--in-maintenance", *ids, "--", task_id, signal_of(step.name)[0], text]
+    signal_name, _ = signal_of(step.name)
+    words = ["--in-maintenance", *ids, "--", task_id, signal_name, text]
     line = shlex.join(["quorate", "signal", *words])
     is_exact = line.isprintable() and json.loads(text) == value
     return line if is_exact and len(text) <= _SIGNAL_CHARACTERS_MAX else None
@@ -284,23 +299,28 @@ async def _look_up(client: Client, ids: list[str]) -> dict[str, types.Task | Non
 
 
 def _difference(task: Task, here: types.Task | None, *, has_twin: bool) -> str | None:
+    """The kind of difference for a task that has ended in the source; None if none matters."""
     if here is not None and here["status"] not in FINAL:
         return _still_open(task)
-    if task.status not in SETTLED:
-        kind = _DEAD if task.status is FAILED else _EXPIRED
-        return None if here or has_twin or task.spec.is_child else kind
-    ran = _TWICE if task.status is COMPLETED else _UNWANTED
+    if task.status not in SETTLED:  # It has failed or expired.
+        if here or has_twin or task.spec.is_child:
+            return None
+        return _DEAD if task.status is FAILED else _EXPIRED
+    is_completed = task.status is COMPLETED
+    kind_if_run_here = _TWICE if is_completed else _UNWANTED
     if here is None:
-        unknown = _CHILD if task.spec.is_child and task.status is COMPLETED else _DONE
-        return ran if has_twin else unknown  # A twin that was removed has probably run.
+        if has_twin:  # A twin that was removed has probably run.
+            return kind_if_run_here
+        return _CHILD if task.spec.is_child and is_completed else _DONE
     if here["status"] != "completed":
         return _NEEDLESS if here["status"] == "failed" else None
-    return None if task.status is COMPLETED and not has_twin and _is_same_end(task, here) else ran
+    is_one_run = is_completed and not has_twin and _is_same_end(task, here)
+    return None if is_one_run else kind_if_run_here
 
 
 def _still_open(task: Task) -> str | None:
     """The kind of a task that has ended in the source, and has not in the cluster."""
-    steps = steps_of(task) or Steps(0)
+    steps = steps_of(task) or Steps(epoch=0)
     if task.status is not COMPLETED and compensations.ends_with_compensation(steps):
         return _UNDONE if compensations.has_compensated(task) else _HALF_UNDONE
     if task.status not in SETTLED:

@@ -64,14 +64,15 @@ async def print_pages(
     however, a terminal gets the rows as they are found.
     """
     rows: list[Row] = []
-    keys = (*columns, "body_unavailable")
+    keys = (*columns, "body_unavailable")  # `print_table` marks such rows.
     count, cursor, progress = 0, None, ""
     while count < limit:
         page = await read(limit=min(limit - count, PAGE_LIMIT), cursor=cursor)
         count += len(page[field])
         if progress:  # Clear its line.
             echo_progress(" " * len(progress), is_last=False)
-            echo_progress(progress := "", is_last=False)
+            progress = ""
+            echo_progress(progress, is_last=False)
         if wants_json:
             print_table(page[field], columns, wants_json=True)
         else:

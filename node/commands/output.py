@@ -14,6 +14,8 @@ from quorate.runtime.terminal import echo, echo_heading, escaped_line, json_line
 Row = Mapping[str, Any]  # Any object of the API, for code that reads its fields by their names.
 
 CHARACTERS_MAX = 2_000
+# Text that cannot be mistaken for JSON: it begins with a letter, `_`, `(` or `/`, is not one of
+# JSON's keywords, has no backslash, and does not end with a space.
 _PLAIN_TEXT = re.compile(r"(?!(?:true|false|null)$)(?:[^\W\d]|[(/])[^\\]*(?<! )")
 
 

@@ -158,7 +158,7 @@ def _rows(
     header = _decode_line(*first)
     separator = stated[1] if stated else _separator(header, first.number)
     texts = chain([header], (_decode_line(*line) for line in lines))
-    before = first.number - 1
+    before = first.number - 1  # The reader counts its lines from the header on.
     csv.field_size_limit(PAYLOAD_BYTES_MAX)
     reader = csv.reader(texts, delimiter=separator, skipinitialspace=True, strict=True)
     try:
@@ -166,7 +166,7 @@ def _rows(
         if missing := skipped.difference(map(str.casefold, names)):
             problem = f"--skip-column {min(missing)!r} is not among {names}"
             raise Unreadable(f"line {first.number}: {problem}")
-        start = before + reader.line_num + 1
+        start = before + reader.line_num + 1  # A row may span several lines: report its first.
         for cells in reader:
             row = _row(names, cells, start) if any(map(str.strip, cells)) else {}
             row = {name: cell for name, cell in row.items() if name.casefold() not in skipped}

@@ -62,7 +62,7 @@ def lines_about(state: State, *, date_ms: int, is_held: bool | None) -> Iterator
     types = {task.spec.type for task in tasks.values() if task.spec.has_steps}
     for task in tasks.values():
         if task.spec.type in types and not task.status.is_final:
-            steps = steps_of(task) or Steps(0)
+            steps = steps_of(task) or Steps(epoch=0)
 
             key = task.spec.type, task.status.value, _describe_wait(steps)
             counts[key] += 1
@@ -103,6 +103,7 @@ def _table(counts: Counter[_Row], overdue: Counter[_Row], *, is_held: bool | Non
         yield f"and {more:,} more rows"
     if is_held is not None:
         yield _RISK
+        # With several rows, the command gets placeholders.
         type_, status, _ = keys[0] if len(keys) == 1 else ("TYPE", "STATUS", "")
         words = ["quorate", "tasks", "--type", type_, "--status", status, "--all", "--json"]
         if is_held:
@@ -119,8 +120,9 @@ def _is_overdue(state: State, step: Step, date_ms: int) -> bool:
 
 def _describe_wait(steps: Steps) -> str:
     """Name what a workflow waits for: a signal, or else its first open step, or else a worker."""
-    for name in () if steps.wait is None else steps.wait.lists:
-        if name.startswith(SIGNAL_PREFIX):
-            return f"the signal {signal_of(name)[0]}"
+    if steps.wait is not None:
+        for name in steps.wait.lists:
+            if name.startswith(SIGNAL_PREFIX):
+                return f"the signal {signal_of(name)[0]}"
     names = (step.name.rpartition("#")[0] or step.name for step in steps.open_steps())
     return next(names, "a worker")

@@ -1,6 +1,9 @@
 """`quorate resubmit`: submit the tasks of a backup or a data directory that a cluster lacks.
 
 A *twin* is a task that the cluster already has under another id (see `twins.py`).
+
+`_Choice` says which tasks the user has asked for. `_Selection` decides which of them to submit, and
+submits them. `ended_elsewhere.py` then reports how the other tasks differ.
 """
 
 from __future__ import annotations
@@ -97,10 +100,10 @@ _MAY_BE_REMOVED = (
 _UNFINISHED = "quorate: repeat this command with --removed: the cluster may have keys without tasks"
 _IN_MAINTENANCE = "that would run at once; repeat the command after `quorate maintenance off`"
 _ERRORS = (_DAMAGED, _INCOMPLETE, _SURVIVED, _REMOVED, _IN_MAINTENANCE)  # The exit status is 1.
-_REASONS = (
-    *(_SCHEDULED, _HIDDEN, _CHILD, _BEGUN, _COMPLETED, _DEBOUNCED, _REPLACED),
-    *(*_ERRORS, _DEPENDANT, _EARLY, _TWIN),
-)
+_REASONS = (  # In the order of the report.
+    _SCHEDULED, _HIDDEN, _CHILD, _BEGUN, _COMPLETED, _DEBOUNCED, _REPLACED, *_ERRORS, _DEPENDANT,
+    _EARLY, _TWIN,
+)  # fmt: skip
 # A submission cannot carry these options, because only a digest of their key is stored.
 _NOT_COPIED = ("unique", "debounce")
 _COPIED_OPTIONS = [option.name for option in STORED if option.name not in _NOT_COPIED]
@@ -186,7 +189,8 @@ def resubmit(
     while has_workflows and endings.follow_up(content.machine.state):
         pass  # A request to cancel may not have reached all children yet.
     flags = _Flags(has_workflows, repeats_steps, has_debounced, has_removed)
-    choice = _Choice(queues, from_index, has_finished or bool(ids), has_failed, frozenset(ids))
+    has_finished = has_finished or bool(ids)  # `--id` takes a task even if it had ended.
+    choice = _Choice(queues, from_index, has_finished, has_failed, frozenset(ids))
     for task_id in ids:
         if content.machine.state.answer(lookups.read_task, task_id, {}) is None:
             raise click.BadParameter(f"{source} has no task {task_id!r}.", param_hint="'--id'")
@@ -212,6 +216,7 @@ async def _resubmit(
     # The source may be a backup of the same cluster, for example to undo a purge.
     is_same_cluster = view.get("cluster_id") == place.configuration.cluster_id
     flags = flags._replace(
+        # A cluster that does not tell its id may be the same one.
         has_removed=flags.has_removed or is_same_cluster or "cluster_id" not in view,
         is_held=bool(view.get("maintenance")) and not is_dry_run,
         can_resume=view.get("rules", 0) >= RESUME_FROM,
@@ -223,7 +228,8 @@ async def _resubmit(
     async for missing in selection.select(tasks, is_visible):
         if is_dry_run:
             selection.lines["new"] += [describe(machine.state, task) for task in missing]
-        for task in missing if is_dry_run else await selection.send(missing):
+        submitted = missing if is_dry_run else await selection.send(missing)
+        for task in submitted:
             echo(as_json({"task_id": task.id}) if wants_json else task.id)
     counts, time = selection.counts, whole_workflows.time_of(machine.state)
     _report(counts, time, selection.lines, is_dry_run=is_dry_run)
@@ -251,7 +257,7 @@ async def _compare(
     *,
     is_dry_run: bool,
 ) -> None:
-    """Print how the tasks that were not submitted differ between the source and the cluster."""
+    """Print how the tasks that were not submitted differ, and copy the keys of ended ones."""
     client, machine, twins = selection.client, selection.machine, selection.twins
 
     def visible() -> Iterator[Task]:
@@ -264,8 +270,10 @@ async def _compare(
     await compare(client, state, twins, ended, is_dry_run=is_dry_run)
     shared = [task for task in selection.shared if task.id not in stale]
     await list_further_along(client, state, twins, shared)
-    queues = filter(is_visible, () if choice.ids else choice.queues or twins.queues())
-    await list_unfinished(client, await twins.copy_keys_of_removed(queues, is_dry_run=is_dry_run))
+    if not choice.ids:  # `--id` names only tasks that the source still has.
+        queues = filter(is_visible, choice.queues or twins.queues())
+        twin_ids = await twins.copy_keys_of_removed(queues, is_dry_run=is_dry_run)
+        await list_unfinished(client, twin_ids)
 
 
 class _Choice(NamedTuple):
@@ -304,7 +312,7 @@ class _Flags(NamedTuple):
 async def _cluster_view(client: Client) -> Object:
     try:
         view: Object = await client.call("cluster")
-    except Forbidden:
+    except Forbidden:  # The token may not see the cluster. Assume that it can take keys.
         return {"rules": RESUBMIT_FROM}
     return view
 
@@ -360,12 +368,13 @@ def _tasks_of(machine: StateMachine, *, has_archived: bool) -> Iterator[Task]:
 
 
 class _Selection:
-    """Finds the tasks that must be submitted, and counts the others by their reason."""
+    """Finds and submits the tasks that the cluster lacks, and counts the others by their reason."""
 
     def __init__(self, client: Client, machine: StateMachine, flags: _Flags, twins: Twins) -> None:
         self.lines: dict[str, list[str]] = defaultdict(list)  # The listed tasks, by reason.
         self.shared: list[Task] = []  # The tasks with steps or signals that both sides have.
         self.unfinished: list[str] = []  # The selected workflows that had not ended.
+        # Tasks by the verdict of `_classify`, and the further figures that `_report` prints.
         self.counts: Counter[str] = Counter()
         self.client = client
         self.machine = machine
@@ -402,7 +411,7 @@ class _Selection:
         """Submit *tasks*, and return them without those that have got a twin in the meantime."""
         try:
             await self.twins.copy_keys(tasks)  # From now on, no application can add a twin.
-            sent = [task for task in tasks if not await self._list_twin(task)]
+            sent = [task for task in tasks if not await self._note_twin(task)]
             await _send(self.client, self.machine, sent, self._flags, self.twins)
             await self.twins.copy_unique(sent)
         except BaseException:
@@ -410,16 +419,20 @@ class _Selection:
             raise
         workflows = filter(self._flags.keeps_steps, sent)
         self.unfinished += [task.id for task in workflows if not task.status.is_final]
-        self.counts.update({"new": len(sent) - len(tasks), _TWIN: len(tasks) - len(sent)})
+        late_twins = len(tasks) - len(sent)  # `select` has counted them as new.
+        self.counts["new"] -= late_twins
+        self.counts[_TWIN] += late_twins
         return sent
 
-    async def _list_twin(self, task: Task) -> bool:
+    async def _note_twin(self, task: Task) -> bool:
+        """If *task* has a twin, add its line to the report. Return whether it has one."""
         if twin := self.twins.ids.get(task.id):
             here = await task_if_known(self.client, twin)
             self.lines[_TWIN].append(describe(self.machine.state, task, twin, here))
         return twin is not None
 
     async def _look_up(self, task_ids: set[str]) -> None:
+        """Ask the cluster for the ids, and fill `_exists`, `_incomplete` and `_unretried`."""
         unknown = (id_ for id_ in task_ids if id_ not in self._exists)
         while batch := list(islice(unknown, LOOKUPS_MAX)):
             found = await asyncio.gather(*(task_if_known(self.client, id_) for id_ in batch))
@@ -433,7 +446,11 @@ class _Selection:
                     self._unretried.add(id_)
 
     async def _classify(self, task: Task) -> str:
-        """Return "new" if the task must be submitted, "had" if it exists, or why it is left out."""
+        """Return "new" if the task must be submitted, "had" if it exists, or why it is left out.
+
+        Call it once for each task, in their order, after `_look_up` of the task and of its
+        dependencies. It adds to the report, and a selected workflow affects later verdicts.
+        """
         if reason := await self._reason_if_present(task) or self._reason_if_excluded(task):
             return reason
         if self._flags.is_held and not (self._flags.keeps_steps(task) and self._flags.can_resume):
@@ -461,7 +478,7 @@ class _Selection:
         if has_run and not self._flags.has_removed:
             self.lines[_REMOVED].append(describe(self.machine.state, task))
             return _REMOVED
-        return _TWIN if await self._list_twin(task) else None
+        return _TWIN if await self._note_twin(task) else None
 
     def _reason_if_excluded(self, task: Task) -> str | None:
         if _is_debounced(task) and not self._flags.has_debounced:
@@ -475,7 +492,8 @@ class _Selection:
         return None if task.spec.schedule is None else _SCHEDULED
 
     async def _classify_workflow(self, root: Task) -> str:
-        if (steps_of(root) or Steps(0)).source:
+        """Like `_classify`. The descendants of a new workflow count as selected with it."""
+        if (steps_of(root) or Steps(epoch=0)).source:
             return _DAMAGED  # The backup was made while only a part of it was back.
         parts = whole_workflows.parts(self.machine.state, root)
         ids = {new.id for part in parts for new in part.tasks} - {root.id}
@@ -492,14 +510,17 @@ class _Selection:
 
     def _count_repeated(self, task: Task) -> None:
         """Count the completed work of *task* and its descendants, which a new start repeats."""
-        steps = steps_of(task) or Steps(0)
+        steps = steps_of(task) or Steps(epoch=0)
         for step in steps.by_name.values():
+            # A colon marks Quorate's own steps, such as those for dependencies and patches.
             is_work = step.kind in (StepKind.FUNCTION, StepKind.TASK) and ":" not in step.name
-            self.counts["repeated"] += is_work and step.status is StepStatus.COMPLETED
+            if is_work and step.status is StepStatus.COMPLETED:
+                self.counts["repeated"] += 1
         for child_id in {*children_of(steps.by_name.values()), *steps.resumable_children()}:
             self.counts["replaced"] += 1
             with suppress(StorageDamaged):
                 child = self.machine.state.answer(lookups.read_task, child_id, {})
+                # Following only younger tasks guarantees that the recursion ends.
                 if child is not None and child.number > task.number:
                     self._count_repeated(child)
 

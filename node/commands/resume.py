@@ -97,7 +97,7 @@ class _Resume:
         self._options: Any = {
             key: options[key] for key in _OPTIONS if options[key] not in (None, False)
         }
-        self._task_ids: tuple[str, ...] = ()
+        self._task_ids: tuple[str, ...] = ()  # Set by `by_ids`. They are not listed as dependants.
         self._pace = pace
         self._is_dry = options["dry_run"]
         self._wants_json = options["wants_json"]
@@ -113,11 +113,12 @@ class _Resume:
     async def by_filters(self, client: Client) -> int:
         """Resume the tasks that match."""
         preview = await client.resume_preview(**self._filters, **self._options)
+        # `--from` fits only one group of workflows, so several groups are refused.
         is_mixed = "from_step" in self._options and len(preview["groups"]) > 1
         if is_mixed and not self._is_dry:
             summary = "nothing was resumed, because the causes or the compensations differ"
             preview["summary"] = summary
-        self._show(preview, self._selection, needs_commands=is_mixed)
+        self._show(preview, self._selection, is_refused=is_mixed)
         if self._is_dry or is_mixed:
             return 0 if self._is_dry else 1  # Mixed groups are an error.
         if preview["matching"]:
@@ -148,18 +149,19 @@ class _Resume:
             confirm(question, cluster=await cluster_name(client))
 
     def _show(
-        self, preview: types.ResumePreview, selection: list[str], *, needs_commands: bool = False
+        self, preview: types.ResumePreview, selection: list[str], *, is_refused: bool = False
     ) -> None:
+        """Print the preview. *selection* has the arguments that select the same tasks again."""
         if self._is_dry and self._wants_json:
             echo(as_json(preview))
             return
         lines = [preview["summary"]]
         for group in preview["groups"]:
             lines += ["", *_group_lines(group)]
-            lines += self._commands(selection, group, is_refused=needs_commands)
+            lines += self._commands(selection, group, is_refused=is_refused)
         if preview["other_groups"]:
             lines += ["", f"{preview['other_groups']:,} more groups are not shown: add a filter."]
-        if preview["compensated"] or (needs_commands and "keep_keys" not in self._options):
+        if preview["compensated"] or (is_refused and "keep_keys" not in self._options):
             lines += ["", "For STEP, name the first step that the compensations have undone."]
         if preview["reason"]:
             lines += ["", f"Left out, for example: {preview['reason']}"]
@@ -177,8 +179,12 @@ class _Resume:
         self, selection: list[str], group: types.ResumeGroup, *, is_refused: bool
     ) -> Iterator[str]:
         """Yield other commands that repair *group*. Only the user knows which step was undone."""
-        words = [*selection, *(["--group", group["group"] or ""] if self._selection else [])]
-        words += [f"--over={self._pace['over']:g}s"] if self._pace else []
+        words = [*selection]
+        if self._selection:  # The tasks were chosen by filters, not by ids.
+            words += ["--group", group["group"] or ""]
+        if self._pace:
+            words.append(f"--over={self._pace['over']:g}s")
+        # To *go forward* is to resume with `--from` and `--keep-keys`, instead of starting over.
         is_forward = "keep_keys" in self._options and "from_step" in self._options
         step = self._options["from_step"] if is_forward else group.get("forward_from")
         if step and (is_refused or not is_forward):

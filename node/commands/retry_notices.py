@@ -43,7 +43,7 @@ async def _may_match_workflows(client: Client, filters: Any) -> bool:
                     return False
                 if task.get("step_counts") and bool(task.get("parent")) == wants_children:
                     break
-    return True
+    return True  # A workflow was found, or the search could not rule one out.
 
 
 def report_retry(task: types.RetriedTask, *, has_chosen: bool) -> None:

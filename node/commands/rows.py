@@ -55,8 +55,9 @@ class Rows:
         Raises:
             ValueError: a column is unknown, or a cell is not clear. The message names the column.
         """
-        names_open = self._open and any(_find_column(header, self._open) for header in row)
-        return (self._usual if self._has_others and not names_open else self._widest).data_of(row)
+        names_open = any(_find_column(header, self._open) for header in row)
+        columns = self._usual if self._has_others and not names_open else self._widest
+        return columns.data_of(row)
 
 
 class _Columns:
@@ -108,6 +109,7 @@ class _Columns:
         return any(_find_column(header, self.parameters) for header in row)
 
     def _take_whole(self, shape: Shape) -> None:
+        """Set `_fields` and `_takes_any` for the parameter that may get the whole row."""
         options = _options(shape)
         if len(options) == 1 and isinstance(record := options[0], Record):
             self._fields = [
@@ -203,10 +205,11 @@ def _number(text: str, kind: type, notation: Notation) -> float:
 def _constant(text: str, constants: tuple[Any, ...]) -> Any:
     """Find a constant by its value, then by its value in any case, then by an enum's name."""
     texts = {item: str(plain(item)) for item in constants}
+    name = _fold(text)
     matches = (
         [item for item in constants if texts[item] == text]
         or [item for item in constants if texts[item].casefold() == text.casefold()]
-        or [item for item in constants if _fold(getattr(item, "name", "")) == _fold(text) != ""]
+        or [item for item in constants if name and _fold(getattr(item, "name", "")) == name]
     )
     if len(matches) != 1:
         raise ValueError(f"is not one of {', '.join(texts.values())}")

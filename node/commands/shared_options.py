@@ -51,6 +51,7 @@ def shared_options(command: Callable[..., int]) -> Callable[..., int]:
     )
     @wraps(command)
     def with_settings(**options: Any) -> int:
+        # The options have the names of the fields. All but the first are lists of names.
         name, *lists = map(options.pop, SharedSettings._fields)
         shared = SharedSettings(name, *map(_merge_names, lists))
         if shared.audit_reads_by and options["tokens_file"] is None:

@@ -49,6 +49,7 @@ async def types(client: Client, *, name: str | None, wants_json: bool, **selecti
     rows: Sequence[Row] = reply["types"]
     columns = ["type", *FIGURES]
     if name is not None and rows and not wants_json:
+        # Show the versions of this one type in its place. Without any, its own row remains.
         newest, *older = rows[0]["versions"] or rows
         rows = [{**newest, "change": rows[0]["change"]}, *older]
         columns[:1] = "code_version", "first_seen"

@@ -277,12 +277,13 @@ def _mistakes(batch: Batch, error: InvalidRequest) -> Iterator[str]:
 
 def _print_outcome(task: types.Task, *, wants_json: bool) -> int:
     is_completed = task["status"] == "completed"
-    for text in () if wants_json else task.get("warnings", ()):
-        echo(f"quorate: warning: {text}", err=True)
     if wants_json:
         echo(as_json(task))
-    elif is_completed:
-        echo(as_json(task["result"]))
     else:
-        echo(f"quorate: task {task['id']} {task['status']}: {task['error']}", err=True)
+        for text in task.get("warnings", ()):
+            echo(f"quorate: warning: {text}", err=True)
+        if is_completed:
+            echo(as_json(task["result"]))
+        else:
+            echo(f"quorate: task {task['id']} {task['status']}: {task['error']}", err=True)
     return 0 if is_completed else 1

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing, suppress
+from enum import Enum, auto
 from functools import partial
 from typing import Any, Literal, NamedTuple
 
@@ -49,6 +50,14 @@ all_option = click.option(
 dry_run_option = click.option(
     "--dry-run", is_flag=True, help="Change nothing, and print what would be changed."
 )
+
+
+class _Verdict(Enum):
+    """What becomes of a bulk action after its preview."""
+
+    GO_AHEAD = auto()
+    NO_MATCH = auto()
+    ALL_SKIPPED = auto()  # Tasks match, but the action would change none of them.
 
 
 class _Action(NamedTuple):
@@ -172,14 +181,14 @@ def retry(
     if not options["task_ids"] and (options["filters"] or options["all"]):
         flags = {"children": children or None, "alone": alone or None, "keep_keys": keep_keys}
         options["filters"] |= without_none(flags)
-    preview = Previewer(from_step, anew, alone, keep_keys, options["wants_json"])
+    preview = Previewer(from_step, anew, alone, keep_keys, wants_json=options["wants_json"])
     asks = not options["yes"] and is_terminal()
 
     async def one(client: Client, task_id: str) -> types.RetriedTask:
         choice = signals or (await _ask_about_signals(client, task_id, from_step))
         keeps = await preview.announce(client, task_id, asks=asks)
-        options: Any = {"anew": anew, "keep_keys": keeps, "alone": alone}
-        task = await client.retry(task_id, from_step=from_step, signals=choice or "keep", **options)
+        rest: Any = {"anew": anew, "keep_keys": keeps, "alone": alone}
+        task = await client.retry(task_id, from_step=from_step, signals=choice or "keep", **rest)
         report_retry(task, has_chosen=choice is not None)
         return task
 
@@ -270,7 +279,7 @@ def _run(
     wants_json: bool,
     is_strict: bool = False,
     over: float | None = None,
-    **chosen: bool,
+    **chosen: bool,  # Only `all`, which as a parameter would hide the built-in function.
 ) -> int:
     check_strict(is_strict=is_strict, waits=waits)
     if chosen["all"]:
@@ -288,9 +297,9 @@ def _run(
             if not yes:
                 await confirm_children(client, action.name, task_ids)
             return await apply_to(task_ids, partial(action.one, client), wants_json=wants_json)
-        skips = await _prepare(client, action, filters, asks=not (yes or dry_run))
-        if skips is not None:
-            return int(skips and is_strict)
+        verdict = await _prepare(client, action, filters, asks=not (yes or dry_run))
+        if verdict is not _Verdict.GO_AHEAD:
+            return 1 if is_strict and verdict is _Verdict.ALL_SKIPPED else 0
         if dry_run:
             return await _dry_run(client, action, task_ids, filters, wants_json=wants_json)
         operation_id = await action.many(client, **filters, **pace)
@@ -306,8 +315,11 @@ def _run(
     return with_client(url, patience, work)
 
 
-async def _prepare(client: Client, action: _Action, filters: Any, *, asks: bool) -> bool | None:
-    """Print the warnings for a bulk action, and confirm it if *asks*. Returns as `_ask` does."""
+async def _prepare(client: Client, action: _Action, filters: Any, *, asks: bool) -> _Verdict:
+    """Print the warnings for a bulk action, and confirm it if *asks*.
+
+    For a retry that may reach workflows, the choice of step keys is added to *filters*.
+    """
     if action.name == "retry" and (verb := _OTHER_VERBS.get(filters.get("status"))):
         raise click.UsageError(f"for {filters['status']} tasks, use `quorate {verb}`")
     if (variant := cause_of(filters.get("error")).variant) != NO_VARIANT:
@@ -316,10 +328,10 @@ async def _prepare(client: Client, action: _Action, filters: Any, *, asks: bool)
     if action.name == "cancel" and filters:
         await _warn_of_ended(client, filters)
     has_keys = action.name == "retry" and filters and await warn_of_workflows(client, filters)
-    skips = await _ask(client, action, filters) if asks else None
-    if skips is None and has_keys and "keep_keys" not in filters:
+    verdict = await _ask(client, action, filters) if asks else _Verdict.GO_AHEAD
+    if verdict is _Verdict.GO_AHEAD and has_keys and "keep_keys" not in filters:
         filters["keep_keys"] = choose_keys(asks=asks)
-    return skips
+    return verdict
 
 
 async def _dry_run(
@@ -335,24 +347,21 @@ async def _dry_run(
     return 0
 
 
-async def _ask(client: Client, action: _Action, filters: Any) -> bool | None:
-    """Ask the user to confirm a bulk action, and return None if the action should go ahead.
-
-    If it would change no task, return whether it would skip any. The user's choice of step keys is
-    added to *filters*.
-    """
+async def _ask(client: Client, action: _Action, filters: Any) -> _Verdict:
+    """Ask the user to confirm a bulk action. The choice of step keys is added to *filters*."""
     preview = await client.preview(action.name, **filters)
     skips = action is _DELETE and await _warn_of_running(client, filters)
     if preview["matching"] == 0:
         _, notes = _summarize(preview)
         echo(f"no task can be {action.done}{notes}", err=True)
-        return skips or "reach" in preview
+        return _Verdict.ALL_SKIPPED if skips or "reach" in preview else _Verdict.NO_MATCH
     is_broad = cause_of(filters.get("error")).variant != NO_VARIANT
+    # A retry asks only if it reaches beyond the matching tasks, or `--error` may match too many.
     if action.name != "retry" or "reach" in preview or is_broad:
         confirm(_question(action.name, preview), cluster=await cluster_name(client))
         if action.name == "retry" and "reach" in preview and "keep_keys" not in filters:
             filters["keep_keys"] = ask_to_keep_keys()
-    return None
+    return _Verdict.GO_AHEAD
 
 
 def _summarize(preview: types.Matching) -> tuple[str, str]:

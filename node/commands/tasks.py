@@ -238,7 +238,7 @@ def list_failures(
             body["children"] = True
         reply = await client.call("failures", body, answer_seconds=SEARCH_SECONDS)
         rows = reply["failures"]
-        if of_children and not children:
+        if of_children and not children:  # The second table, which is left out if it is empty.
             if not rows:
                 return
             echo("", "Children of workflows:")

@@ -2,6 +2,9 @@
 
 A *twin* is a task of the cluster that has another id than a task of the backup, but the same
 idempotency key, `unique` digest or occurrence of a schedule. Submitting both would repeat the work.
+
+The call `copy_keys` answers with the task that owns each key in the cluster. So every method that
+sends keys also discovers twins, and a dry run of that call serves as the search.
 """
 
 from __future__ import annotations
@@ -39,7 +42,9 @@ class Twins:
         self._client = client
         self._state = state
         self._takes_keys = takes_keys
+        # The ids of the cluster's runs, by schedule and `run_at`. Each schedule is read once.
         self._occurrences: dict[str, dict[str | None, str]] = {}
+        # The idempotency keys that had not expired at the time of the backup, by task id.
         self._keys: dict[str, list[KeyRecord]] = defaultdict(list)
         for key in _all_keys(state):
             if state.of(Keys).expiry_ms(key.created_ms) > state.now.wall_ms:
@@ -76,13 +81,15 @@ class Twins:
             if self._state.answer(lookups.read_task, task_id, {}) is None
         ]
         await self._send(orphans, is_dry_run=is_dry_run)
-        return list({self.ids[key.task_id]: None for key in orphans if key.task_id in self.ids})
+        twin_ids = (self.ids[key.task_id] for key in orphans if key.task_id in self.ids)
+        return list(dict.fromkeys(twin_ids))
 
     def queues(self) -> set[str]:
         """The queues that have keys."""
         return {key.queue for keys in self._keys.values() for key in keys if key.queue}
 
     async def _send(self, keys: Iterable[SavedKey], *, is_dry_run: bool = False) -> None:
+        """Copy the keys, and update `ids` and `remembered` from their owners in the cluster."""
         rest = iter(keys)
         while batch := list(islice(rest, RECORDS_MAX)):
             if not self._takes_keys:
@@ -110,13 +117,16 @@ class Twins:
     def _idempotency_keys(self, tasks: list[Task]) -> Iterator[SavedKey]:
         for task in tasks:
             for key in self._keys.get(task.id, ()):
+                # A task that may still run gets its key back even if that has expired by now.
                 if task.status not in SETTLED or self._is_current(key):
                     yield SavedKey(task.id, task.spec.queue, _digest_of(key), key.slot)
 
     def _is_current(self, key: KeyRecord) -> bool:
+        """Whether the key is still unexpired now, and not only at the time of the backup."""
         return self._left_ms(self._state.of(Keys).expiry_ms(key.created_ms)) > 0
 
     def _left_ms(self, until_ms: int) -> int:
+        """The time from now until *until_ms*, which is by the backup's clock; 0 if it is past."""
         return max(0, calendar.date_ms(self._state, until_ms) - wall_ms())
 
     def _unique_keys(self, tasks: list[Task]) -> Iterator[SavedKey]:
@@ -127,7 +137,9 @@ class Twins:
                 continue
             digest, among, period_ms, in_queue = unique
             left_ms = min(period_ms, self._left_ms(task.created.wall_ms + period_ms))
-            if left_ms or not (period_ms or task.status.is_final):
+            # A key blocks until its period is over or, without one, at most until its task ends.
+            still_blocks = left_ms > 0 if period_ms else not task.status.is_final
+            if still_blocks:
                 options = among.value, period_ms, in_queue, left_ms
                 yield SavedKey(task.id, spec.queue, digest, "", spec.tenant, *options)
 
