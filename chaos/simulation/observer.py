@@ -35,7 +35,8 @@ class Observer:
         engine = node.replica.engine
         is_only_member = len(engine.configuration.members) == 1
         is_elected = engine.is_leader and not is_only_member
-        # The checkers assume that any other node stores its term soon. That can take two writes.
+        # The checkers assume that a node that is not an elected leader stores its term within
+        # `STORE_SECONDS`. That can take two writes, so a node with a slower disk is not observed.
         if not is_elected and 2 * node.host.disk.sync_seconds[1] >= STORE_SECONDS:
             return
         role = "leader" if engine.is_leader else "follower"

@@ -41,7 +41,8 @@ ALL_FEATURES_FROM = 10_000
 WITH_WORKFLOWS = 0.4  # The share of ordinary plans that have workflows.
 WITH_BODIES = 0.3  # The share of ordinary plans that have large bodies and small packs.
 WITH_STORE = 0.2  # The share of ordinary plans that have users of the store.
-WITH_ARCHIVE = (0.2, 0.6)  # The shares with small archive blocks, without and with large bodies.
+WITH_ARCHIVE = 0.2  # The share of ordinary plans that have small archive blocks.
+WITH_ARCHIVE_AND_BODIES = 0.6  # The same, among those that have large bodies.
 FORMER_VERSIONS = (3, 4, 5, 6)  # The released versions from which a cluster may be upgraded.
 UPGRADE_SECONDS = (1.5, 4.0)  # The range of the times at which nodes are upgraded.
 
@@ -181,7 +182,10 @@ def draw(seed: int, *, nodes: int | None = None, profile: str | None = None) -> 
 
 
 def _ordinary(plan: Plan) -> Plan:
-    """Add faults to *plan*, using a random subset of the generators and a random rate."""
+    """Add random features to *plan*, and faults from a random subset of the generators.
+
+    Each feature has its own random generator, so that it does not change the other choices.
+    """
     rng = seeded_rng(plan.seed, "faults")
     drawn = [generator for generator in GENERATORS if rng.random() < 0.35]
     left_out = rng.choice((CHANGES, LOSSES))
@@ -199,7 +203,8 @@ def _ordinary(plan: Plan) -> Plan:
         plan = _shaped(plan, LARGE_BODIES, sizes)
         fault_generators += [packs.crash, packs.fail_writes if left_out is LOSSES else packs.damage]
     blocks = seeded_rng(plan.seed, "archive")
-    if plan.seed >= ALL_FEATURES_FROM and blocks.random() < WITH_ARCHIVE[plan.body_bytes > 0]:
+    archive_share = WITH_ARCHIVE_AND_BODIES if plan.body_bytes > 0 else WITH_ARCHIVE
+    if plan.seed >= ALL_FEATURES_FROM and blocks.random() < archive_share:
         plan = _shaped(plan, SMALL_BLOCKS, blocks)
     faults = schedule(plan, fault_generators, pace, rng)
     return plan.changed(schedulers=schedulers, limiters=limiters, faults=faults)

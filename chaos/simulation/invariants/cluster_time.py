@@ -6,6 +6,9 @@ first date must include the time without a leader. At the end of the run the dat
 While the clocks of a majority are wrong, the cluster cannot know the correct date. After such a
 period, the date is checked only at the end of the run. But it can still know how much time passes:
 while a majority keeps running, and also across outages if the clocks were only ever set back.
+
+An entry is *timed* if a majority measures the wall time with its monotonic clocks, which no fault
+sets, and already did so when the entry was written.
 """
 
 from __future__ import annotations
@@ -37,7 +40,7 @@ class Reading(NamedTuple):
     real_ms: int
     is_majority_right: bool  # Since the previous entry.
     were_all_right: bool  # Since the start of the run.
-    is_timed: bool  # Whether a majority measures the wall time with its monotonic clocks.
+    is_timed: bool
     # Whether the clocks of a majority were right at first, and since then right or far behind.
     were_only_set_back: bool
 
@@ -50,7 +53,7 @@ class HostClocks:
         self._was_any_wrong = False
         self._was_majority_wrong = False  # Since the last reading.
         self._errors_ms: set[int] = set()  # The errors that clocks had since the last reading.
-        self._was_timed = False
+        self._was_ever_timed = False
         # The end of the log when a majority began to keep the time; None while it does not.
         self._untimed_index: int | None = None
         self._were_only_set_back = True
@@ -62,14 +65,17 @@ class HostClocks:
         self._errors_ms.update(node.host.skew_ms for node in nodes)
 
     def read(self, nodes: Iterable[SimulatedNode], engine: Engine | None) -> Reading:
-        """Return the reading for an entry that *engine* has just applied."""
+        """Return the reading for an entry that *engine* has just applied.
+
+        Call this once for each entry, in order: it also begins the period for the next reading.
+        """
         names = [] if engine is None else [member.id for member in engine.configuration.members]
         members = [node for node in nodes if node.name in names]
         wrong = [node.host.skew_ms for node in members if node.host.skew_ms]
         is_right = not self._was_majority_wrong and 2 * len(wrong) < len(names)
         if not is_right:
             is_far_behind = all(error <= -FAR_BEHIND_MS for error in self._errors_ms if error)
-            self._were_only_set_back &= self._was_timed and is_far_behind
+            self._were_only_set_back &= self._was_ever_timed and is_far_behind
         timing = [node for node in members if node.replica and node.replica.knows_wall_time]
         is_timed = 2 * len(timing) > len(names)
         if not is_timed:
@@ -78,15 +84,15 @@ class HostClocks:
             if self._untimed_index is None:
                 self._untimed_index = engine.log.last_index
             is_timed = engine.applied_index >= self._untimed_index
-        self._was_timed |= is_timed
+        self._was_ever_timed |= is_timed
         self._was_majority_wrong = False
         self._errors_ms = set(wrong)
         return Reading(
-            EPOCH_MS + self._world.real_ms,
-            is_right,
-            not self._was_any_wrong,
-            is_timed,
-            self._were_only_set_back,
+            real_ms=EPOCH_MS + self._world.real_ms,
+            is_majority_right=is_right,
+            were_all_right=not self._was_any_wrong,
+            is_timed=is_timed,
+            were_only_set_back=self._were_only_set_back,
         )
 
 
@@ -98,7 +104,10 @@ class AppliedAt(NamedTuple):
 
 
 class Timekeeping:
-    """Compares the state machine's clock with the real time, entry by entry."""
+    """Compares the state machine's clock with the real time, entry by entry.
+
+    Call `note_term` before each entry is applied, and `after` afterwards if it has commands.
+    """
 
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine  # The caller applies the log to this machine.
@@ -203,6 +212,7 @@ class ElapsedTime:
     def finished(self) -> Iterator[tuple[str, str]]:
         """Check that wall time includes all outages and all sleep."""
         first, last = self._first, self._last
+        # A large negative offset means that the clocks are still far behind.
         is_corrected = self._machine.calendar_offset_ms > -FAR_BEHIND_MS // 2
         if first is None or last is None or not (self._were_only_set_back and is_corrected):
             return

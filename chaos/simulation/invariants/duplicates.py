@@ -48,16 +48,19 @@ class DuplicatePromises:
         self._keys: dict[_Key, _FirstUse] = {}  # Oldest first.
         self._retention_ms = DAY_MS
         self._expired_ms = -1  # Older keys had expired when the retention last changed.
-        self._archived = 0  # How many of the oldest keys have left the memory.
+        # How many of the oldest keys have left the memory for the archive. It is recomputed after
+        # each entry, and may be negative in between.
+        self._archived = 0
         # Every task that was added under the rules that are checked here, by id.
         self._tenants: dict[str, str | None] = {}
         self._queues: dict[str, str | None] = {}
         self._withdrawn: set[str] = set()  # Those of them that are cancelled or deleted.
-        self._cancelling: set[str] = set()
+        self._cancelling: set[str] = set()  # Running tasks that were asked to cancel.
 
     def after(self, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
-        # The order of events and commands within the entry is not known.
+        # The order of events and commands within the entry is not known, so a task that has an
+        # event in it may not have been withdrawn when a submission arrived.
         self._withdrawn -= {event.task_id for event in events}
         for command, reply in replies:
             if isinstance(command, SetKeyRetention):
@@ -110,7 +113,7 @@ class DuplicatePromises:
         submitted: SubmittedTask,
         visible: tuple[str, ...] | None,
     ) -> Iterator[Finding]:
-        """Check that submissions with the same idempotency key have the same body and task id."""
+        """Record a key's first use, and check that later uses have the same body and task id."""
         key, body = idempotency
         now = _FirstUse(body, submitted.task_id, self._machine.wall_time_ms)
         first = self._keys.setdefault((key, visible), now)
@@ -122,6 +125,7 @@ class DuplicatePromises:
             yield "one key, one task", f"key {key!r} was first used for {first}, but {later}"
 
     def _is_conflict(self, command: Submit) -> bool:
+        """Whether a key in *command* had another body, earlier or in the same command."""
         bodies = {
             key: first.body for (key, by), first in self._keys.items() if by == command.visible
         }
@@ -157,9 +161,9 @@ class DuplicatePromises:
         while self._keys and (self._archived > 0 or not only_archived):
             key, first = next(iter(self._keys.items()))
             # An entry whose work budget is used up leaves some old keys to the next one.
-            is_waiting = not state.units_left or state.of(Maintenance).mode is not None
-            is_left = is_waiting and len(self._keys) <= len(state.of(Keys))
-            if first.wall_ms > since_ms or (is_left and not only_archived):
+            is_postponed = not state.units_left or state.of(Maintenance).mode is not None
+            is_still_stored = is_postponed and len(self._keys) <= len(state.of(Keys))
+            if first.wall_ms > since_ms or (is_still_stored and not only_archived):
                 return
             del self._keys[key]
             self._archived -= 1

@@ -87,9 +87,9 @@ def replay(ledger: Mapping[int, Applied], reads: Sequence[Attempt]) -> Replayed:
     replies: dict[str, Any] = {}
     events: list[Event] = []
     accepted: list[AcceptedOutcome] = []
-    tokens: dict[str | None, int] = {}
+    tokens: dict[str | None, int] = {}  # The newest lease token of each task.
     results: dict[int, Any] = {}
-    waiting: dict[int, list[int]] = defaultdict(list)
+    waiting: dict[int, list[int]] = defaultdict(list)  # By log index, the positions in *reads*.
     for number, read in enumerate(reads):
         waiting[read.index].append(number)
     for index in sorted(ledger):
@@ -176,6 +176,7 @@ def _check_writes(
 
 def _check_reads(reads: Sequence[Attempt], replayed: Replayed) -> Iterator[Finding]:
     for number, read in enumerate(reads):
+        # A node that has lost bodies rightly returns less than the replay does.
         is_whole = not (read.lacks_bodies or read.may_skip_tasks)
         if is_whole and replayed.results.get(number, read.value) != read.value:
             yield (

@@ -66,7 +66,10 @@ class Health:
     def seconds_alone(
         self, leader: SimulatedNode, nodes: Sequence[SimulatedNode], members: Collection[str]
     ) -> float:
-        """For how many seconds *leader* has certainly been cut off from a majority, or else 0."""
+        """For how many seconds *leader* has certainly been cut off from a majority, or else 0.
+
+        A change of the members restarts the count, from the first call that notices the change.
+        """
         cuts = self._network.cuts
         reachable = [
             node
@@ -81,7 +84,7 @@ class Health:
         return max(0.0, self._world.now - max(changes))
 
     def _same_members_since(self, leader: SimulatedNode, members: Collection[str]) -> float:
-        """The time at which the membership, as *leader* knows it, last changed."""
+        """Record *members* as *leader* knows them, and return since when they are the same."""
         known = self._memberships.get(leader.name)
         if known is None or known[0] != tuple(members):
             known = self._memberships[leader.name] = (tuple(members), self._world.now)

@@ -37,7 +37,11 @@ _CLEARS_NOBODY = ("timeout", "not delivered", "worker left", _LOST)
 
 
 class Losses:
-    """Tracks which tasks each worker has, and which tasks may have killed a worker (suspects)."""
+    """Tracks which tasks each worker has, and which tasks may have killed a worker (suspects).
+
+    For each entry, call `before`, apply the entry, and then call `note_commands`, `check_event` for
+    each event, and `after`.
+    """
 
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine
@@ -75,11 +79,11 @@ class Losses:
                 self._heard[worker] = self._machine.cluster_time_ms
 
     def check_event(self, event: Event) -> Iterator[Finding]:
-        """Check one event."""
+        """Check one event, and update the workers' tasks and the suspects."""
         is_in_force = self._machine.version >= IN_FORCE_FROM
         worker, task = event.worker_id or "", event.task_id or ""
         if self._machine.version >= HALVING_FROM:
-            self._suspects.clear()
+            self._suspects.clear()  # From this version on, `Suspicions` tracks the suspects.
             yield from self._suspicions.check_event(event, list(self._held[worker]))
         if event.kind == "leased":
             if is_in_force:
@@ -129,7 +133,9 @@ class Losses:
         # Tasks in excess of the worker's slots were prefetched but not running, so they cannot have
         # killed the worker.
         for task in list(held)[: self._slots.get(worker)]:
-            self._suspects[task] = self._suspects.get(task, 0) + (len(held) == 1)
+            self._suspects.setdefault(task, 0)
+            if len(held) == 1:
+                self._suspects[task] += 1
 
     def _ended(self, event: Event, task: str) -> Iterator[Finding]:
         error = event.error or ""

@@ -59,8 +59,8 @@ def judge_requests(
         if request.action == "lead":
             continue
         change = request.action, request.name
-        confirmed[change] += request.outcome is Outcome.OK
-        possible[change] += request.outcome is not Outcome.FAIL
+        confirmed[change] += int(request.outcome is Outcome.OK)
+        possible[change] += int(request.outcome is not Outcome.FAIL)
     for change in sorted({*possible, *changes}):
         if not confirmed[change] <= changes[change] <= possible[change]:
             unknown = possible[change] - confirmed[change]

@@ -37,7 +37,10 @@ class Overruns:
         self._commands: Sequence[Command[Any]] = ()
 
     def begin_entry(self, state: State, commands: Sequence[Command[Any]]) -> None:
-        """Take note of an entry's commands. *state* is the state after the entry."""
+        """Drop the overruns that an entry ends. Call this before `note_event` for its events.
+
+        *state* is the state after the entry.
+        """
         self._commands = commands
         for token, overrun in list(self.by_token.items()):
             due_ms = max(overrun.heard_ms + state.lease_ms, state.grace_until_ms)
@@ -59,7 +62,7 @@ class Overruns:
         return None
 
     def _is_over(self, state: State, overrun: Overrun) -> bool:
-        """Whether a command of this entry says that the run has ended."""
+        """Whether a command of this entry ends the run. A heartbeat that lists it renews it."""
         leased = overrun.leased
         run = leased.task_id, leased.lease_token
         for command in self._commands:
@@ -75,5 +78,5 @@ class Overruns:
                 elif command.names_leases and (
                     leased.time_ms + state.heartbeat_ms <= state.now.cluster_ms
                 ):
-                    return True
+                    return True  # The worker has had time to learn of the lease, but omits it.
         return False

@@ -55,7 +55,9 @@ class PreferredLeaders:
     def _check_transfer(
         self, leader: SimulatedNode, target: SimulatedNode
     ) -> Iterator[tuple[str, str]]:
-        now, times = self._world.now, self._transfers[leader.name, leader.starts, target.name]
+        """Check and record a transfer that has just begun."""
+        now = self._world.now
+        times = self._transfers[leader.name, leader.starts, target.name]
         what = f"{leader.name} gives way to {target.name}"
         if self.priorities[target.name] <= self.priorities[leader.name]:
             yield "a leader gives way only to a higher priority", what
@@ -66,7 +68,10 @@ class PreferredLeaders:
         times.append(now)
 
     def _is_due(self, leader: SimulatedNode, node: SimulatedNode) -> bool:
-        """Whether *node* is preferred, healthy, and has had under two terms and transfers."""
+        """Whether *node* must soon lead: it is preferred and healthy, and has had no setback.
+
+        After two chances (terms that it led, or transfers to it), the leader may make it wait.
+        """
         if self.priorities[node.name] <= self.priorities[leader.name]:
             return False
         chances = sum(name == node.name for name in self._leaders.values())

@@ -76,11 +76,11 @@ class _Entry(NamedTuple):
         commands = [command for command, _ in replies]
         removals = [(command, reply) for command, reply in replies if isinstance(reply, Removed)]
         return cls(
-            {reply.queue for _, reply in replies if isinstance(reply, PauseChanged)},
-            {c.worker_id for c in commands if isinstance(c, Heartbeat | Register)},
-            {command.node for command in commands if isinstance(command, ResumeNode)},
-            {reply.task_id for _, reply in removals},
-            {command.task_id for command, _ in removals if isinstance(command, DeleteTask)},
+            resumed={reply.queue for _, reply in replies if isinstance(reply, PauseChanged)},
+            heard={c.worker_id for c in commands if isinstance(c, Heartbeat | Register)},
+            back={command.node for command in commands if isinstance(command, ResumeNode)},
+            removed={reply.task_id for _, reply in removals},
+            deleted={command.task_id for command, _ in removals if isinstance(command, DeleteTask)},
         )
 
 
@@ -96,23 +96,7 @@ class _Begun(NamedTuple):
         if self.excludes(task):
             return False
         if isinstance(command, ActOnTasks):
-            if command.action is OperationKind.RETRY and task.spec.is_child:
-                return False
-            if command.action is OperationKind.CANCEL and task.is_cancelling:
-                return False
-            criteria = command.filter
-            if criteria.is_damaged:
-                return False  # No run that uses this filter damages a body.
-            matches = criteria.queue in (None, queue) and criteria.status in (None, status)
-            if not task.spec.type:  # One entry added and removed the task, so its spec is unknown.
-                return matches and status in _CHANGED_BY[command.action]
-            matches &= set(criteria.meta) <= set(task.meta)
-            matches &= all(f'"{n}": {v},'.encode() in task.payload for n, v in criteria.arguments)
-            if criteria.error_group and criteria.error_variant:
-                line = criteria.error_group.replace("…", criteria.error_variant)
-                matches &= (task.error or "").startswith(f"{line}\n")
-            has_text = (criteria.text or "").encode() in task.payload  # No result has the text.
-            return matches and has_text and status in _CHANGED_BY[command.action]
+            return _filter_selects(command, task, queue)
         if command.queue not in (None, queue):
             return False
         if isinstance(command, PurgeQueue):
@@ -149,6 +133,28 @@ class _LastSeen:
     error: str | None = None  # The error of its last failure.
 
 
+def _filter_selects(command: ActOnTasks, task: _LastSeen, queue: str | None) -> bool:
+    """Whether *task* of *queue* matches the filter of *command*, and its action must change it."""
+    if command.action is OperationKind.RETRY and task.spec.is_child:
+        return False
+    if command.action is OperationKind.CANCEL and task.is_cancelling:
+        return False
+    criteria, status = command.filter, task.status
+    if criteria.is_damaged:
+        return False  # No run that uses this filter damages a body.
+    matches = criteria.queue in (None, queue) and criteria.status in (None, status)
+    if not task.spec.type:  # One entry added and removed the task, so its spec is unknown.
+        return matches and status in _CHANGED_BY[command.action]
+    matches &= set(criteria.meta) <= set(task.meta)
+    matches &= all(f'"{n}": {v},'.encode() in task.payload for n, v in criteria.arguments)
+    if criteria.error_group and criteria.error_variant:
+        # A group's name has "…" in place of the part of the error that varies.
+        line = criteria.error_group.replace("…", criteria.error_variant)
+        matches &= (task.error or "").startswith(f"{line}\n")
+    has_text = (criteria.text or "").encode() in task.payload  # No result has the text.
+    return matches and has_text and status in _CHANGED_BY[command.action]
+
+
 class Promises:
     """Checks the invariants of queues, idempotency keys, bulk operations and workers."""
 
@@ -178,7 +184,7 @@ class Promises:
         self._silent = {worker.id: worker.node for worker in workers if worker.node in nodes}
 
     def after(self, index: int, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
-        """Check the entry at *index*."""
+        """Check the entry at *index*, and record its effects for the checks of later entries."""
         for command, reply in replies:
             is_new = isinstance(reply, Started) and not reply.is_duplicate
             if is_new and isinstance(command, _STARTING):
@@ -196,7 +202,10 @@ class Promises:
         yield from self._check_finished(index)
         for command, reply in replies:
             if isinstance(reply, PauseChanged):
-                (self._paused.add if reply.is_paused else self._paused.discard)(reply.queue)
+                if reply.is_paused:
+                    self._paused.add(reply.queue)
+                else:
+                    self._paused.discard(reply.queue)
             elif isinstance(reply, Draining) and isinstance(command, Drain):
                 self._drained.add(command.worker_id)
 
@@ -258,7 +267,13 @@ class Promises:
             payload = self._machine.state.answer(State.read, task.payload if task else b"", {})
             meta = task.extras.meta if task and task.extras else ()
             self._tasks[event.task_id] = _LastSeen(
-                index, index, event.status, self._machine.wall_time_ms, spec, payload, meta
+                submitted=index,
+                moved=index,
+                status=event.status,
+                moved_ms=self._machine.wall_time_ms,
+                spec=spec,
+                payload=payload,
+                meta=meta,
             )
         elif event.task_id in self._tasks:
             seen = self._tasks[event.task_id]
@@ -283,7 +298,7 @@ class Promises:
             yield "a bulk retry takes no task that has failed since its check", f"{event.task_id}"
 
     def _check_finished(self, index: int) -> Iterator[Finding]:
-        """Check that each finished bulk operation has changed every task that it selected."""
+        """Forget each finished bulk operation, and check that it changed all tasks it selected."""
         operations = self._machine.state.of(Operations)
         for id_, begun in list(self._begun.items()):
             record = operations.find(id_)

@@ -59,7 +59,7 @@ class CommitSafety:
         self._seen: dict[str, _Seen] = {}
 
     def ticked(self, name: str, engine: Engine, applied: tuple[int, int]) -> str | None:
-        """Check the node *name* after its engine has finished a tick.
+        """Check the node *name* after its engine has finished a tick, and remember its state.
 
         *applied* is the index and term of the newest entry that any node has applied. If a
         committed entry could now be lost, return a description of the risk. Otherwise return None.
@@ -74,11 +74,13 @@ class CommitSafety:
             engine is not before.engine
             or _term_at(engine.log, before.last_index) != before.last_term
         ):
+            # The node has restarted, or its log no longer has its former last entry.
             return self._find_risk(*applied)
         term = _term_at(engine.log, commit)
         if commit > before.committed and term is not None:
             # Figure 8 needs rare timing to lose such an entry, so do not wait for that.
-            if self.is_strict and before.committed and before.last_term == engine.term != term:
+            has_led_since_last_tick = before.committed > 0 and before.last_term == engine.term
+            if self.is_strict and has_led_since_last_tick and term != engine.term:
                 what = f"{name} counted replicas of entry {commit}, of the earlier term {term}"
                 return "; ".join(filter(None, (what, self._find_risk(commit, term))))
             return self._find_risk(commit, term)
@@ -403,7 +405,8 @@ class Judge:
             for name, is_suspended in machine.worker_nodes.items():
                 if is_suspended and name in names:
                     return f"{node.name} considers {name} silent"
-            for operation in machine.state.of(Operations).open.values():
+            operation = next(iter(machine.state.of(Operations).open.values()), None)
+            if operation is not None:
                 return f"{node.name} has not finished {operation.id}"
             archive = machine.state.of(Archive)
             if archive.awaited or (archive.tasks and disk_quota.excess(machine.state) > 0):

@@ -28,6 +28,7 @@ class RefusalPromises:
         before, self._counted = self._counted, self._total()
         former, self._version = self._version, self._machine.version
         expected = refused if former >= REFUSED_STARTS_FROM else 0
+        # An entry that upgrades the rules is not checked: its commands may run under either.
         if former == self._version and self._counted - before != expected:
             yield "a refused start counts once", f"{refused} counted as {self._counted - before}"
 

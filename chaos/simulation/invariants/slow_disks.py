@@ -53,7 +53,7 @@ class SlowLeaders:
     def ticked(
         self, leader: SimulatedNode, nodes: Sequence[SimulatedNode]
     ) -> Iterator[tuple[str, str]]:
-        """Check *leader* after a tick."""
+        """Update the record of *leader* after a tick, and check its transfers and slow writes."""
         assert leader.replica is not None
         engine, transfers = leader.replica.engine, leader.replica.slow_disk_transfers
         record = self._leaders.get(leader.name)
@@ -69,10 +69,12 @@ class SlowLeaders:
         low, high = leader.host.disk.sync_seconds
         others = [n for n in nodes if n is not leader and engine.configuration.member(n.name)]
         needed = engine.configuration.votes_needed
-        record.was_slower |= sum(high > 2 * n.host.disk.sync_seconds[0] for n in others) >= needed
+        # A generous bound: the leader's slowest write takes over twice a member's fastest.
+        faster = sum(high > 2 * n.host.disk.sync_seconds[0] for n in others)
+        record.was_slower |= faster >= needed
         yield from self._check_transfer(leader, others, record)
         if engine.log.durable_index == record.durable_index:
-            return
+            return  # No write has finished since the last tick.
         record.durable_index = engine.log.durable_index
         is_outpaced = low >= SLOW_SECONDS and self._count_fast(leader, others) >= needed
         is_still_slow = is_outpaced and low == record.sync_seconds
@@ -87,7 +89,7 @@ class SlowLeaders:
     def _check_transfer(
         self, leader: SimulatedNode, others: Sequence[SimulatedNode], record: _Leadership
     ) -> Iterator[tuple[str, str]]:
-        """Check that a transfer ends sooner than a write of the *leader* could."""
+        """Time a transfer in *record*, and check that it ends sooner than a slow write could."""
         assert leader.replica is not None
         engine, low = leader.replica.engine, leader.host.disk.sync_seconds[0]
         now = self._world.now

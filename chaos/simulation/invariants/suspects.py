@@ -55,7 +55,11 @@ class _Losses:
 
 
 class Suspicions:
-    """Tracks the losses of each task, and checks how the cluster narrows down the culprit."""
+    """Tracks the losses of each task, and checks how the cluster narrows down the culprit.
+
+    For each entry, `Losses` calls `before`, records the commands, and then calls `check_event` for
+    each event, and `after`. The checks also update the counts, so this order matters.
+    """
 
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine
@@ -101,7 +105,7 @@ class Suspicions:
             yield from self._leased(worker, task, held)
         elif event.kind == "worker_lost":
             self._lost(worker, held)
-        elif event.kind == "step" and (task, event.error) in self._added:
+        elif event.kind == "step" and (task, event.error) in self._added:  # `error` is its name.
             self._losses.pop(task, None)
             self._on_trial.discard(task)
         elif event.kind == "step" and event.status == "processing" and task in self._returned:
@@ -138,7 +142,7 @@ class Suspicions:
         for session in self._machine.state.sessions.values():
             for task in session.leases.values():
                 run = tables.tasks[task].run or TaskRun()
-                if run.is_suspect and not run.suspects_max:
+                if run.is_suspect and not run.suspects_max:  # A limit of 0 marks a trial.
                     yield session.id, task, run.leased_at_ms or 0
 
     def _leased(self, worker: str, task: str, held: list[str]) -> Iterator[Finding]:
@@ -162,6 +166,7 @@ class Suspicions:
         self._served_ms[worker] = now_ms
 
     def _lost(self, worker: str, held: list[str]) -> None:
+        """Count the loss of *worker* against those of its tasks that were running."""
         session = self._workers[worker]
         slots = {task: self._slots.get(task, task) for task in held}
         used = list(dict.fromkeys(slots.values()))[: session.slots]  # The others were prefetched.
@@ -172,6 +177,7 @@ class Suspicions:
         for task in running:
             losses = self._losses[task]
             losses.count += 1
+            # This task has lost another worker, so it may explain that of the task on trial.
             if losses.beside is not None and losses.beside in self._losses:
                 self._losses[losses.beside].unexplained = 0
             losses.beside = None
@@ -179,7 +185,8 @@ class Suspicions:
             running = [t for t in running if self._losses[t].count >= SUSPECTED_IN_PROCESSES_FROM]
         for task in running:
             losses = self._losses[task]
-            losses.alone += len(held) == 1
+            if len(held) == 1:
+                losses.alone += 1
             if losses.count >= SUSPECTED_FROM:
                 losses.is_suspected = True
                 losses.suspects_max = ceil(min(losses.suspects_max, len(running)) / 2)
