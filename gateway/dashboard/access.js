@@ -23,6 +23,11 @@ export function stored(key) {
 
 export const token = () => stored(KEY);
 
+/**
+ * The stored login without its token, or null. It is `{ issuer, refresh_token, renewAt, expiresAt,
+ * failure, number, secret }`. `number` grows with each new token, so tabs can tell the newest.
+ * `secret` is the login's first refresh token, by which its tabs find each other.
+ */
 const renewal = () => JSON.parse(stored(RENEWAL_KEY));
 
 /** Whether the token is from a login with an issuer. */
@@ -37,30 +42,33 @@ let renewing = null;
 
 /** The header with the token, if there is one. Only an expired token waits for its renewal. */
 export async function authorization() {
-	const due = renewal();
-	if (isDue(due)) {
-		renewing ??= renew(due).finally(() => {
+	const login = renewal();
+	if (isDue(login)) {
+		renewing ??= renew(login).finally(() => {
 			renewing = null;
 		});
-		if (Date.now() >= due.expiresAt - EXPIRY_MARGIN_MS) await renewing;
+		if (Date.now() >= login.expiresAt - EXPIRY_MARGIN_MS) await renewing;
 	}
 	return token() ? { Authorization: `Bearer ${token()}` } : {};
 }
 
-async function renew(due) {
-	const current = { number: 0, ...due, token: token(), secret: due.secret ?? due.refresh_token };
-	const next = await inTurn(current.secret, (shared) => {
+/** Store a new token. Another tab may have renewed the login already; then its token is used. */
+async function renew(login) {
+	const secret = login.secret ?? login.refresh_token;
+	const current = { number: 0, ...login, token: token(), secret };
+	const next = await inTurn(secret, (shared) => {
 		const newest = shared?.number >= current.number ? shared : current;
 		return isDue(newest) ? renewed(newest) : newest;
 	});
-	if (isFromIssuer()) store(next);
+	if (isFromIssuer()) store(next); // The user may have logged out meanwhile.
 }
 
+/** The login after an attempt to renew it. Without a `refresh_token`, there is no further one. */
 async function renewed(login) {
 	try {
 		const body = { refresh_token: login.refresh_token };
 		const response = await askToLogIn(`login/${login.issuer}/renew`, body);
-		// OpenID Connect Core 1.0, §12.2.
+		// The new token must be for the same person (OpenID Connect Core 1.0, §12.2).
 		if (subjectOf(response.token) === subjectOf(login.token)) return continued(login, response);
 		const failure = "the provider has sent the token of another person";
 		return { ...login, refresh_token: null, failure };
@@ -71,6 +79,7 @@ async function renewed(login) {
 	}
 }
 
+/** The claim `sub` of a JWT, whose second part is JSON in base64url. */
 const subjectOf = (signed) =>
 	JSON.parse(atob(signed.split(".")[1].replaceAll("-", "+").replaceAll("_", "/"))).sub;
 
@@ -95,6 +104,7 @@ export async function askToLogIn(path, body) {
 /** Use the token of a login from now on. */
 export const keep = (issuer, response) => store(continued({ issuer, number: 0 }, response));
 
+/** The `login` with the new token in `response`. */
 function continued(login, response) {
 	const [now, life] = [Date.now(), response.expires_in * 1000];
 	const refresh_token = response.refresh_token ?? login.refresh_token;
@@ -110,9 +120,9 @@ function continued(login, response) {
 	};
 }
 
-function store({ token: signed, ...due }) {
+function store({ token: signed, ...login }) {
 	sessionStorage.setItem(KEY, signed);
-	sessionStorage.setItem(RENEWAL_KEY, JSON.stringify(due));
+	sessionStorage.setItem(RENEWAL_KEY, JSON.stringify(login));
 }
 
 /** Use another token, or none, from now on. */

@@ -1,4 +1,8 @@
 // The layout shared by all pages. The URL selects a page, and `Live` keeps that page up to date.
+//
+// A page has `title(route)`, `events(route)`, `load(route, previousData, show)` and
+// `view(data, route, draw)`. It may have `every` and `pauseMax` (see `Live`), and `hasClock(data)`,
+// which asks for a redraw every second.
 
 import { token, use } from "./access.js";
 import { get, staleness } from "./api.js";
@@ -44,7 +48,7 @@ let openView = { live: null, page: null, path: null };
 
 const pageOf = ([first, second]) =>
 	({
-		undefined: overview,
+		undefined: overview, // The empty path.
 		queues: second ? queuePage : queues,
 		failures,
 		workflows,
@@ -65,7 +69,7 @@ const pageOf = ([first, second]) =>
 
 function open() {
 	const route = current();
-	if (route.query.left) return arrive(route);
+	if (route.query.left) return arrive(route); // `continueOn` in `nodes.js` sets `left`.
 	const page = pageOf(route.path);
 	openView.live?.stop();
 	clearInterval(openView.clock);
@@ -75,7 +79,7 @@ function open() {
 	view.title = page ? page.title(route) : "Not found";
 	openView = view;
 	if (page) load(view, route); // Request the data first, and draw the rest in the meantime.
-	header();
+	drawFrame();
 	if (!page) return showNotFound();
 	if (wasOpen && !isSame) {
 		main.focus({ preventScroll: true }); // For keyboard and screen reader users.
@@ -88,8 +92,9 @@ function open() {
 /** Load the page's data now, and again whenever it may have changed. */
 function load(view, route) {
 	const { page } = view;
-	const draw = () =>
-		openView === view && view.data && paint(main, page.view(view.data, route, draw));
+	const draw = () => {
+		if (openView === view && view.data) paint(main, page.view(view.data, route, draw));
+	};
 	/** A slow page calls this with what it has so far. It returns false once the user has left. */
 	const show = (data) => {
 		if (openView !== view) return false;
@@ -104,7 +109,7 @@ function load(view, route) {
 		events: page.events(route),
 		every: page.every?.(route),
 		pauseMax: page.pauseMax,
-		onConnectionChange: header,
+		onConnectionChange: drawFrame,
 		load: async () => {
 			try {
 				// What a page asks for depends on the grants.
@@ -112,17 +117,18 @@ function load(view, route) {
 				const data = await page.load(route, view.data, show);
 				if (!show(data)) return true;
 				view.problem = null;
-				header();
+				drawFrame();
 				clearInterval(view.clock);
 				if (page.hasClock?.(data)) view.clock = setInterval(() => document.hidden || draw(), 1000);
 			} catch (problem) {
 				clearInterval(view.clock);
-				if (problem.code === undefined) throw problem;
+				if (problem.code === undefined) throw problem; // It is not an error of the node.
 				const issuers = problem.status === 401 && (await readIssuers());
 				// If the node is unreachable, keep the loaded page and only show a banner.
-				view.problem = view.isLoaded && problem.code === "unreachable" && problem;
-				if (openView === view && !view.problem) showFailure(problem, issuers);
-				header();
+				const keepsPage = view.isLoaded && problem.code === "unreachable";
+				view.problem = keepsPage ? problem : null;
+				if (openView === view && !keepsPage) showFailure(problem, issuers);
+				drawFrame();
 				return !["unreachable", "starting", "stopping"].includes(problem.code);
 			}
 			return true;
@@ -168,20 +174,20 @@ function arrive({ path, query }) {
 	open();
 }
 
+/** Draw everything around the page: the tab's title, the menu and the banners. */
+function drawFrame() {
+	// The cluster's name comes first, because a narrow tab shows only the beginning.
+	document.title = [access.cluster_name, openView.title, "Quorate"].filter(Boolean).join(" · ");
+	paint(document.getElementById("top"), header());
+	paint(document.getElementById("banners"), banners());
+	document.body.classList.toggle("lost", nodes.isLost);
+}
+
 function header() {
-	const plain = (sign, label, run, more) =>
-		button(icon(sign), run, { class: "plain", "aria-label": label, title: label, ...more });
-	const toggleMenu = () => {
-		openView.hasMenu = !openView.hasMenu;
-		header();
-	};
 	const name = access.cluster_name;
-	// The name comes first, because a narrow tab shows only the beginning.
-	document.title = [name, openView.title, "Quorate"].filter(Boolean).join(" · ");
-	paint(
-		document.getElementById("top"),
+	return [
 		h("a.brand", { href: to([]) }, icon("logo"), h("span", "Quorate", name && h("b", name))),
-		plain("menu", "Menu", toggleMenu, {
+		iconButton("menu", "Menu", toggleMenu, {
 			id: "menu",
 			"aria-expanded": String(Boolean(openView.hasMenu)),
 		}),
@@ -191,27 +197,35 @@ function header() {
 			"div.foot",
 			h("span.connection", { title: `${ownName()} serves this page` }, h("span.dot"), ownName()),
 			isDark()
-				? plain("sun", "Light theme", toggleTheme)
-				: plain("moon", "Dark theme", toggleTheme),
-			plain("question", "Keyboard help", help),
+				? iconButton("sun", "Light theme", toggleTheme)
+				: iconButton("moon", "Dark theme", toggleTheme),
+			iconButton("question", "Keyboard help", help),
 			access.name && person(access),
 			token() && button("Log out", () => use(null), { title: access.name }),
 		),
-	);
-	paint(
-		document.getElementById("banners"),
-		nodes.isLost
-			? lostBanner()
-			: staleness.seconds > STALE_SECONDS && h("p.banner.warn", stalenessText()),
-		!nodes.isLost &&
-			openView.problem &&
-			h("p.banner.warn", `This page is out of date: ${openView.problem.message}. It asks again.`),
-		nodes.isHeld && maintenanceBanner(),
-		hiddenContent() && h("p.banner.busy", hiddenContent()),
-		access.warning && h("p.banner.warn", `Warning: ${access.warning}.`),
-	);
-	document.body.classList.toggle("lost", nodes.isLost);
+	];
 }
+
+const iconButton = (name, label, run, options) =>
+	button(icon(name), run, { class: "plain", "aria-label": label, title: label, ...options });
+
+function toggleMenu() {
+	openView.hasMenu = !openView.hasMenu;
+	drawFrame();
+}
+
+const banners = () => [
+	nodes.isLost ? lostBanner() : outOfDateBanners(),
+	nodes.isHeld && maintenanceBanner(),
+	hiddenContent() && h("p.banner.busy", hiddenContent()),
+	access.warning && h("p.banner.warn", `Warning: ${access.warning}.`),
+];
+
+const outOfDateBanners = () => [
+	staleness.seconds > STALE_SECONDS && h("p.banner.warn", stalenessText()),
+	openView.problem &&
+		h("p.banner.warn", `This page is out of date: ${openView.problem.message}. It asks again.`),
+];
 
 function stalenessText() {
 	const since =
@@ -249,12 +263,12 @@ function toggleTheme() {
 	} catch {
 		/* The browser stores nothing, so the theme lasts until the page is closed. */
 	}
-	header();
+	drawFrame();
 }
 
 document.getElementById("skip").onclick = () => main.focus();
 document.addEventListener("changed", () => openView.live?.refresh());
-prefersDark.onchange = header;
+prefersDark.onchange = drawFrame;
 listen();
 if (isReturning()) finish().catch(notifyLoginFailure).then(start);
 else start();
@@ -266,12 +280,12 @@ function start() {
 	get("access").then(
 		(response) => {
 			Object.assign(access, response);
-			header();
+			drawFrame();
 			document.dispatchEvent(new Event("changed"));
 		},
 		() => {}, // Without a valid token, the page shows the login.
 	);
-	const refreshNodes = () => document.hidden || readNodes().then(header, () => {});
+	const refreshNodes = () => document.hidden || readNodes().then(drawFrame, () => {});
 	refreshNodes();
 	setInterval(refreshNodes, NODES_REFRESH_MS);
 }

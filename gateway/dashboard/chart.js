@@ -24,12 +24,13 @@ export function chart({ title, lines, marks, period, format, round = roundNumber
 	const x = (time) => Math.max(0, Math.min(1, (time - start) / (end - start)));
 	const startOfStep = (time) => start + Math.floor((time - start) / step) * step;
 	const highest = Math.max(...lines.map(highestOf)) || 1;
-	const drawn = lines.filter(highestOf);
+	const drawn = lines.filter((line) => highestOf(line) > 0);
 	const levels = multiples(round(highest / 5), highest);
 	const most = levels.at(-1);
 	const visibleMarks = marks.filter(({ time }) => time >= start - step);
 	const labelled = visibleMarks.findLast(({ label }) => label);
 	const summaries = lines.map((line) => `${line.name}: ${format(highestOf(line))} at most`);
+	// The dots and the tooltip for the step `at`. The class `late` puts a text left of its point.
 	const tip = (at) =>
 		h(
 			"div",
@@ -135,25 +136,22 @@ function pointing(count, tip) {
 
 /** A line and the area below it. Null values leave gaps, and a value between gaps is a dot. */
 function curve({ values, colour, isDashed, isPlain = isDashed }, most) {
-	const pieces = [];
+	const pieces = []; // Each is a list of the points between two gaps.
 	for (const [at, value] of values.entries()) {
 		if (value === null) continue;
 		if ((values[at - 1] ?? null) === null) pieces.push([]);
 		const point = [at / (values.length - 1), 1 - value / most];
 		pieces.at(-1).push(point.map((fraction) => (100 * fraction).toFixed(2)));
 	}
-	const path = (ending, chosen = pieces) =>
-		chosen.map((points) => `M${points.join("L")}${ending(points[0][0])}`).join("");
+	const line = (points) => `M${points.join("L")}`;
+	const area = (points) => `${line(points)}V100H${points[0][0]}z`; // Down, and back to the start.
+	const dot = (points) => `${line(points)}h.01`; // A very short line.
+	const singles = pieces.filter(({ length }) => length === 1);
 	return h(
 		"g",
 		{ class: `${colour} ${isDashed ? "dashed" : ""}` },
-		!isPlain && h("path.area", { d: path((first) => `V100H${first}z`) }),
-		h("path.curve", { d: path(() => "") }),
-		h("path.curve.single", {
-			d: path(
-				() => "h.01",
-				pieces.filter(({ length }) => length === 1),
-			),
-		}),
+		!isPlain && h("path.area", { d: pieces.map(area).join("") }),
+		h("path.curve", { d: pieces.map(line).join("") }),
+		h("path.curve.single", { d: singles.map(dot).join("") }),
 	);
 }

@@ -27,8 +27,8 @@ const COPIED = [
 	"origin_tenant",
 	"notify",
 ];
-const PRIME = (1n << 80n) - 65n;
-const MARK = "-8c0b-a7e5-";
+const PRIME = (1n << 80n) - 65n; // Reduces an original's id to 80 bits, which are 20 hex digits.
+const MARK = "-8c0b-a7e5-"; // The middle of every copy's id.
 const AT_ONCE = 4; // A browser opens at most six connections to a host.
 
 /** The data of a task, exactly as the node writes it. */
@@ -39,7 +39,7 @@ const optionsOf = (task) => ({
 	...(task.schedule && { meta: { ...task.meta, quorate_scheduled_for: task.run_at } }),
 });
 
-/** Submit a task with the options of `task`. `data` is JSON. */
+/** Submit a task with the options of `task`. `data` is JSON text: parsing would round numbers. */
 export const submitLike = (task, id, data) =>
 	change(
 		"POST",
@@ -49,7 +49,7 @@ export const submitLike = (task, id, data) =>
 
 /** The start of the ids of the task's copies. The last four digits of an id are the round. */
 function stemOf({ id }) {
-	if (id.slice(13, 24) === MARK) return id.slice(0, 32);
+	if (id.slice(13, 24) === MARK) return id.slice(0, 32); // The task is itself a copy.
 	const digits = (BigInt(`0x${id.replaceAll("-", "")}`) % PRIME).toString(16).padStart(20, "0");
 	return `${digits.slice(0, 8)}-${digits.slice(8, 12)}${MARK}${digits.slice(12)}`;
 }
@@ -88,6 +88,7 @@ export async function copyAll(filter) {
 const mistakeInRound = (text) =>
 	/^[1-9]\d{0,3}$/.test(text) ? "" : "Write a number from 1 to 9999.";
 
+/** The matching tasks, oldest first. A task and its copies share a stem, and count as one. */
 async function originalsOf(filter) {
 	const byStem = new Map();
 	let skipped = 0;

@@ -7,7 +7,8 @@ const BIDI_CONTROLS = /[\u202a-\u202e\u2066-\u2069]/g;
 
 /**
  * An element's description. `name` is the tag, followed by any classes: `p.hint`. The attributes
- * can be omitted. Attributes whose value is null, undefined or false are not set.
+ * can be omitted. Attributes whose value is null, undefined or false are not set. Two are only for
+ * `paint`: `key` identifies an element among its siblings, and `opaque` leaves its children alone.
  */
 export function h(name, ...content) {
 	const [tag, ...classes] = name.split(".");
@@ -32,7 +33,7 @@ const isAttributes = (value) => value?.constructor === Object && !value.tag;
 export function paint(parent, ...children) {
 	const keyed = new Map();
 	for (const node of parent.childNodes) if (node.key !== undefined) keyed.set(node.key, node);
-	let next = parent.firstChild;
+	let next = parent.firstChild; // The nodes before this one are already up to date.
 	for (const child of normalize(children)) {
 		const node = matching(child, next, keyed) ?? createNode(child, parent);
 		if (node === next) next = next.nextSibling;
@@ -90,7 +91,7 @@ function set(node, name, value) {
 	else if (name === "style") styled(node, value ?? {});
 	else if (name === "checked") node.checked = value;
 	else if (name === "value") {
-		if (node !== document.activeElement) node[name] = value ?? "";
+		if (node !== document.activeElement) node[name] = value ?? ""; // Keep what the user is typing.
 	} else if (value === null || value === undefined || value === false) node.removeAttribute(name);
 	else node.setAttribute(name, value === true ? "" : value);
 }

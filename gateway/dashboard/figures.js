@@ -2,13 +2,12 @@
 
 import { chart, spark } from "./chart.js";
 import { h } from "./dom.js";
-import { brief, compact, counted, duration, percent, rough } from "./format.js";
+import { brief, compact, counted, duration, percent, rough, sum } from "./format.js";
 import { icon } from "./icons.js";
 import { none } from "./parts.js";
 import { to } from "./route.js";
 import { roundCount, roundSeconds } from "./scales.js";
 import { perSecond, rangeName } from "./statistics.js";
-import { sum } from "./verdicts.js";
 
 /** Large numbers. Each is `{ name, value, note, href, values, colour }`; `values` is its trend. */
 export const tiles = (...all) =>
@@ -42,6 +41,7 @@ export function flowTiles(queues, flow, { filter = {}, slots }) {
 	const [slowest] = queues
 		.filter((queue) => queue.oldest_seconds && (filter.queue || !queue.paused))
 		.sort((a, b) => b.oldest_seconds - a.oldest_seconds);
+	const noWait = paused ? "outside paused queues" : "no task waits";
 	const ended = (name, state, colour) => ({
 		name,
 		value: [compact(flow?.totals[state] ?? depth(state)), flow?.previous && trend(flow, state)],
@@ -83,11 +83,7 @@ export function flowTiles(queues, flow, { filter = {}, slots }) {
 		{
 			name: "Longest wait",
 			value: rough(slowest?.oldest_seconds ?? 0),
-			note: slowest
-				? `in the queue ${slowest.name}`
-				: paused
-					? "outside paused queues"
-					: "no task waits",
+			note: slowest ? `in the queue ${slowest.name}` : noWait,
 			href: to(["tasks"], { queue: slowest?.name ?? filter.queue, status: "pending" }),
 			values: flow?.steps.oldest_seconds,
 		},
@@ -103,11 +99,14 @@ function trend({ totals, previous, range }, state) {
 
 const UNITS = Object.entries({ second: 1, minute: 60, hour: 3600 });
 
-/** The shortest unit of time in which the busiest step has a task, and counts as such rates. */
+/**
+ * The shortest `unit` of time in which the highest rate is at least 1, and a function that
+ * converts counts to `rates` in that unit.
+ */
 function ratesOf(flow) {
 	const { submitted, completed, failed_attempts: failed } = flow.steps;
 	const all = [submitted, completed, failed].flatMap((counts) => perSecond(counts, flow));
-	const most = Math.max(...all) || Infinity;
+	const most = Math.max(...all) || Infinity; // Without any task, the unit is the second.
 	const [unit, seconds] = UNITS.find(([, length]) => most * length >= 1) ?? UNITS.at(-1);
 	return { unit, rates: (counts) => perSecond(counts, flow).map((rate) => rate && rate * seconds) };
 }

@@ -1,4 +1,5 @@
-// Numbers, durations and times as text. Times are local; their tooltips show UTC and the age.
+// Numbers, sums, durations and times for display, and the node's clock, by which ages are measured.
+// Times are local; their tooltips show UTC and the age.
 
 import { h } from "./dom.js";
 
@@ -15,6 +16,9 @@ const UNITS = [
 /** Format an integer with commas. `Intl` can do this too, but is slow to load. */
 export const number = (value) => String(value).replace(/\B(?=(\d{3})+$)/g, ",");
 
+export const sum = (items, of) => items.reduce((total, item) => total + of(item), 0);
+
+/** A number with few digits: `0.42`, `1,234`, `12.3K`. */
 export function compact(value) {
 	if (value < 10) return String(Number(value.toPrecision(2)));
 	if (value < 10_000) return number(Math.round(value));
@@ -38,6 +42,7 @@ export const rough = (seconds) => amounts(seconds)[0];
 
 function amounts(seconds) {
 	if (seconds <= 0) return [amount(0, "s")];
+	// Each limit is just below a round number, where rounding would reach the next format.
 	if (seconds < 0.00995) return [amount(Math.round(seconds * 10_000) / 10, "ms")];
 	if (seconds < 0.9995) return [amount(Math.round(seconds * 1000), "ms")];
 	if (seconds < 9.95) return [amount(Math.round(seconds * 10) / 10, "s")];
@@ -47,8 +52,9 @@ function amounts(seconds) {
 		const whole = Math.floor(rest / size);
 		rest -= whole * size;
 		if (whole) parts.push(amount(whole, unit === "day" && whole > 1 ? "days" : unit));
-		else if (parts.length) break;
-		if (parts.length === 2 || (parts.length && size === 86400 && whole > 2)) break;
+		else if (parts.length) break; // Only adjacent units are shown: never `1 h 5 s`.
+		const isManyDays = unit === "day" && whole > 2;
+		if (parts.length === 2 || isManyDays) break;
 	}
 	return parts;
 }
@@ -83,10 +89,10 @@ export const ago = (seconds) => new Date(Date.now() - clock.errorMs - seconds * 
 
 /** Format a time as `09:20:01`, adding the date unless it is today. Defaults to local time. */
 export function local(date, timeZone) {
-	const [[day, clock], [today]] = [date, new Date()].map((instant) =>
-		dayAndClock(instant, timeZone),
-	);
-	return day === today ? clock : `${day.replace(today.slice(-5), "")} ${clock}`;
+	const [day, timeOfDay] = dayAndClock(date, timeZone);
+	const [today] = dayAndClock(new Date(), timeZone);
+	const thisYear = today.slice(-" 2026".length); // It is left out.
+	return day === today ? timeOfDay : `${day.replace(thisYear, "")} ${timeOfDay}`;
 }
 
 /** Format the date and the time separately: `["21 Dec 2026", "09:20:01"]`. */

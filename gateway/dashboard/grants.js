@@ -8,12 +8,12 @@ export const access = { needs_token: false, name: null, roles: null, warning: nu
 /** In place of a queue: any one of them is enough. */
 export const SOME = Symbol("some queue");
 
-const OF_OPERATE = ["read", "store", "topics"];
+const OF_OPERATE = ["read", "store", "topics"]; // The role `operate` includes these.
 
 const gives = ({ roles }, role) =>
-	roles.some((granted) =>
-		[role, "admin", OF_OPERATE.includes(role) && "operate"].includes(granted),
-	);
+	roles.includes(role) ||
+	roles.includes("admin") ||
+	(roles.includes("operate") && OF_OPERATE.includes(role));
 
 const matches = (pattern, queue) =>
 	new RegExp(`^${pattern.replaceAll(".", "\\.").replaceAll("*", ".*")}$`).test(queue);
@@ -25,10 +25,11 @@ const covers = ({ queues }, queue) =>
  * Whether the user has this role in `queue`, or in all queues if none is given. Nodes without
  * tokens let everybody do everything.
  */
-export const may = (role, queue) =>
-	access.roles
-		? (access.grants ?? [access]).some((grant) => gives(grant, role) && covers(grant, queue))
-		: !token();
+export function may(role, queue) {
+	if (!access.roles) return !token(); // The node has not named the roles yet.
+	const grants = access.grants ?? [access]; // A single grant is in the fields of `access` itself.
+	return grants.some((grant) => gives(grant, role) && covers(grant, queue));
+}
 
 /**
  * The queues of a schedule or a group of tasks. Nodes name them only to a user with several grants,

@@ -18,12 +18,16 @@ const REOPEN_MS = 30_000;
 
 /**
  * Calls `load` repeatedly until `stop`. `load` resolves to false if the node is unavailable.
- * `events` is the query for `/events`, or null.
+ * `events` is the query for `/events`, or null. `every` is the usual pause between two requests,
+ * and `pauseMax` the longest one after a slow request, both in milliseconds.
  */
 export class Live {
-	took = 0; // Milliseconds.
+	took = 0; // How many milliseconds the last request took.
 	loadedAt = 0;
 	isStopped = false;
+	isLoading = false;
+	isStale = false; // Whether something has changed during the current request.
+	isWaiting = false; // Whether `changed` has set the timer `later`. The regular one is `timer`.
 
 	constructor({ load, events, onConnectionChange, every = EVERY_MS, pauseMax = WAIT_MS_MAX }) {
 		Object.assign(this, { load, events, onConnectionChange, every, pauseMax });
@@ -128,6 +132,7 @@ export class Live {
 	}
 }
 
+// An `EventSource` needs a listener for each kind of event.
 const KINDS = `
   submitted ready leased released retrying snoozed progress output cancel_requested blocked step woken restarted scheduled
   completed failed cancelled expired removed queue_paused queue_resumed

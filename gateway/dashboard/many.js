@@ -25,6 +25,8 @@ export const KEYS = {
 /** Convert the user's choice in `KEYS` to the field of a retry request. */
 export const keysIn = ({ keys }) => (keys === "keep" ? { keep_keys: true } : {});
 
+// `request` gives the arguments of `change` for one task, and `past` ends the message afterwards.
+// The dialog shows `detail`, and also `more` if the action has a reach (see `withReach`).
 const ACTIONS = {
 	retry: {
 		verb: "Retry",
@@ -71,15 +73,15 @@ export async function changeAll(action, userFilter) {
 		const queue = needsQueue && (await chooseQueue(action, userFilter));
 		if (needsQueue && !queue) return;
 		const filter = queue ? { ...userFilter, queue } : userFilter;
-		const failed = action === "retry" && (await previewOfResume(filter));
-		if (failed && hasWorkflows(failed, filter)) return await resumeAll(filter, failed, queue);
+		const plan = action === "retry" && (await previewOfResume(filter));
+		if (plan && hasWorkflows(plan, filter)) return await resumeAll(filter, plan, queue);
 		const { matching, reach } = await dryRun(action, filter);
 		if (!matching)
 			return notify(reach ? `This reaches ${reach.summary}.` : "No task matches any more.");
 		const values = await confirmAction(action, matching, reach, {
 			queue,
 			filter: userFilter,
-			isPlain: failed,
+			isPlain: Boolean(plan), // The plan has shown that no task is a workflow.
 		});
 		if (!values) return;
 		const body = { ...filter, ...keysIn(values), ...paceIn(values), id: newId() };
@@ -113,8 +115,8 @@ const hasWorkflows = ({ groups, other_groups }, { children, parent }) =>
 	groups.some((entry) => entry.group || entry.again.length + entry.stay.length > 0);
 
 async function resumeAll(filter, first, queue) {
-	const preview = (options) => dryRun("resume", { ...resumeFilter(filter), ...options });
-	const options = await confirmResume(preview, { about: describeFilter(filter), first, queue });
+	const planOf = (options) => dryRun("resume", { ...resumeFilter(filter), ...options });
+	const options = await confirmResume(planOf, { about: describeFilter(filter), first, queue });
 	if (!options) return;
 	const body = { ...resumeFilter(filter), ...options, id: newId() };
 	follow((await change("POST", "tasks/resume", body, SEARCH_MS)).operation, "resumed");
@@ -169,7 +171,7 @@ export async function changeEach(action, ids, { isPlain } = {}) {
 export const preview = (action, ids) =>
 	get("tasks/preview", { action, ids: ids.join(",") }).catch(() => ({}));
 
-/** The text of a dialog, with a first paragraph about the children if the action has a `reach`. */
+/** The text of a dialog. A `reach` is the node's summary of the children that are affected too. */
 export const withReach = (reach, detail) =>
 	reach ? [h("b.reach", `This reaches ${reach.summary}.`), detail] : detail;
 
@@ -182,15 +184,13 @@ const describeFilter = ({ children, all, ...filter }) =>
 
 /** Only an action by a `filter` can have a pace. If it `isPlain`, no task has steps. */
 function confirmAction(action, count, reach, { queue, filter, isPlain } = {}) {
-	const verb = `${ACTIONS[action].verb} ${counted(count, "task")}`;
+	const { verb: bareVerb, detail, more = "", isPaced, choice } = ACTIONS[action];
+	const verb = `${bareVerb} ${counted(count, "task")}`;
 	return confirmDialog({
 		question: queue ? `${verb} in ${queue}?` : `${verb}?`,
-		detail: [
-			describeFilter(filter ?? {}),
-			withReach(reach, ACTIONS[action].detail + ((reach && ACTIONS[action].more) ?? "")),
-		],
-		fields: filter && count > 1 && ACTIONS[action].isPaced ? [PACE] : [],
-		choice: !isPlain && ACTIONS[action].choice,
+		detail: [describeFilter(filter ?? {}), withReach(reach, reach ? detail + more : detail)],
+		fields: filter && count > 1 && isPaced ? [PACE] : [],
+		choice: !isPlain && choice,
 		verb,
 		isDangerous: ["cancel", "delete"].includes(action),
 	});

@@ -1,7 +1,8 @@
 // Elements that several pages share.
 
 import { h, json } from "./dom.js";
-import { shortId, WORDS } from "./format.js";
+import { rounded } from "./exact.js";
+import { number, percent, shortId, WORDS } from "./format.js";
 import { may } from "./grants.js";
 import { icon } from "./icons.js";
 import { to } from "./route.js";
@@ -75,6 +76,21 @@ export const gauge = (whole, ...parts) =>
 			h("i", { class: kind, style: { width: share(Math.min(1, amount / whole || 0)) } }),
 		),
 	);
+
+/** A bar for a report such as `0.4`, `{percent: 40}` or `{done: 2, total: 5}`, or else null. */
+export function progressBar(report, suffix = "") {
+	const progress = rounded(report);
+	const done = rounded(progress?.done);
+	const total = rounded(progress?.total);
+	let value = done / total;
+	if (typeof progress === "number") value = progress;
+	else if (progress?.percent !== undefined) value = rounded(progress.percent) / 100;
+	if (!(value >= 0 && value <= 1)) return null; // Also for NaN: a report of another form.
+	const count =
+		[done, total].every(Number.isInteger) &&
+		h("span.quiet", `${number(done)} of ${number(total)}${suffix}`);
+	return h("p.progress", h("progress", { value, "aria-label": "Progress" }), percent(value), count);
+}
 
 /** A box with a heading, and `aside` at the other end of that line. */
 export const card = (title, aside, ...content) =>
@@ -214,7 +230,7 @@ export const titled = (heading, ...actions) =>
 		h("div.actions", actions),
 	);
 
-/** A JSON value, or the text of an error. */
+/** A card with `value` as JSON. With a `kind` (the class "text" or "error"), it is plain text. */
 export function block(name, value, kind = "", below = null) {
 	const text = kind ? value : json(value);
 	return h(

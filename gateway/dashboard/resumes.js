@@ -42,7 +42,7 @@ export async function confirmResume(preview, { about, queue, options = {}, first
 async function confirmPlan(plan, options, about, queue) {
 	const { from } = options;
 	const isMany = Boolean(about);
-	let chosen = null;
+	let chosen = null; // A `choice` button sets this, and then closes the dialog as Cancel does.
 	const what = isMany ? counted(plan.matching, "task") : "the workflow";
 	const choice = (label, outcome) =>
 		paragraph(
@@ -92,6 +92,7 @@ async function confirmPlan(plan, options, about, queue) {
 }
 
 async function chooseStep(group) {
+	// The node ends a shortened list with "…", which is no step.
 	const options = Object.fromEntries(
 		group.stay.filter((name) => name !== "…").map((name) => [name, brief(name, 60)]),
 	);

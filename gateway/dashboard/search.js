@@ -51,6 +51,7 @@ export function argumentIn(text) {
 	}
 }
 
+/** The page for `text`, as the arguments of `go`. The first kind of name that matches wins. */
 async function destination(text) {
 	const argument = may("read", SOME) && argumentIn(text);
 	if (argument) return [["tasks"], argument];
@@ -67,6 +68,7 @@ async function destination(text) {
 	if (workers.some(({ types }) => types.includes(text))) return [["types", text]];
 	if ((await readList("tasks", { tenant: text, limit: 1 })).length) return [["tenants", text]];
 	if (!hiddenContent()) return [["tasks"], { text }];
+	// A text search would miss hidden content, so first try the filters that a monitor may use.
 	const filters = [...metaFilters(), "type"].map((name) => ({ [name]: text }));
 	const matches = await Promise.all(
 		filters.map((filter) => readList("tasks", { ...filter, limit: 1 })),

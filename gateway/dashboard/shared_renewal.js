@@ -16,6 +16,7 @@ const IV_BYTES = 12;
  * `undefined`. Resolves to what it returns.
  */
 export async function inTurn(secret, renew) {
+	// The start of the digest is the key. Its end, which reveals nothing of that, names the place.
 	const digest = await crypto.subtle.digest("SHA-512", new TextEncoder().encode(secret));
 	const uses = ["encrypt", "decrypt"];
 	const key = await crypto.subtle.importKey("raw", digest.slice(0, 32), "AES-GCM", false, uses);

@@ -62,6 +62,7 @@ function recorded(response) {
 	const stepOf = (time) => Math.floor((Date.parse(time) - start) / step);
 	const first = Math.min(stepOf(response.counted_since), stepOf(response.until) + 1 - STEPS_MIN);
 	if (first <= 0) return response;
+	// Cut all series in place. `steps` is either one list, or an object with a list for each figure.
 	for (const { steps } of [response, ...(response.queues ?? response.types ?? response.tenants)])
 		for (const values of Array.isArray(steps) ? [steps] : Object.values(steps))
 			values.splice(0, first);
@@ -103,6 +104,7 @@ export const rangeChoice = (chosen, { path, query }) =>
  * A step that has just begun is joined to the one before.
  */
 export function perSecond(counts, { since, until, counted_since: began, step_seconds: step }) {
+	// `first` and `last` are seconds after `since`. `length` is the part of a step between them.
 	const [first, last] = [began, until].map((time) => (Date.parse(time) - Date.parse(since)) / 1000);
 	const length = (at) => Math.max(0, Math.min(last, (at + 1) * step) - Math.max(first, at * step));
 	return counts.map((count, at) => {

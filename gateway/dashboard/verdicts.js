@@ -1,5 +1,8 @@
-// Health checks of the nodes. Problems with tasks are found by the nodes (see `problems.js`).
-// A verdict is `{ colour, text, path }`, where the colour is "good", "warn" or "bad".
+// Health checks of the nodes, and whether a queue has a worker. Problems with tasks are found by
+// the nodes (see `problems.js`).
+// A verdict is `{ colour, text, path }`: the colour is "good", "warn" or "bad", and `path` is the
+// page that says more. `nodes` are those of `GET /cluster/nodes`: `node.cluster` is that node's own
+// view of the cluster, or null if it has not answered.
 
 import { counted, duration, since } from "./format.js";
 import { may, SOME } from "./grants.js";
@@ -11,20 +14,14 @@ const LOW_SPACE = 0.1; // Of the disk quota.
 const BACKUP_INTERVALS = 2;
 const EXPIRY_SECONDS = 14 * 86_400;
 const CLOCK_SECONDS = 1;
-export const FILLING = 0.8;
+export const FILLING = 0.8; // From this share of a quota on, the user is warned.
 const FULL = 0.98; // Less than 1, because large tasks are refused before the memory is all used.
 
-const [good, warn, bad] = ["good", "warn", "bad"].map((colour) => (text, more = {}) => ({
-	colour,
-	text,
-	...more,
-}));
+const good = (text, more) => ({ colour: "good", text, ...more });
+const warn = (text, more) => ({ colour: "warn", text, ...more });
+const bad = (text, more) => ({ colour: "bad", text, ...more });
 
-/** Return `text` if the user has the role to follow this advice, and `otherwise` if not. */
-const advice = (text, otherwise = "", { role = "operate", queue } = {}) =>
-	may(role, queue) ? text : otherwise;
-
-export const sum = (items, of) => items.reduce((total, item) => total + of(item), 0);
+const majorityOf = (nodes) => Math.floor(nodes.length / 2) + 1;
 const names = (items) =>
 	items
 		.map((item) => item.id)
@@ -47,7 +44,7 @@ export function isHeld(nodes) {
 
 /** Whether `node` may be stopped now, and why. */
 export function mayStop(node, nodes) {
-	const needed = Math.floor(nodes.length / 2) + 1;
+	const needed = majorityOf(nodes);
 	if (nodes.length === 1) return { may: false, why: "It is the only node." };
 	const left = upToDate(nodes).filter((other) => other.id !== node.id).length;
 	if (left < needed) {
@@ -69,21 +66,23 @@ export function mayStop(node, nodes) {
 	};
 }
 
+/** The verdict on the whole cluster: that of the most urgent check that finds something. */
 export function ofCluster(nodes) {
 	const healthy = upToDate(nodes);
 	const leader = healthy[0]?.cluster.leader;
-	const usual = leader
+	// Each check returns null if it finds nothing. Without a leader, there is always trouble.
+	const availability = leader
 		? (ofSilent(nodes, healthy) ??
 			ofQuotas(healthy) ??
 			ofDisks(healthy, leader) ??
 			ofLag(nodes, healthy))
 		: ofNoLeader(nodes);
-	const trouble = ofBugs(nodes) ?? ofOlderCopies(nodes, leader) ?? usual ?? ofDamage(nodes);
+	const trouble = ofBugs(nodes) ?? ofOlderCopies(nodes, leader) ?? availability ?? ofDamage(nodes);
 	if (trouble) return { path: ["cluster"], ...trouble };
 	if (isHeld(nodes)) return warn("The cluster is in maintenance mode.", { path: ["maintenance"] });
-	const ofHosts = healthy.flatMap(ofInstallation);
-	const ofHost = ofHosts.find(({ colour }) => colour === "bad") ?? ofHosts[0];
-	if (ofHost) return { path: ["cluster"], ...ofHost };
+	const hostVerdicts = healthy.flatMap(ofInstallation);
+	const worst = hostVerdicts.find(({ colour }) => colour === "bad") ?? hostVerdicts[0];
+	if (worst) return { path: ["cluster"], ...worst };
 	const refused = healthy[0].cluster.refused_types;
 	if (refused)
 		return warn(`An operator has refused ${counted(refused, "task type")}.`, {
@@ -93,10 +92,13 @@ export function ofCluster(nodes) {
 	return good(`${leader} leads; ${answering}.`, { path: ["cluster"] });
 }
 
+/** A list of verdicts on a node's host: its disk, backups, certificates and clock. */
 function ofInstallation({ id, cluster }) {
 	const { disk_bytes: used, disk_bytes_max: quota, certificates = {} } = cluster;
+	// The node needs no more free space than its quota has left.
+	const freeBytesMin = Math.min(LOW_SPACE * quota, quota - used);
 	return [
-		(cluster.disk_free_bytes ?? Infinity) < Math.min(LOW_SPACE * quota, quota - used) &&
+		(cluster.disk_free_bytes ?? Infinity) < freeBytesMin &&
 			bad(`The disk of ${id} is nearly full. Free some space, or the node will stop.`),
 		cluster.backup_age_seconds > BACKUP_INTERVALS * cluster.backup_interval_seconds &&
 			warn(`The backup of ${id} is overdue. Look for "backup failed" in its log.`),
@@ -117,6 +119,7 @@ function ofBugs(nodes) {
 	return bad(`${id} has ${cluster.trouble.message}.${more} For details, run: quorate cluster`);
 }
 
+/** Nodes that run on an older copy of their data, and tasks that the cluster has lost. */
 function ofOlderCopies(nodes, leader) {
 	for (const { id, cluster } of nodes) {
 		const [missing] = cluster?.members?.find((member) => member.id === id)?.waits_for ?? [];
@@ -146,10 +149,10 @@ function ofDamage(nodes) {
 
 function ofNoLeader(nodes) {
 	const silent = nodes.filter((node) => !node.cluster);
-	const left = nodes.filter((node) => node.cluster?.majority_lost);
-	if (left.length)
+	const survivors = nodes.filter((node) => node.cluster?.majority_lost);
+	if (survivors.length)
 		return bad(
-			`Most nodes have lost their disks, so there will be no leader. Keep the data of ${names(left)}, and run: quorate doctor`,
+			`Most nodes have lost their disks, so there will be no leader. Keep the data of ${names(survivors)}, and run: quorate doctor`,
 		);
 	const remedy = silent.length
 		? `Start ${silent.map((node) => node.id).join(" or ")} again.`
@@ -160,19 +163,23 @@ function ofNoLeader(nodes) {
 function ofSilent(nodes, healthy) {
 	const silent = nodes.filter((node) => !node.cluster);
 	if (!silent.length) return null;
-	const isLast = healthy.length === Math.floor(nodes.length / 2) + 1;
-	const go = isLast ? "Tasks continue, but would stop if one more node failed" : "Tasks continue";
+	const isBareMajority = healthy.length === majorityOf(nodes);
+	const effect = isBareMajority
+		? "Tasks continue, but would stop if one more node failed"
+		: "Tasks continue";
 	const [does, it] = silent.length > 1 ? ["do", "them"] : ["does", "it"];
-	return warn(`${names(silent)} ${does} not answer. ${go}. Start ${it} again.`);
+	return warn(`${names(silent)} ${does} not answer. ${effect}. Start ${it} again.`);
 }
 
+/** The unfinished tasks are replicated, so the view of the first healthy node is enough. */
 function ofQuotas([{ cluster }]) {
 	const shareOf = (used, most) => (most ? used / most : 0);
 	const memory = shareOf(cluster.unfinished_bytes, cluster.unfinished_bytes_max);
 	const disk = shareOf(cluster.unfinished_stored_bytes, cluster.unfinished_stored_bytes_max);
 	const [share, what] = disk > memory ? [disk, "disk"] : [memory, "memory"];
 	if (share < FILLING) return null;
-	const remedy = `Add workers${advice(", purge a queue,", "", { queue: SOME })} or raise --${what}-bytes-max on all nodes.`;
+	const purge = may("operate", SOME) ? ", purge a queue," : "";
+	const remedy = `Add workers${purge} or raise --${what}-bytes-max on all nodes.`;
 	const path = ["queues"];
 	if (share >= FULL)
 		return bad(`The ${what} for unfinished tasks is full, so new tasks are refused. ${remedy}`, {
@@ -194,9 +201,11 @@ function ofDisks(healthy, leader) {
 	const text = `The ${disk} of ${names(slow)} ${slow.length > 1 ? "are" : "is"} slow: writes take up to ${duration(worst.cluster.sync_seconds)}.`;
 	if (slow.length > healthy.length / 2)
 		return warn(`${text} All tasks wait for ${it}. Check what else uses the ${disk}.`);
-	const remedy = slow.some((node) => node.id === leader)
-		? advice("Transfer leadership to another node, and check", "It leads. Check", { role: "admin" })
-		: "Tasks do not wait for it now. Check";
+	const leaderIsSlow = slow.some((node) => node.id === leader);
+	const leaderAdvice = may("admin")
+		? "Transfer leadership to another node, and check"
+		: "It leads. Check";
+	const remedy = leaderIsSlow ? leaderAdvice : "Tasks do not wait for it now. Check";
 	return warn(`${text} ${remedy} what else uses the disk.`);
 }
 

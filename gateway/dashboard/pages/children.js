@@ -1,13 +1,13 @@
-// The children of a workflow that have failed, and why others wait.
+// The children of a workflow: how many have ended, which have failed, and why others wait.
 
 import { h } from "../dom.js";
 import { brief, number } from "../format.js";
 import { may } from "../grants.js";
 import { changeAll } from "../many.js";
-import { button, card, link, rowButton, status, table } from "../parts.js";
+import { button, card, link, progressBar, rowButton, status, table } from "../parts.js";
+import { waitOf } from "./phases.js";
 import { isDependency, loadTask } from "./steps.js";
 import { canRetry, resume } from "./task_actions.js";
-import { waitOf } from "./task_table.js";
 
 const FAILED_ROWS = 10;
 const OPEN_ROWS = 5; // Each refresh reads these again.
@@ -26,6 +26,12 @@ export function loadChildren(tree) {
 	];
 	return Promise.all(steps.map(async (step) => ({ step, task: await loadTask(step.task_id) })));
 }
+
+/** A bar for the children that have ended, while others have not. */
+export const childrenBar = ({ children: total, child_counts: counts }) =>
+	total > 1 &&
+	counts?.open > 0 &&
+	progressBar({ done: total - counts.open, total }, " children have ended");
 
 export function childrenPart(tree, children) {
 	const visible = children.filter(

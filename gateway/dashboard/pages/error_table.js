@@ -34,6 +34,7 @@ export function errorTable(name, response, filter, { ofChildren = false, heading
 
 function rowsOf(group, filter, ofChildren) {
 	const { error_group: name, variants, variant_count: count } = group;
+	// The content of these tasks is hidden from the user, so the row only links to the latest one.
 	if (!mayInGroup("read", group)) {
 		const label = rowLink(["tasks", group.last_task_id], name);
 		return [{ key: group.last_task_id, cells: [...cells(group, label, filter), ""] }];
@@ -57,14 +58,15 @@ function rowsOf(group, filter, ofChildren) {
 	return [{ key: name, cells: [...cells(group, label, whole), ""] }, ...rows];
 }
 
-/** The name of the `group` is null in a row below that of the group. */
+/** The label of a variant's row. `group` is the group's name, or null if a row above shows it. */
 function labelOf(
 	{ error_variant: variant, last_error: example, last_task_id: id, count },
 	variantFilter,
 	group,
 ) {
 	const variantName = variant === NO_VARIANT ? "no code or name" : variant;
-	const text = group === null ? variantName : (count === 1 ? example : group) || "no reason given";
+	const error = count === 1 ? example : group;
+	const text = group === null ? variantName : error || "no reason given";
 	return [
 		count === 1 ? rowLink(["tasks", id], text) : rowLink(["failures"], text, variantFilter),
 		example && example !== text && h("div.detail", "last: ", link(["tasks", id], example)),

@@ -80,7 +80,7 @@ const more = (count) => ({ name: `${number(count)} more`, note: "in the timeline
 /** Steps that were open at the same time share a column. */
 function stages(tree, draw) {
 	const stageList = [];
-	let firstEnd = 0;
+	let firstEnd = 0; // The earliest end in the current stage. A later step begins the next stage.
 	for (const steps of groupsOf(tree).filter(([step]) => !isDependency(step))) {
 		const end = Date.parse(steps[0].finished_at) || Infinity;
 		const isLater = Date.parse(steps[0].created_at) >= firstEnd;
@@ -98,8 +98,9 @@ function stages(tree, draw) {
 /** Cut a column to `ROWS_MAX` nodes. Failed nodes are kept first. */
 function shorten(nodes) {
 	if (nodes.length <= ROWS_MAX) return nodes;
-	const hasFailed = ({ state }) => state === "failed";
-	const kept = nodes.sort((a, b) => hasFailed(b) - hasFailed(a)).slice(0, ROWS_MAX - 1);
+	const failed = nodes.filter(({ state }) => state === "failed");
+	const others = nodes.filter(({ state }) => state !== "failed");
+	const kept = [...failed, ...others].slice(0, ROWS_MAX - 1);
 	return [...kept, more(nodes.length - kept.length)];
 }
 

@@ -145,13 +145,15 @@ const validator = (convert, what) => (text) =>
 
 const wholeIn = (text) => (/^\s*\d{1,15}\s*$/.test(text) ? Number(text) : null);
 
+/** Parse `10/minute`, `5/30s` or `5/30` (seconds) as `{ count, seconds }`. Null if it is invalid. */
 function rateIn(text) {
 	const [, count, times, unit] = RATE.exec(text.trim().toLowerCase()) ?? [];
-	const seconds = unit ? (times ?? 1) * UNIT_SECONDS[unit.replace(/(?<=..)s$/, "")] : Number(times);
+	const singular = unit?.replace(/(?<=..)s$/, ""); // `s` and `ms` are no plurals.
+	const seconds = unit ? (times ?? 1) * UNIT_SECONDS[singular] : Number(times);
 	return seconds > 0 ? { count: Number(count), seconds } : null;
 }
 
-/** Convert the values of the dialog fields to the body of a request. */
+/** Convert the dialog's values to a request's body. The rate `before` keeps its `burst`. */
 export function parseLimitFields({ concurrency, rate }, before) {
 	return {
 		concurrency: wholeIn(concurrency),

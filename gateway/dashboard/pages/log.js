@@ -39,6 +39,8 @@ const COLUMNS = {
 	"What it changed": "grow",
 	"Proposed by": "wide",
 };
+// Sentences by the kind of event; `filled` replaces their placeholders. Those in `TASKS` follow a
+// list of tasks.
 const TASKS = {
 	submitted: "{was} submitted",
 	ready: "became due",
@@ -62,6 +64,8 @@ const TASKS = {
 	expired: "expired",
 	removed: "{was} removed",
 };
+// For these kinds, the event's `error` is no error: it names what the event is about.
+const ERROR_IS_SUBJECT = /^(key_|limit_|owners_|type_|operation_|tenant_|step$)/;
 const OTHERS = {
 	queue_paused: "The queue {queue} was paused",
 	queue_resumed: "The queue {queue} was resumed",
@@ -97,6 +101,7 @@ export const log = {
 
 	async load({ path, query }, previous) {
 		const chosen = /^[1-9]\d{0,14}$/.test(path[1]) ? Number(path[1]) : null;
+		// The page ends before this index. Without one, it is live: it follows the newest entries.
 		const before = chosen ? chosen + AFTER + 1 : query.before;
 		const [page, { workers }] = await Promise.all([
 			!before && previous?.isLive ? newer(previous.page) : older(before),
@@ -164,6 +169,7 @@ async function older(before) {
 		const limit = page.entries.length ? MORE : ENTRIES;
 		const part = await get("cluster/log", { before, limit, events: true }).catch((problem) => {
 			if (problem.code !== "entries_gone") throw problem;
+			// The entries are no longer kept. Ask only for the first and last index of the log.
 			return get("cluster/log", { limit: 1 }).then((newest) => ({ ...newest, entries: [] }));
 		});
 		page.first = part.first;
@@ -181,7 +187,8 @@ async function older(before) {
 /** Add the new entries to the page. If there are too many entries, drop the oldest. */
 async function newer({ entries, last }) {
 	const page = await get("cluster/log", { from: last + 1, limit: ENTRIES, events: true });
-	if (page.last > (page.entries.at(-1)?.index ?? last)) return older();
+	const hasFallenBehind = page.last > (page.entries.at(-1)?.index ?? last);
+	if (hasFallenBehind) return older(); // Start again with the newest entries.
 	return { ...page, entries: [...entries, ...page.entries].slice(-ENTRIES_MAX) };
 }
 
@@ -196,37 +203,40 @@ const details = ({ index, commands }) =>
 
 /** Put consecutive heartbeats into one group. All other entries have a group of their own. */
 function folded(entries, chosen) {
-	const isBeat = ({ index, events, commands }) =>
+	const isHeartbeat = ({ index, events, commands }) =>
 		index !== chosen && !events?.length && commands.every(({ op }) => op === "heartbeat");
 	const groups = [];
 	for (const entry of entries) {
 		const last = groups.at(-1);
-		if (last && isBeat(entry) && isBeat(last[0])) last.push(entry);
+		if (last && isHeartbeat(entry) && isHeartbeat(last[0])) last.push(entry);
 		else groups.push([entry]);
 	}
 	return groups;
 }
 
+/** The row of a `group` from `folded`. `names` has the workers' names, `types` the tasks' types. */
 function row(group, { chosen, names, types }) {
 	const [entry] = group;
-	const { index, term, commands, wall_time: at } = entry;
+	const { index, term, commands, events, wall_time: wallTime } = entry;
 	const oldest = group.at(-1).index;
-	const all = group.flatMap((logEntry) => logEntry.commands);
-	const leads = entry.events?.some(({ kind }) => kind === "leader_changed");
+	const isFolded = group.length > 1;
+	const allCommands = group.flatMap((logEntry) => logEntry.commands);
+	const proposers = allCommands.map(({ origin }) => origin?.split("/")[0] || "the leader");
+	const electionClass = events?.some(({ kind }) => kind === "leader_changed") ? "leads" : "";
 	return {
 		key: oldest, // The key stays the same when new heartbeats are added to the row.
-		class: index === chosen ? "chosen" : leads ? "leads" : "",
+		class: index === chosen ? "chosen" : electionClass,
 		cells: [
-			rowLink(["log", index], [group.length > 1 && `${number(oldest)}–`, number(index)]),
+			rowLink(["log", index], [isFolded && `${number(oldest)}–`, number(index)]),
 			term,
-			time(at),
+			time(wallTime),
 			[...Map.groupBy(commands, ({ op }) => op)].map(([op, { length }]) =>
-				h("code", length > 1 && group.length === 1 ? `${op} ×${length}` : op, " "),
+				h("code", length > 1 && !isFolded ? `${op} ×${length}` : op, " "),
 			),
-			group.length > 1 || !entry.events?.length
-				? unchanged(entry, all, names)
-				: changes(entry, names, types),
-			[...new Set(all.map(({ origin }) => origin?.split("/")[0] || "the leader"))].join(", "),
+			isFolded || !events?.length
+				? describeCommands(entry, allCommands, names)
+				: describeEvents(entry, names, types),
+			[...new Set(proposers)].join(", "),
 		],
 	};
 }
@@ -234,7 +244,7 @@ function row(group, { chosen, names, types }) {
 const worker = (id, names) => link(["workers", id], brief(names.get(id) ?? shortId(id)));
 
 /** Describe the commands that caused no events, with one sentence for each kind of command. */
-function unchanged({ events }, commands, names) {
+function describeCommands({ events }, commands, names) {
 	return [...Map.groupBy(commands, ({ op }) => op)].map(([op, group]) => {
 		const [{ members, offset_ms: offset, types, version, count, action }] = group;
 		const ids = [...new Set(group.map((command) => command.worker_id))].filter(Boolean);
@@ -251,7 +261,7 @@ function unchanged({ events }, commands, names) {
 			set_calendar: `The calendar now differs from wall time by ${offset} ms`,
 			announce: link(["audit"], `${action} was requested`, { action }),
 			raise_version: `Cluster version ${version} applies`,
-			more: `${counted(count, "more command")}`,
+			more: counted(count, "more command"), // The node has cut a long entry short.
 		};
 		// The events of old entries are no longer kept, but the commands name the tasks.
 		const tasks = group.flatMap(
@@ -265,10 +275,10 @@ function unchanged({ events }, commands, names) {
 const taskLink = (id, types) =>
 	h("a", { href: to(["tasks", id]), title: id }, brief(types?.get(id), 40), " ", shortId(id));
 
-/** Format a shortened list, such as `a, b, c and 7 more`. */
-function shortList(items, left = 0) {
+/** Format a list as `a, b, c and 7 more`. `omitted` counts further items that are not given. */
+function shortList(items, omitted = 0) {
 	const visible = items.slice(0, IDS);
-	const more = items.length - visible.length + left;
+	const more = items.length - visible.length + omitted;
 	return [
 		visible.map((item, at) => [
 			at > 0 && (at === visible.length - 1 && !more ? " and " : ", "),
@@ -279,44 +289,49 @@ function shortList(items, left = 0) {
 }
 
 /** Describe an entry's events. Events with the same kind, worker and error share a sentence. */
-function changes({ events, term }, names, types) {
-	const alike = ({ kind, worker_id: id, node, error, task_id: task, queue, schedule, by }) =>
-		JSON.stringify([kind, id, node, error, by, !task && [queue, schedule]]);
-	return [...Map.groupBy(events, alike).values()].map((group) => {
-		const [{ kind, worker_id: id, node, queue, schedule, error, count, by }] = group;
-		const ids = [...new Set(group.map((event) => event.task_id))];
-		const values = {
-			steps: shortList([...new Set(group.map(({ step, error }) => brief(step ?? error, 40)))]),
-			keys: shortList(group.map(({ key }) => brief(key, 40))),
-			bucket: queue && link(["store", queue], queue),
-			was: ids.length > 1 ? "were" : "was",
-			worker: id && worker(id, names),
-			queue: queue && link(["queues", queue], queue),
-			schedule: schedule && link(["schedules", schedule], schedule),
-			node,
-			term,
-			error, // In events about a limit, this field has the limit's name.
-		};
-		const links = ids.slice(0, IDS + 1).map((taskId) => taskLink(taskId, types));
-		return h(
-			"span",
-			{ class: `what ${kind}` },
-			kind === "more" && `${counted(count, "more change")}`,
-			TASKS[kind] && [shortList(links, ids.length - links.length), " "],
-			filled(
-				TASKS[kind] ??
-					OTHERS[kind] ??
-					(schedule ? `The schedule {schedule} was ${kind.slice(9)}` : ""),
-				values,
-			),
-			by && ` (by ${by})`,
-			error &&
-				!/^(key_|limit_|owners_|type_|operation_|tenant_|step$)/.test(kind) &&
-				h("span.error", error),
-		);
-	});
+function describeEvents({ events, term }, names, types) {
+	// Tasks of different queues or schedules share a sentence too, since it names only the tasks.
+	const sentenceKey = ({ kind, worker_id: id, node, error, task_id: task, queue, schedule, by }) =>
+		JSON.stringify([kind, id, node, error, by, task ? null : [queue, schedule]]);
+	const groups = [...Map.groupBy(events, sentenceKey).values()];
+	return groups.map((group) => describeGroup(group, term, names, types));
 }
 
-/** Replace each `{placeholder}` in `sentence` with its entry in `values`. */
-const filled = (sentence, values) =>
-	sentence.split(/\{(\w+)\}/).map((part, at) => (at % 2 ? (values[part] ?? "a worker") : part));
+function describeGroup(group, term, names, types) {
+	const [{ kind, worker_id: id, node, queue, schedule, error, count, by }] = group;
+	const ids = [...new Set(group.map((event) => event.task_id))];
+	const values = {
+		steps: shortList([...new Set(group.map((event) => brief(event.step ?? event.error, 40)))]),
+		keys: shortList(group.map(({ key }) => brief(key, 40))),
+		bucket: queue && link(["store", queue], queue), // Events of the store have it in `queue`.
+		was: ids.length > 1 ? "were" : "was",
+		worker: id && worker(id, names),
+		queue: queue && link(["queues", queue], queue),
+		schedule: schedule && link(["schedules", schedule], schedule),
+		node,
+		term,
+		error,
+	};
+	const links = ids.slice(0, IDS).map((taskId) => taskLink(taskId, types));
+	return h(
+		"span",
+		{ class: `what ${kind}` },
+		kind === "more" && counted(count, "more change"), // The node has left these events out.
+		TASKS[kind] && [shortList(links, ids.length - links.length), " "],
+		filled(sentenceFor(kind, schedule), values),
+		by && ` (by ${by})`,
+		error && !ERROR_IS_SUBJECT.test(kind) && h("span.error", error),
+	);
+}
+
+function sentenceFor(kind, schedule) {
+	const sentence = TASKS[kind] ?? OTHERS[kind];
+	if (sentence) return sentence;
+	return schedule ? `The schedule {schedule} was ${kind.slice("schedule_".length)}` : "";
+}
+
+/** Replace each `{placeholder}` in `sentence` with its entry in `values`, or else "a worker". */
+function filled(sentence, values) {
+	const parts = sentence.split(/\{(\w+)\}/); // Every second part is the name of a placeholder.
+	return parts.map((part, at) => (at % 2 ? (values[part] ?? "a worker") : part));
+}

@@ -23,6 +23,7 @@ export async function loadOutput(id, before = NONE) {
 	for (let pages = 0; pages < PAGES_MAX; pages++) {
 		const page = await pageAfter(id, output.next);
 		const kept = page.restarted ? NONE : output;
+		// `missed` counts values that the node no longer has. Those before that gap are dropped too.
 		const all = [...kept.values, ...page.items.map((item) => item.value)];
 		const values = page.missed ? [] : all.slice(-VALUES_MAX);
 		const earlier = kept.earlier + all.length - values.length + (page.missed ?? 0);

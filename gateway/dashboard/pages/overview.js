@@ -4,7 +4,7 @@ import { LIMIT_MAX, readAll } from "../api.js";
 import { spark } from "../chart.js";
 import { h } from "../dom.js";
 import { changeTag, failureRate, flowCharts, flowTiles } from "../figures.js";
-import { brief, compact, counted, duration, number } from "../format.js";
+import { brief, compact, counted, duration, number, sum } from "../format.js";
 import { readNodes } from "../nodes.js";
 import {
 	callout,
@@ -29,7 +29,7 @@ import {
 	readHistory,
 	readStatistics,
 } from "../statistics.js";
-import { ofCluster, sum } from "../verdicts.js";
+import { ofCluster } from "../verdicts.js";
 import { queueName, taskCount } from "./queues.js";
 import { unsupported, worseFirst } from "./runs.js";
 import { usableSlots } from "./workers.js";
@@ -70,6 +70,7 @@ export const overview = {
 		const isNew = !queues.length && !flow?.totals.submitted;
 		const toCallout = ({ colour, text, path, query }) =>
 			callout(colour, rowLink(path, text, query));
+		// A verdict with a `count` stands for omitted problems, so it follows the listed ones.
 		const cards = [
 			...verdicts.filter(({ count }) => !count).map(toCallout),
 			...work.problems.map(problemCard),

@@ -1,5 +1,12 @@
-// The life of a task as phases of waiting and running, derived from its events.
+// How a task waits and runs: its phases, why it waits now, and how long its last run took.
 
+import { h } from "../dom.js";
+import { duration, since, time } from "../format.js";
+import { piecesOf, withoutSubject } from "../frozen_texts.js";
+import { link, none, wordFor } from "../parts.js";
+import { awaited } from "./task_actions.js";
+
+// The state of a run, by the kind of the event that ended it. Other kinds count as completed.
 const ENDINGS = {
 	retrying: "failed",
 	failed: "failed",
@@ -40,4 +47,28 @@ export function phasesOf(task, { events, dropped }) {
 		}
 	}
 	return phases;
+}
+
+/** What a blocked task waits for, such as `waits for the signal approval until 12:00:00`. */
+export function waitOf(task) {
+	const others = task.blocked_on.filter((name) => !/^(timeout|timer):/.test(name));
+	const signal = others.length === 1 && awaited(task);
+	const text = withoutSubject(task.waiting_detail);
+	return [
+		signal ? ["waits for the signal ", h("b", signal)] : reasonOf({ waiting_detail: text }),
+		task.blocked_until && [" until ", time(task.blocked_until)],
+	];
+}
+
+/** Why a task waits, with a link to each task that the reason names. */
+export const reasonOf = ({ waiting_detail: text }) =>
+	piecesOf(text, wordFor).map((piece, at) =>
+		at % 2 ? link(["tasks", piece], `…${piece.slice(-6)}`) : piece,
+	);
+
+/** The duration of the task's last run, or of the current one so far. */
+export function took({ started_at: started, finished_at: finished, status: state }) {
+	if (started && finished) return duration((Date.parse(finished) - Date.parse(started)) / 1000);
+	if (started && state === "processing") return h("span.busy", duration(since(started)));
+	return none();
 }

@@ -50,6 +50,8 @@ const FIGURES = {
 const COLUMNS = Object.fromEntries(
 	Object.keys(FIGURES).map((name) => [name, name.endsWith("p50") ? "n wide" : "n"]),
 );
+// What differs between the two kinds of pages. `field` is the filter and the field of a row that
+// has its name. `list` is the path of the page, and the field of the response that has the rows.
 const TYPES = {
 	title: "Task types",
 	column: "Type",
@@ -84,7 +86,10 @@ const refusedTag = ({ refused_starts: count }) =>
 const isWorse = ({ change }) => ["failing", "slower"].includes(change?.verdict);
 
 /** Types that a deployment has made worse come first. Otherwise the order stays. */
-export const worseFirst = (rows) => rows.toSorted((a, b) => isWorse(b) - isWorse(a));
+export const worseFirst = (rows) => [
+	...rows.filter(isWorse),
+	...rows.filter((row) => !isWorse(row)),
+];
 
 export const unsupported = () => empty("There are no statistics yet", upgradeAdvice("They begin"));
 
@@ -140,6 +145,7 @@ function sortedStats(withRuns, field, waits, sort) {
 
 function listing({ title, column, field, list }, { response, backlog }, { path, query }) {
 	const waits = new Map(backlog?.tenants.map((wait) => [wait.tenant, wait]));
+	// The cell of the column "Waiting now", as a list: only tenants have that column.
 	const waiting = (name) => (backlog ? [name && backlogCell(name, waits.get(name), backlog)] : []);
 	const rows = sortedStats(response[list], field, waits, query.sort).map((stats) => ({
 		key: `of ${stats[field]}`,

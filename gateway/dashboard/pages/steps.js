@@ -94,6 +94,7 @@ export function stepsPart(tree, { phases, draw, resumeFrom }) {
 	const end = Math.max(...ends.map(Date.parse));
 	const hasChildren = steps.some((step) => step.task_id && !isDependency(step));
 	const starts = startsOf(steps, phases.runs);
+	// What all rows share. `key` prefixes their keys, and `start` and `end` bound the time axis.
 	const layout = { tree, key: "", depth: 0, start, end, draw, resumeFrom, starts };
 	const about = [
 		h(
@@ -184,6 +185,7 @@ export function reveal({ opened, lengths, steps: all }, steps, draw) {
 	const key = steps.length > 1 ? `group ${groupOf(steps[0])}` : keyOf(steps[0]);
 	const toggleOf = () => [...document.querySelectorAll(".toggle")].find(({ name }) => name === key);
 	opened.add(key);
+	// If the row is cut off, extend the top list, whose key is "", to all steps.
 	if (!toggleOf()) lengths.set("", all.size);
 	draw();
 	toggleOf().focus();
@@ -216,6 +218,7 @@ export const isDependency = ({ name }) => name.startsWith("dependency:");
 /** Steps share a group if their names differ only in the counter after `#`. */
 export const groupOf = (step) =>
 	isDependency(step) ? "dependencies" : step.name.replace(/#([0-9a-f]+-)?\d+$/, "");
+/** The position of the most urgent status of these steps in `URGENT_FIRST`. */
 const urgency = (steps) => Math.min(...steps.map((step) => URGENT_FIRST.indexOf(step.status)));
 
 export const mostUrgent = (steps) => URGENT_FIRST[urgency(steps)];

@@ -16,6 +16,7 @@ import {
 	fact,
 	link,
 	OPEN,
+	progressBar,
 	startWorker,
 	status,
 	table,
@@ -23,14 +24,13 @@ import {
 } from "../parts.js";
 import { to } from "../route.js";
 import { approvalPart, approvalsOf } from "./approvals.js";
-import { childrenPart, loadChildren } from "./children.js";
+import { childrenBar, childrenPart, loadChildren } from "./children.js";
 import { graphPart } from "./graph.js";
 import { loadLogs, loadOutput, logsPart, outputPart } from "./output.js";
-import { phasesOf, timeOf } from "./phases.js";
+import { phasesOf, reasonOf, timeOf, took, waitOf } from "./phases.js";
 import { failedStep, loadRelatives, loadSteps, stepsPart, undoingFrom } from "./steps.js";
 import { actions, canRetry, resume, retryAnew } from "./task_actions.js";
-import { childrenBar, dataOf, progressBar, reasonOf, took, waitOf } from "./task_table.js";
-import { valueBlock } from "./values.js";
+import { dataOf, valueBlock } from "./values.js";
 
 const COLUMNS = { When: "n state", After: "n wide", What: "grow lead", Attempt: "n wide" };
 const WORDS = {
@@ -83,12 +83,13 @@ export const taskPage = {
 		draw,
 	) {
 		// The retry of a child changes its parent too.
-		const changed = [task.queue, relatives.ancestors.at(-1)?.queue ?? task.queue];
-		const mayRetry = canRetry(task) && changed.every((entry) => may("operate", entry));
+		const parentQueue = relatives.ancestors.at(-1)?.queue ?? task.queue;
+		const mayRetry = canRetry(task) && may("operate", task.queue) && may("operate", parentQueue);
 		const resumeFrom = mayRetry && ((name) => resume(task, name));
-		const anew = stoppedBy(task);
+		const anew = stoppedBy(task); // The ids of the children that have stopped a retry.
 		const step = task.status === "failed" && anew.length === 0 && failedStep(tree);
 		const undoing = step && undoingFrom(tree, step.name);
+		// A step that has failed, and waits for its next attempt.
 		const failing = [...tree.steps.values()].find((entry) => entry.until && entry.failed_attempts);
 		const approvals = approvalsOf(task, output, tree);
 		const isLive = task.status === "processing";
@@ -269,7 +270,7 @@ const workerLink = (id, workers) =>
 		nameOf(id, workers),
 	);
 
-/** Ask which nodes handled the submission. The page does not wait for the answer. */
+/** Ask which nodes handled the submission. Returns an object that the response fills later. */
 function askPath(id) {
 	const path = {};
 	get(`tasks/${id}/path`)
@@ -284,7 +285,7 @@ const isUndoing = (task) => task.cancel_requested && task.step_counts && !task.f
 /** Why the task has its status, in a sentence. */
 function why(task, queue, workers) {
 	const on = task.worker_id ? ` on ${nameOf(task.worker_id, workers)}` : "";
-	const tried = (at) => [time(at), `, in ${duration(Math.max(0, -since(at)))}.`];
+	const timeAndDelay = (at) => [time(at), `, in ${duration(Math.max(0, -since(at)))}.`];
 	const others = (queue?.depth.pending ?? 0) - 1;
 	switch (task.status) {
 		case "pending":
@@ -294,7 +295,7 @@ function why(task, queue, workers) {
 				". ",
 				task.waiting_for?.startsWith("limit:") &&
 					link(["tasks"], "See the tasks that use the limit", {
-						needs_limit: task.waiting_for.slice(6),
+						needs_limit: task.waiting_for.slice("limit:".length),
 						status: "processing",
 					}),
 				task.waiting_for === "worker" && link(["workers"], "See the workers"),
@@ -307,12 +308,18 @@ function why(task, queue, workers) {
 			return ["It ", waitOf(task), "."];
 		case "scheduled":
 			if (task.debounce)
-				return ["It is debounced. Unless newer data arrives, it runs at ", tried(task.run_at)];
-			return ["It is not due yet. It runs at ", tried(task.run_at)];
+				return [
+					"It is debounced. Unless newer data arrives, it runs at ",
+					timeAndDelay(task.run_at),
+				];
+			return ["It is not due yet. It runs at ", timeAndDelay(task.run_at)];
 		case "retrying":
 			if (task.waiting_for === "snooze")
-				return [`It waits, because ${task.waiting_detail}. It runs at `, tried(task.retry_at)];
-			return ["The last attempt failed. The next one is at ", tried(task.retry_at)];
+				return [
+					`It waits, because ${task.waiting_detail}. It runs at `,
+					timeAndDelay(task.retry_at),
+				];
+			return ["The last attempt failed. The next one is at ", timeAndDelay(task.retry_at)];
 		case "processing":
 			return task.cancel_requested && !task.step_counts
 				? `It was cancelled, and its worker was asked to stop it.`
@@ -344,24 +351,27 @@ function timeline(task, { events, dropped }, { path, workers }) {
 	const raised = new Map(task.exceptions.map((report) => [report.lease_token, report]));
 	const versionOf = ({ lease_token: token, worker_id: id }) =>
 		(token === task.lease_token ? task : (raised.get(token) ?? workers.get(id)))?.code_version;
-	const earlier = ({ lease_token: token }) =>
+	// `failure` shows the exception of the current error, so the table does not repeat it.
+	const exceptionOf = ({ lease_token: token }) =>
 		(token !== task.lease_token || !isFailing(task)) && raised.get(token);
-	const rows = events.map((event, number) => ({
-		key: `${event.index}-${event.kind}-${number}`,
-		cells: [
-			time(at(event)),
-			number
-				? `+${duration(Math.max(0, Date.parse(at(event)) - Date.parse(at(events[number - 1]))) / 1000)}`
-				: "",
-			[
-				isRetry(event, events[number - 1]) &&
-					h("b", `retried ${event.by ? `by ${event.by}` : "on request"}: `),
-				describeEvent(event, workers, versionOf(event), earlier(event)),
-				event.by && !isRetry(event, events[number - 1]) && ` (by ${event.by})`,
+	const secondsBetween = (a, b) => Math.max(0, Date.parse(at(b)) - Date.parse(at(a))) / 1000;
+	const rows = events.map((event, number) => {
+		const previous = events[number - 1];
+		const wasRetried = isRetry(event, previous);
+		return {
+			key: `${event.index}-${event.kind}-${number}`,
+			cells: [
+				time(at(event)),
+				previous ? `+${duration(secondsBetween(previous, event))}` : "",
+				[
+					wasRetried && h("b", `retried ${event.by ? `by ${event.by}` : "on request"}: `),
+					describeEvent(event, workers, versionOf(event), exceptionOf(event)),
+					event.by && !wasRetried && ` (by ${event.by})`,
+				],
+				event.attempt ?? "",
 			],
-			event.attempt ?? "",
-		],
-	}));
+		};
+	});
 	return [
 		table("Events", COLUMNS, rows),
 		dropped > 0 && h("p.inside.quiet", `${dropped} events after the first are no longer kept.`),

@@ -39,6 +39,7 @@ const repairs = (task) => [
 	actionButton("Resume", () => resume(task), main(task)),
 ];
 
+/** The buttons of an unfinished task. `name` is the signal to offer, if there is one. */
 function changes(task, name) {
 	const { queue } = task;
 	return (
@@ -148,7 +149,10 @@ export async function retry(task) {
 	await act(run, RETRIED, undo(task, "Cancel it", stop));
 }
 
-/** Ask only if there is something to decide. `new_keys` covers only the first children. */
+/**
+ * Ask if there is something to decide. Gives the chosen values, or null if the user cancels.
+ * `new_keys` covers only the first children, so any child may need the choice of keys.
+ */
 function confirmedRetry(plan) {
 	const hasKeys = plan.new_keys?.length > 0 || plan.children?.length > 0;
 	if (!hasKeys && !plan.needs_alone) return {};

@@ -7,6 +7,7 @@ import { link, removable } from "../parts.js";
 import { current, refine } from "../route.js";
 import { argumentIn } from "../search.js";
 
+/** The query without the parameters that are no filters. */
 export const filters = ({ cursor, children, sort, ...query }) => query;
 
 export const textField = (query, name, label, options = {}) =>
@@ -52,10 +53,12 @@ const addArgument = ({ target }) => {
 	if (!target.reportValidity()) return;
 	target.value = "";
 	const { text } = current().query;
+	// The argument replaces a text search for the same value.
 	if (argument) refine({ ...argument, text: Object.values(argument)[0] === text ? null : text });
 };
 
-// A field that is copied from a row is in no single value, so no text search would find it.
+// A text such as `"order_id":4711`, copied from a row, becomes a filter by argument. A text search
+// looks at one value at a time, and would not find it.
 const setText = ({ target }) => {
 	const text = target.value.trim();
 	const argument = /^[{"]/.test(text) && argumentIn(text);

@@ -1,24 +1,13 @@
 // A table of tasks. Each row says what matters in its status: the error, the reason or the progress.
 
 import { h } from "../dom.js";
-import { rounded } from "../exact.js";
-import {
-	age,
-	brief,
-	bytes,
-	counted,
-	duration,
-	number,
-	percent,
-	relative,
-	since,
-	time,
-} from "../format.js";
-import { piecesOf, withoutSubject } from "../frozen_texts.js";
+import { age, brief, bytes, counted, number, relative, since } from "../format.js";
 import { may } from "../grants.js";
 import { icon } from "../icons.js";
-import { button, link, none, rowLink, status, table, wordFor } from "../parts.js";
+import { button, link, none, progressBar, rowLink, status, table } from "../parts.js";
+import { reasonOf, took, waitOf } from "./phases.js";
 import { awaited, sendButton } from "./task_actions.js";
+import { dataOf } from "./values.js";
 
 const COLUMNS = {
 	Status: "state",
@@ -31,41 +20,62 @@ const COLUMNS = {
 };
 
 /**
- * With a `selection`, each row that the user may change has a check box. `chosen` has their ids.
- * With `folding`, the children of a task can be shown below it: `below` has those of the open ones.
+ * Both `selection` and `folding` are optional.
+ * - `selection` is `{ chosen, draw }`. It gives a check box to each task that the user may change.
+ *   `chosen` is the set of the selected ids, and `draw` redraws the page.
+ * - `folding` is `{ below, onToggle }`. It lets the user show the children of a task below it.
+ *   `below` maps the id of each opened task to its loaded children.
  */
 export function taskTable(tasks, selection, folding) {
-	const box = (label, rows, selectable = rows.filter(({ queue }) => may("operate", queue))) =>
-		selectable.length > 0 &&
-		h("input", {
-			type: "checkbox",
-			"aria-label": label,
-			checked: selectable.every(({ id }) => selection.chosen.has(id)),
-			onchange({ target }) {
-				for (const { id } of selectable) selection.chosen[target.checked ? "add" : "delete"](id);
-				selection.draw();
-			},
-		});
-	const rowsOf = (task, depth) => {
-		const children = folding?.below.get(task.id) ?? [];
-		const row = (key, first, others) => ({
-			key,
-			style: { "--depth": depth + (key !== task.id) },
-			class: selection?.chosen.has(key) && "chosen",
-			cells: selection ? [first, ...others] : others,
-		});
-		const rest = link(["tasks"], `All ${number(task.children)} children`, { parent: task.id });
-		return [
-			row(task.id, selection && box(`Select ${task.id}`, [task]), cells(task, folding)),
-			...children.flatMap((child) => rowsOf(child, depth + 1)),
-			...(children.length > 0 && children.length < task.children
-				? [row(`rest of ${task.id}`, "", ["", rest, "", "", "", "", ""])]
-				: []),
-		];
+	const rows = tasks.flatMap((task) => rowsOf(task, 0, selection, folding));
+	if (!selection) return table("Tasks", COLUMNS, rows);
+	const selectAll = checkBox("Select all on this page", tasks, selection);
+	return table("Tasks", { "": "check", ...COLUMNS }, rows, (name) => name === "" && selectAll);
+}
+
+/** A check box that selects those of `tasks` that the user may change, if there are any. */
+function checkBox(label, tasks, { chosen, draw }) {
+	const ids = tasks.filter(({ queue }) => may("operate", queue)).map(({ id }) => id);
+	if (!ids.length) return null;
+	return h("input", {
+		type: "checkbox",
+		"aria-label": label,
+		checked: ids.every((id) => chosen.has(id)),
+		onchange({ target }) {
+			for (const id of ids) {
+				if (target.checked) chosen.add(id);
+				else chosen.delete(id);
+			}
+			draw();
+		},
+	});
+}
+
+/** The row of `task`, followed by the rows of its opened children. `depth` indents them. */
+function rowsOf(task, depth, selection, folding) {
+	const row = {
+		key: task.id,
+		style: { "--depth": depth },
+		class: selection?.chosen.has(task.id) && "chosen",
+		cells: cells(task, folding),
 	};
-	const rows = tasks.flatMap((task) => rowsOf(task, 0));
-	const columns = selection ? { "": "check", ...COLUMNS } : COLUMNS;
-	return table("Tasks", columns, rows, (head) => !head && box("Select all on this page", tasks));
+	if (selection) row.cells.unshift(checkBox(`Select ${task.id}`, [task], selection));
+	const children = folding?.below.get(task.id) ?? [];
+	const rows = [row, ...children.flatMap((child) => rowsOf(child, depth + 1, selection, folding))];
+	const hasMoreChildren = children.length > 0 && children.length < task.children;
+	if (hasMoreChildren) rows.push(allChildrenRow(task, depth + 1, selection));
+	return rows;
+}
+
+/** A row that has only a link to all children of `task`. */
+function allChildrenRow(task, depth, selection) {
+	const all = link(["tasks"], `All ${number(task.children)} children`, { parent: task.id });
+	const content = Object.keys(COLUMNS).map((name) => (name === "Task" ? all : ""));
+	return {
+		key: `rest of ${task.id}`,
+		style: { "--depth": depth },
+		cells: selection ? ["", ...content] : content,
+	};
 }
 
 const toggle = ({ id, children }, { below, onToggle }) =>
@@ -114,52 +124,4 @@ function detail(task) {
 	const error = task.error && task.content_hidden ? task.exceptions.at(-1)?.type : task.error;
 	if (error && task.status !== "completed") return h("span.bad", brief(error, 160));
 	return task.status === "processing" && progressBar(task.last_progress);
-}
-
-/** What a blocked task waits for, such as `waits for the signal approval until 12:00:00`. */
-export function waitOf(task) {
-	const others = task.blocked_on.filter((name) => !/^(timeout|timer):/.test(name));
-	const signal = others.length === 1 && awaited(task);
-	const text = withoutSubject(task.waiting_detail);
-	return [
-		signal ? ["waits for the signal ", h("b", signal)] : reasonOf({ waiting_detail: text }),
-		task.blocked_until && [" until ", time(task.blocked_until)],
-	];
-}
-
-/** Why a task waits, with a link to each task that the reason names. */
-export const reasonOf = ({ waiting_detail: text }) =>
-	piecesOf(text, wordFor).map((piece, at) =>
-		at % 2 ? link(["tasks", piece], `…${piece.slice(-6)}`) : piece,
-	);
-
-/** A bar for the children that have ended, while others have not. */
-export const childrenBar = ({ children: total, child_counts: counts }) =>
-	total > 1 &&
-	counts?.open > 0 &&
-	progressBar({ done: total - counts.open, total }, " children have ended");
-
-/** A bar for a report such as `0.4`, `{percent: 40}` or `{done: 2, total: 5}`, or else null. */
-export function progressBar(report, suffix = "") {
-	const progress = rounded(report);
-	const done = rounded(progress?.done);
-	const total = rounded(progress?.total);
-	let value = done / total;
-	if (typeof progress === "number") value = progress;
-	else if (progress?.percent !== undefined) value = rounded(progress.percent) / 100;
-	if (!(value >= 0 && value <= 1)) return null;
-	const count =
-		[done, total].every(Number.isInteger) &&
-		h("span.quiet", `${number(done)} of ${number(total)}${suffix}`);
-	return h("p.progress", h("progress", { value, "aria-label": "Progress" }), percent(value), count);
-}
-
-/** The message of a Celery task is left out, because it has what `argsrepr` hides. */
-export const dataOf = ({ data }) =>
-	data?.celery?.envelope ? { ...data, celery: undefined } : data;
-
-export function took({ started_at: started, finished_at: finished, status: state }) {
-	if (started && finished) return duration((Date.parse(finished) - Date.parse(started)) / 1000);
-	if (started && state === "processing") return h("span.busy", duration(since(started)));
-	return none();
 }

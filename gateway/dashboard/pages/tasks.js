@@ -3,7 +3,7 @@
 import { lastWrite, read } from "../api.js";
 import { copyAll } from "../copies.js";
 import { h } from "../dom.js";
-import { compact, counted, percent } from "../format.js";
+import { compact, counted, percent, sum } from "../format.js";
 import { may, SOME } from "../grants.js";
 import { changeAll, changeEach } from "../many.js";
 import {
@@ -22,7 +22,6 @@ import {
 	wordFor,
 } from "../parts.js";
 import { to, withoutEmpty } from "../route.js";
-import { sum } from "../verdicts.js";
 import { canRetry } from "./task_actions.js";
 import { filters, form } from "./task_filters.js";
 import { taskTable } from "./task_table.js";
@@ -56,8 +55,10 @@ export const tasks = {
 		const isCounted = Object.keys(query).every((name) =>
 			/^(status|queue|cursor|children|sort)$/.test(name),
 		);
-		const report = (part) => show(!isRefresh && { ...part, chosen, opened, below: new Map() });
-		const skipsSearch = isFrozen() || previous.slowAt === lastWrite.index;
+		// A refresh keeps the old rows until its search has ended, so it shows no partial results.
+		const report = (part) => show(isRefresh ? null : { ...part, chosen, opened, below: new Map() });
+		const isSlowAndUnchanged = previous.slowAt === lastWrite.index; // See `SLOW_MS`.
+		const skipsSearch = isFrozen() || isSlowAndUnchanged;
 		const [page, counts] = await Promise.all([
 			skipsSearch ? previous : find(query, report),
 			isCounted && read("queues"),
@@ -65,6 +66,7 @@ export const tasks = {
 		const hasAllQueues = counts && !counts.next;
 		const queues =
 			hasAllQueues && counts.queues.filter(({ name }) => name === (query.queue ?? name));
+		// `isFrozen` is asked again after each wait, since the user may have selected a row meanwhile.
 		const keepsChildren = isFrozen() && previous.below;
 		const below = keepsChildren ? previous.below : await childrenOf(page.matches, opened);
 		return { ...(isFrozen() ? previous : page), address, queues, chosen, opened, below };
@@ -73,7 +75,7 @@ export const tasks = {
 	view({ matches, next, searched, slowAt, queues, chosen, opened, below }, { query }, draw) {
 		const onToggle = (id) => {
 			if (!opened.delete(id)) opened.add(id);
-			chosen.clear(); // The list must be updated.
+			chosen.clear(); // A selection would freeze the list, so the children would not appear.
 			document.dispatchEvent(new Event("changed"));
 		};
 		const mayChange = may("operate", query.queue || SOME);
@@ -93,6 +95,7 @@ export const tasks = {
 					]),
 				"segments",
 			),
+			// `searched` is a percentage, which is set only while the search goes on.
 			searched >= 0 && searching(matches, searched),
 			Number.isInteger(slowAt) &&
 				h(
@@ -164,7 +167,8 @@ async function childrenOf(tasks, opened, below = new Map()) {
 	const load = async ({ id, children, created_at: created }) => {
 		const limit = Math.min(children, CHILDREN);
 		const page = await read("tasks", { parent: id, created_after: created, limit });
-		await childrenOf(page.tasks, opened, below.set(id, page.tasks));
+		below.set(id, page.tasks);
+		await childrenOf(page.tasks, opened, below);
 	};
 	await Promise.all(tasks.filter(({ id, children }) => children && opened.has(id)).map(load));
 	return below;

@@ -9,6 +9,10 @@ import { icon } from "../icons.js";
 import { block, card } from "../parts.js";
 import { search } from "../route.js";
 
+/** The data to show. Celery's message is left out: it has the arguments that `argsrepr` hides. */
+export const dataOf = ({ data }) =>
+	data?.celery?.envelope ? { ...data, celery: undefined } : data;
+
 /** `name` is "Data" or "Result". Of a large value, only the `size` is known. */
 export const valueBlock = (name, id, value, size) =>
 	size

@@ -4,7 +4,7 @@ import { change, part, readAll } from "../api.js";
 import { ask } from "../ask.js";
 import { h } from "../dom.js";
 import { tiles } from "../figures.js";
-import { age, counted, duration, number, since } from "../format.js";
+import { age, counted, duration, number, since, sum } from "../format.js";
 import { may, SOME } from "../grants.js";
 import {
 	card,
@@ -25,7 +25,6 @@ import {
 	titled,
 } from "../parts.js";
 import { go, to } from "../route.js";
-import { sum } from "../verdicts.js";
 
 const UNSTATED = "no version";
 const COLUMNS = {
@@ -133,7 +132,7 @@ const states = (workerList) =>
 		.map(([count, state]) => `${number(count)} ${state}`)
 		.join(", ");
 
-const AFTER_ANY_TIME = "9"; // Times are compared as RFC 3339 strings.
+const AFTER_ANY_TIME = "9"; // Times are RFC 3339 strings, and any year sorts before "9".
 const earlier = (earliest, time) => (time < earliest ? time : earliest);
 
 /** The versions with their workers. The version that was started last comes first. */

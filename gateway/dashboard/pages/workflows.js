@@ -2,12 +2,11 @@
 
 import { read } from "../api.js";
 import { h } from "../dom.js";
-import { age, brief, counted, number, rough, since, time } from "../format.js";
+import { age, brief, counted, number, rough, since, sum, time } from "../format.js";
 import { mayInGroup, queuesOf, SOME } from "../grants.js";
 import { changeAll } from "../many.js";
 import { empty, link, none, p, removable, rowButton, rowLink, table, titled } from "../parts.js";
 import { withoutEmpty } from "../route.js";
-import { sum } from "../verdicts.js";
 import { sendButton } from "./task_actions.js";
 
 const GROUPS = 500;
@@ -101,18 +100,16 @@ function ofStep(group, filter) {
 	const isRead = mayInGroup("read", group);
 	const signal = kind === "signal" && !group.varies && isRead ? step : null;
 	const what = [none(WORDS[kind]), " ", brief(step, 80)];
+	// A search can select the tasks that wait for a signal, but not those at another step.
 	const all = { ...filter, type, status: "blocked", signal };
+	const groupLabel = signal ? rowLink(["tasks"], what, all) : p(what);
 	return {
 		key: isRead ? `${type}\n${kind}\n${step}` : id,
 		cells: [
 			h(
 				"div.indented",
 				{ style: { "--depth": 1 } },
-				count === 1
-					? rowLink(["tasks", id], what)
-					: signal
-						? rowLink(["tasks"], what, all)
-						: p(what),
+				count === 1 ? rowLink(["tasks", id], what) : groupLabel,
 			),
 			number(count),
 			link(["tasks", id], waited(group.first_at)),
