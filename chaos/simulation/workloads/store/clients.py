@@ -35,7 +35,9 @@ class StoreUser(Client):
     async def _read(self, bucket: str) -> None:
         versions, choice = self._versions[bucket], self.rng.choice
         changes = ReadKeys(bucket, tuple((key, versions.get(key)) for key in KEYS))
-        page = ListKeys(bucket, choice((1, 3)), choice((None, *KEYS)), choice(("", *KEYS)))
+        page = ListKeys(
+            bucket, limit=choice((1, 3)), cursor=choice((None, *KEYS)), prefix=choice(("", *KEYS))
+        )
         attempt = await self.read(choice((changes, changes, page)))
         if attempt.outcome is Outcome.OK:
             versions.update((view.key, view.version) for view in attempt.value.views)
@@ -48,15 +50,24 @@ class StoreUser(Client):
     def _new_write(self, bucket: str, write_id: str) -> Write:
         draw, choice = self.rng.random(), self.rng.choice
         key, value = choice(KEYS), self.body(write_id)
-        if_version = choice((None, 0, self._versions[bucket].get(key)))
+        if_version = choice((None, 0, self._versions[bucket].get(key)))  # 0: must not exist.
         if draw < 0.03:
             return ClearBucket(bucket, write_id)
         if draw < 0.2:
             return DeleteKey(bucket, key, write_id, if_version)
         is_evictable = choice((False, True))
         if draw < 0.5:  # These pile up until the quota is reached.
-            return PutKey("results", write_id, value, "text/plain", write_id, None, is_evictable)
-        ttl_ms = choice((None, None, 100, 1_000))
-        is_final = draw > 0.9
-        options = ttl_ms, is_evictable, is_final, if_version
-        return PutKey(bucket, key, value, "text/plain", write_id, *options)
+            return PutKey(
+                "results", write_id, value, "text/plain", write_id, is_evictable=is_evictable
+            )
+        return PutKey(
+            bucket,
+            key,
+            value,
+            "text/plain",
+            write_id,
+            ttl_ms=choice((None, None, 100, 1_000)),
+            is_evictable=is_evictable,
+            is_final=draw > 0.9,
+            if_version=if_version,
+        )

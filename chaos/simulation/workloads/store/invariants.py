@@ -3,6 +3,8 @@
 The log gives the order of all writes, and each read has a place in it. `history.py` checks that
 this order agrees with real time, and that clients got the replies in the log. This module checks
 that a plain dict, which shares no code with the store, gives the same results in that order.
+
+Version 0 stands for a missing key, and in a reply for a write that has changed no value.
 """
 
 from __future__ import annotations
@@ -35,7 +37,7 @@ EVICTION = "the oldest evictable value goes when space is short"
 HALF = "values that are not evictable get half of the quota"
 DELETION = "a key can be deleted in a full cluster"
 
-_REMEMBERED_MS = 60_000
+_REMEMBERED_MS = 60_000  # How long the store must recognise a repeated write.
 _RECORD_BYTES_MAX = 5_000  # More than a value needs beside its content.
 
 
@@ -60,7 +62,7 @@ def _findings(ledger: Mapping[int, Applied], attempts: Sequence[Attempt]) -> Ite
     model = _Model(machine)
     for index, applied in sorted(ledger.items()):
         if applied.command is not None:
-            if not model.newest:
+            if not model.newest:  # The backup stops after the entry with the first put.
                 apply_entry(backup, index, applied)
             yield from model.after(apply_entry(machine, index, applied))
         for read in reads[index]:
@@ -92,7 +94,7 @@ class _Model:
         self._capacity = machine.state.disk.capacity  # Before the current entry.
 
     def after(self, result: EntryResult) -> Iterator[Finding]:
-        """Follow one entry."""
+        """Check one entry, and apply it to the model. An event has the key in `error`."""
         self._changes.clear()
         reported = []
         removals = defaultdict(list)  # By the number of changes before them.
@@ -116,17 +118,22 @@ class _Model:
     def agrees(self, query: ReadKeys | ListKeys, page: KeyPage) -> bool:
         """Whether *page* is the correct result of *query* now."""
         bucket = self._buckets[query.bucket]
-        now = {key: (value.version, value.put.payload) for key, value in bucket.items()}
+        stored = {key: (value.version, value.put.payload) for key, value in bucket.items()}
+        missing = (0, None)
         if isinstance(query, ReadKeys):
-            keys = listed = [key for key, known in query.known if now.get(key, (0,))[0] != known]
+            keys = [key for key, known in query.known if stored.get(key, missing)[0] != known]
+            listed = keys
         else:
             after = query.cursor or ""
-            keys = sorted(key for key in now if key.startswith(query.prefix) and key > after)
+            keys = sorted(key for key in stored if key.startswith(query.prefix) and key > after)
             listed = keys[: query.limit]
-        views = [(key, *now.get(key, (0, None))) for key in listed]
-        return ([view[:3] for view in page.views], *page[1:]) == (views, len(now), keys != listed)
+        expected = [(key, *stored.get(key, missing)) for key in listed]
+        actual = [(view.key, view.version, view.payload) for view in page.views]
+        has_more = keys != listed
+        return actual == expected and page.keys == len(stored) and page.has_more == has_more
 
     def _write(self, command: Write, reply: Any) -> Iterator[Finding]:
+        """Check the *reply* to a write, and apply the write to the model."""
         bucket, now_ms = self._buckets[command.bucket], self._machine.cluster_time_ms
         what = f"{command.op} {command.write_id} got {reply}"
         if command in self._replies:
@@ -180,6 +187,7 @@ class _Model:
         return self._buckets[bucket].pop(key).version
 
     def _remove(self, events: Sequence[Event]) -> Iterator[Finding]:
+        """Remove the keys that have expired or were evicted, and check that this was due."""
         state = self._machine.state
         for event in events:
             oldest = self._oldest_evictable()
@@ -201,6 +209,7 @@ class _Model:
         is_idle = due_ms is None or due_ms > state.now.cluster_ms
         is_idle &= disk_quota.evicted_archive(state) is None  # Else the leader frees space.
         may_evict = is_idle and self._oldest_evictable()
+        # Eviction must have begun once seven eighths of the disk quota are used.
         if may_evict and disk_quota.used(state) > state.disk.capacity // 8 * 7:
             yield EVICTION, f"none was evicted at entry {state.now.index}"
 
@@ -208,6 +217,7 @@ class _Model:
         return [value for bucket in self._buckets.values() for value in bucket.values()]
 
     def _oldest_evictable(self) -> int:
+        """The version of the oldest evictable value; 0 if there is none."""
         return min((value.version for value in self._values() if value.put.is_evictable), default=0)
 
     def _kept_bytes(self) -> int:

@@ -34,7 +34,7 @@ class SymptomPromises:
 
     def after(self, _replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check an entry that was just applied."""
-        if self._version < SYMPTOMS_FROM:
+        if self._version < SYMPTOMS_FROM:  # As of the previous entry, so an upgrade is skipped too.
             self._begin()
             return
         if lapses := [event for event in events if event.kind in _KINDS]:
@@ -47,6 +47,7 @@ class SymptomPromises:
                 yield "failed children count while they are listed", f"{listed} count as {counted}"
 
     def _begin(self) -> None:
+        """Take the present state as the baseline for the checks."""
         archive = self._machine.state.of(Archive)
         self._version, self._newest_block = self._machine.version, archive.newest_block
         self._has_older_blocks = any(
@@ -56,10 +57,12 @@ class SymptomPromises:
         self._began_ms = self._machine.wall_time_ms
 
     def _check_lapses(self, events: list[Event]) -> Iterator[Finding]:
+        """Add the *events* to the expected counts, and compare those during the first hour."""
         now_ms, counts = self._machine.wall_time_ms, self._counts()
-        self._began_ms = self._began_ms or now_ms
+        self._began_ms = self._began_ms or now_ms  # A new state machine has the time 0.
         for event in events:
             kind = _KINDS[event.kind]
+            # The text of a `schedule_missed` event begins with the number of missed runs.
             self._expected[kind] += int((event.error or "").split()[0]) if kind == MISSED else 1
         for kind in _KINDS.values():
             expected = self._expected[kind]

@@ -29,6 +29,7 @@ class Uploading(Client):
         """Send an upload, and return its ticket unless that has failed."""
         numbers = []
         for number in range(self.rng.randint(1, CHUNKS_MAX)):
+            # A chunk is usually sent once. Sometimes it is repeated, or left out.
             (copies,) = self.rng.choices((1, 2, 0), weights=(1, MISTAKES, MISTAKES / 2))
             numbers += [number] * copies
         tickets = []
@@ -39,7 +40,10 @@ class Uploading(Client):
             if not isinstance(reply, Uploaded):
                 return None
             tickets.append(payloads.ticket(upload_id, reply.digest))
-        return tickets[0 if self.makes_mistake() else -1] if tickets else None
+        if not tickets:
+            return None
+        # Only the last ticket has the digest of all chunks.
+        return tickets[0] if self.makes_mistake() else tickets[-1]
 
     async def send(self, command: AddChunk | DropUpload | Submit | Complete) -> object:
         return (await self.propose(command)).value
@@ -66,7 +70,7 @@ class Uploader(Uploading):
             if ticket is not None:
                 await self._submit(f"{self.name}-{number}", ticket)
             earlier = f"{self.name}-{rng.randint(0, number)}"
-            await self.read(GetChunk(earlier, rng.randrange(2), rng.random() < 0.5))
+            await self.read(GetChunk(earlier, rng.randrange(2), is_result=rng.random() < 0.5))
 
     async def _submit(self, task_id: str, ticket: bytes) -> None:
         policy = Policy(retention_ms=self.rng.choice(RETENTIONS_MS))
@@ -74,6 +78,7 @@ class Uploader(Uploading):
         extras = Extras(submitted_by="stranger" if self.makes_mistake() else self.name)
         new = NewTask(task_id, ticket, spec, extras=extras)
         await self.send(Submit((new,)))
+        # Maybe repeat the submission: unchanged, with another id, or with an invalid ticket.
         for again in (new, new._replace(id=f"{task_id}b"), new._replace(payload=ticket[::-1])):
             if self.makes_mistake():
                 await self.send(Submit((again,)))

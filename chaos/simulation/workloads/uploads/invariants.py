@@ -66,6 +66,7 @@ class UploadPromises:
                 yield "only workers that register for it get large data", f"{event.task_id}"
 
     def _follow(self, command: Command[Any], reply: Any) -> Iterator[Finding]:
+        """Apply a command to the model, and check its reply."""
         match command, reply:
             case Tick(), _:
                 self._expire()
@@ -89,7 +90,8 @@ class UploadPromises:
     def _add(self, command: AddChunk) -> Iterator[Finding]:
         name = command.owner, command.upload_id
         chunks = self._uploads.get(name, _Upload()).chunks
-        self._results[command.result_of] += not chunks
+        if not chunks:
+            self._results[command.result_of] += 1
         if command.number > len(chunks):
             yield "an upload has no gaps", f"{name} has taken chunk {command.number}"
         elif command.number == len(chunks):
@@ -117,13 +119,14 @@ class UploadPromises:
         is_result: bool = False,
         step: str | None = None,
     ) -> Iterator[Finding]:
+        """Remove a used upload from the model, and check that the task has its chunks."""
         upload_id, digest = payloads.read_ticket(ticket)
         chunks = self._uploads.pop((owner, upload_id), _Upload()).chunks
         if not chunks:
             yield "only its owner uses an upload", f"{owner} has no upload {upload_id}"
         elif digest != payloads.digest_of_chunks(chunks):
             yield "a ticket stands for one content", f"{task_id} has taken {upload_id}"
-        for number, content in enumerate((*chunks, None)):
+        for number, content in enumerate((*chunks, None)):  # No chunk may follow the last.
             read = self._machine.answer(GetChunk(task_id, number, is_result, step))
             if read is not None and read.content != content:
                 yield "a task has the chunks that were sent", f"{task_id} lacks chunk {number}"

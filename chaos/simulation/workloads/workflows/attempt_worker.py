@@ -58,8 +58,12 @@ class AttemptWorker(StepWorker):
 
     async def run(self) -> None:
         share = OUTDATED / 3 if self.plan.knobs["has_trees"] else OUTDATED
-        newer = SECOND_REPLAY if self._version_draw < 2 * share else self.plan.newest_replay
-        self.replay = FIRST_REPLAY if self._version_draw < share else newer
+        if self._version_draw < share:
+            self.replay = FIRST_REPLAY
+        elif self._version_draw < 2 * share:
+            self.replay = SECOND_REPLAY
+        else:
+            self.replay = self.plan.newest_replay
         if self.plan.newest_replay >= THIRD_REPLAY:
             self.code = seeded_rng(0, self.name).choice("uvw")
         if self.plan.knobs["has_trees"] and self.plan.step_workers > 1:
@@ -68,7 +72,8 @@ class AttemptWorker(StepWorker):
 
     def new_run(self, lease: Lease) -> WorkflowRun:
         version = min(self.replay, lease.replay)
-        return (WorkflowRun, _AttemptRun, _TreeRun)[version - FIRST_REPLAY](self, lease)
+        runs = {FIRST_REPLAY: WorkflowRun, SECOND_REPLAY: _AttemptRun, THIRD_REPLAY: _TreeRun}
+        return runs[version](self, lease)
 
 
 class _AttemptRun(WorkflowRun):
@@ -103,7 +108,8 @@ class _AttemptRun(WorkflowRun):
         return step is None or (step.status is OPEN and step.until_ms is None)
 
     async def _call_all(self, names: list[str], *, continues: bool) -> None:
-        limits = NewAttempt(1, self._rng.choice((0, 0, 1, 3)), self._rng.choice(BACKOFFS))
+        max_attempts = self._rng.choice((0, 0, 1, 3))  # 0 means that of the task.
+        limits = NewAttempt(max_attempts=max_attempts, backoff=self._rng.choice(BACKOFFS))
         if self._is_compensating or self._is_deadly or self._rng.random() < ANNOUNCED:
             begun = [NewStep(name, attempt=self._next(name, limits)) for name in names]
             await self._add(begun, continues=continues)
@@ -117,6 +123,7 @@ class _AttemptRun(WorkflowRun):
         return limits._replace(number=1 if step is None else step.failed_attempts + 1)
 
     async def _attempt(self, name: str, attempt: NewAttempt) -> NewStep:
+        """Run a function once, and return the step that reports its end. A crash ends the run."""
         outcome = await self._have_effect(name)
         (end,) = self._rng.choices([*ENDS], [*ENDS.values()])
         if end == "crashes":
@@ -133,6 +140,7 @@ class _AttemptRun(WorkflowRun):
         return NewStep(name, error=outcome, attempt=attempt)
 
     async def _suspend(self, until: tuple[tuple[str, ...], ...]) -> NoReturn:
+        """Suspend, or fail the run in the name of the function that has just raised."""
         if self._raised is None or self._rng.random() < 0.3:
             await super()._suspend(until)
         name, attempt = self._raised
@@ -194,6 +202,7 @@ class _TreeRun(_AttemptRun):
         return new._replace(is_uncertain=new.error is not None and self._rng.random() < UNCERTAIN)
 
     async def _add(self, new_steps: list[NewStep], *, continues: bool = False) -> None:
+        """Add steps. A pair of children may go in two batches; `task` is an index in its batch."""
         knobs = self._worker.plan.knobs
         splits = knobs["has_trees"] and not knobs["has_mending"]
         has_two_children = [new.task for new in new_steps] == [0, 1]
@@ -214,7 +223,9 @@ class _TreeRun(_AttemptRun):
         return page is not None and bool(page.resumable) and self._rng.random() < 0.5
 
     def _seed_of(self, name: str) -> int:
-        # A stop at a later child must wait for the earlier ones, which have been resumed.
+        """The same seed in every run, except that a few runs give the child other data."""
+        # Later children change more often, to test this rule:
+        # a stop at a later child must wait for the earlier ones, which have been resumed.
         share = CHANGED * (1 if name.endswith("#1") else 4)
         is_changed = seeded_rng(self._lease.token, name).random() < share
         return seeded_rng(int(is_changed), f"{self._lease.task_id} {name}").getrandbits(32)

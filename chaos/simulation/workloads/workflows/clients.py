@@ -137,6 +137,7 @@ class WorkflowUser(Client):
             has_start = page is not None and page.steps and self.rng.random() < share
             start = self.rng.choice(page.steps).name if has_start else None
             can_discard = self.has_version(DISCARDED_SIGNALS_FROM)
+            # The count of names serves as a die: two of three such retries discard signals.
             discards = bool(start) and can_discard and self._count % 3 > 0
             retry = Retry(task_id, from_step=start, discards_signals=discards)
             if self.plan.newest_replay >= THIRD_REPLAY and self.has_version(THIRD_REPLAY_FROM):

@@ -74,14 +74,16 @@ def _program(rng: Rng, depth: int, family: int) -> Program:
         compensates = rng.random() < (0.4 if is_leaf else 0.1)
         undoing = _OF_SAGAS[:1] if compensates else ()
         emits, forwards = rng.random() < 0.4, rng.random() < 0.7
-        return Program(depth, stages, undoing, 0, is_deadly=False, emits=emits, forwards=forwards)
+        return Program(
+            depth, stages, undoing, restarts=0, is_deadly=False, emits=emits, forwards=forwards
+        )
     if family == _SAGA:
         waits = tuple(rng.choices(_OF_SAGAS, k=3))
         is_deadly, emits = rng.random() < 0.1, rng.random() < 0.3
-        return Program(depth, waits[:2], waits[2:], 0, is_deadly, emits)
+        return Program(depth, waits[:2], waits[2:], restarts=0, is_deadly=is_deadly, emits=emits)
     return Program(
         depth,
-        tuple(_wait(rng, depth) for _ in range(rng.randint(1, 3) - bool(depth))),
+        tuple(_wait(rng, depth) for _ in range(rng.randint(1, 3) - (1 if depth else 0))),
         tuple(_wait(rng, depth + 1) for _ in range(rng.choice((0, 1, 1, 2)))),
         restarts=rng.choice((0, 0, 0, 1, 2)),
         is_deadly=rng.random() < 0.08,
@@ -93,7 +95,7 @@ def _program(rng: Rng, depth: int, family: int) -> Program:
 def _wait(rng: Rng, depth: int) -> Wait:
     kinds = [kind for kind in _MIXED if kind != "child" or depth < DEPTH_MAX]
     several, signal = tuple(rng.choices(kinds, k=rng.randint(2, 3))), rng.choice(SIGNALS)
-    waits = {
+    waits = {  # With their weights.
         Wait(("function",)): 3,
         Wait((rng.choice(kinds[1:]),)): 3,
         Wait(several): 3,
@@ -111,11 +113,11 @@ def new_workflow(
     rng = client.rng
     seed = rng.getrandbits(32) if seed is None else seed
     has_sagas, has_trees = client.plan.knobs["has_sagas"], client.plan.knobs["has_trees"]
-    family = has_sagas + has_trees  # 0, `_SAGA` or `_TREE`.
+    family = has_sagas + has_trees  # 0, `_SAGA` or `_TREE`: plans with trees also have sagas.
     payload = client.body(f"{depth} {seed} {family}")
     if has_sagas:  # Few options, so that most of them run.
         max_attempts = 1 if has_trees else rng.randint(1, 3)
-        policy = Policy(max_attempts, Backoff(initial_ms=200), rng.choice((None, 400)))
+        policy = Policy(max_attempts, Backoff(initial_ms=200), timeout_ms=rng.choice((None, 400)))
         place: dict[str, Any] = {"queue": QUEUES[0]}
         if depth and client.plan.knobs["has_mending"]:
             place = {"queue": rng.choice(QUEUES), "tenant": rng.choice(TENANTS)}

@@ -156,9 +156,10 @@ class WorkflowRun:
         }
         # The step that ends the wait: the first to end in a race, and otherwise the last.
         deciding = partial(min if wait.is_race else max, kinds, key=copy.position)
-        if copy.position(deciding()) == inf == self._cancelled_at():
+        is_undecided = copy.position(deciding()) == inf
+        if is_undecided and self._cancelled_at() == inf:
             await self._start(kinds)
-        last = deciding()
+        last = deciding()  # `_start` may have ended steps.
         if self._cancelled_at() < copy.position(last):
             await self._await_cancelled(kinds)
             self._is_cancelled = True
@@ -169,7 +170,8 @@ class WorkflowRun:
             )
         if losers := self._open(kinds):
             await self._add([NewStep(name, cancel=True) for name in losers])
-        self._read[wait.signal] += last == signal
+        # Even adding 0 makes `Restart.read` list the name.
+        self._read[wait.signal] += 1 if last == signal else 0
         return self._use([copy.steps[name] for name in ([last] if wait.is_race else kinds)])
 
     async def _await_cancelled(self, kinds: dict[str, Kind]) -> None:
@@ -177,6 +179,7 @@ class WorkflowRun:
             await self._suspend((children,))
 
     def _cancelled_at(self) -> float:
+        """The position of the cancellation; infinite if there is none, or it was already raised."""
         return inf if self._is_cancelled else self._copy.position(CANCEL)
 
     def _open(self, names: dict[str, Kind]) -> tuple[str, ...]:
@@ -308,6 +311,7 @@ class WorkflowRun:
         return None
 
     async def _load(self) -> None:
+        """Get the steps: from the lease and the copy of an earlier run, or else read them all."""
         page, kept = self._lease.steps, self._worker.copies.pop(self._lease.task_id, _Copy())
         if page is None:
             return
@@ -315,6 +319,8 @@ class WorkflowRun:
             self._copy = kept
             kept.take(page)
         else:
+            # The lease's page continues a copy that this worker lacks. Only the epoch is kept, so
+            # that `_read_steps` notices if steps are discarded meanwhile.
             self._copy.cursor = StepCursor(page.next.epoch, 0)
             await self._read_steps(from_start=True)
         if page.more:

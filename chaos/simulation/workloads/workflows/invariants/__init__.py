@@ -1,4 +1,7 @@
-"""Checks the rules of workflows, by comparing tasks before and after each command of the log."""
+"""Checks the rules of workflows, by comparing tasks before and after each command of the log.
+
+Each checker's `check` also updates its model, so it must get every change once, in log order.
+"""
 
 from __future__ import annotations
 

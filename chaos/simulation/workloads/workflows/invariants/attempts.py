@@ -42,7 +42,7 @@ class AttemptPromises:
         self._retrying: dict[str, bool] = {}
 
     def check(self, change: Change) -> Iterator[Finding]:
-        """Check one change."""
+        """Check one change, and update the model. The `_check` methods also do both."""
         command = change.accepted
         for event in change.events:
             yield from self._check_event(change, event)
@@ -66,6 +66,7 @@ class AttemptPromises:
         if old is None or new is None or change.is_retried(task_id):
             self._unexplained.discard(task_id)
             return
+        # A `step` event has the step's name in `error`.
         if event.kind == "step" and event.error not in self._begun[old.lease_token]:
             self._missed.add(old.lease_token)
         if event.kind not in ("retrying", "failed") or old.spec.replay == FIRST_REPLAY:
@@ -88,23 +89,26 @@ class AttemptPromises:
         for sent in change.stored:
             step, now = old.steps.get(sent.name), new.steps[sent.name]
             attempt, what = sent.attempt, f"{old.id}: after {sent}, {step} became {now}"
-            if attempt is None:
+            if attempt is None:  # The step is no attempt, so it ends a function that had begun.
                 begun.pop(sent.name, None)
                 is_saved = (now.result, now.error) == (sent.result, sent.error)
                 if sent.name in old.functions() and not (is_saved and now.position):
                     yield "an outcome ends an open function", what
                 continue
+            # The number of failed attempts that the step must show afterwards.
             failed = self._unsaved(old, sent, attempt) if step is None else step.failed_attempts
             if step is None or (old.needs_worker(sent.name) and attempt.number > failed):
                 if sent.error is not None:
                     begun.pop(sent.name, None)
-                    failed = attempt.number - (not attempt.counts)
+                    failed = attempt.number if attempt.counts else attempt.number - 1
                     if (now.until_ms or 0) - change.date_ms not in _delays(old, attempt):
                         yield "a function has its own backoff", what
                 elif sent.name not in begun:
                     begun[sent.name] = attempt
                     self._missed.discard(command.lease_token)
-            elif bool(now.until_ms) != bool(step.until_ms):
+            elif bool(now.until_ms) != bool(
+                step.until_ms
+            ):  # A repeat must leave the backoff alone.
                 yield _COUNTED, what
             if now.failed_attempts != failed:
                 yield _COUNTED, what
@@ -125,6 +129,7 @@ class AttemptPromises:
             yield "the failure of a run can end its function", what
         if command.retry and step.failed_attempts != old.steps[name].failed_attempts:
             yield _COUNTED, what
+        # It must run at once if the worker did not know all steps, or the function has ended.
         self._retrying[old.id] = command.cursor != old.cursor or new.has_ended(name)
 
     def _check_backoffs(self, change: Change) -> Iterator[Finding]:
@@ -148,9 +153,11 @@ class AttemptPromises:
 def _check_cut_off(old: TaskCopy, new: TaskCopy, begun: dict[str, NewAttempt]) -> Iterator[Finding]:
     for name, step in old.functions().items():
         now = new.steps[name]
-        failed = step.failed_attempts + (name in begun)
+        failed = step.failed_attempts + (1 if name in begun else 0)
         is_last = name in begun and failed >= _attempts_max(old, begun[name])
-        if (now.status is StepStatus.FAILED, now.failed_attempts) != (is_last, failed - is_last):
+        # The last attempt fails the step, and is not added to `failed_attempts`.
+        expected_count = failed - 1 if is_last else failed
+        if (now.status is StepStatus.FAILED) != is_last or now.failed_attempts != expected_count:
             what = f"{old.id} had begun {list(begun)}: {step} became {now}"
             yield "a timeout or a crash counts against the functions that had begun", what
 

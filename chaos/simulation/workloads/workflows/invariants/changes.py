@@ -21,7 +21,7 @@ from quorate.cluster.state_machine.operations.records import Operation, Operatio
 from quorate.cluster.state_machine.output.queries import GetOutput, OutputPage
 from quorate.cluster.state_machine.records.steps import DETACHED, ERASED, WITHDRAWN, Steps
 from quorate.cluster.state_machine.records.tasks import TaskRun
-from quorate.cluster.state_machine.rule_versions import CHILD_RETRIES_FROM
+from quorate.cluster.state_machine.rule_versions import CHILD_RETRIES_FROM, STOPPING_FROM
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.step_values import (
     BEGUN_PREFIX,
@@ -132,10 +132,12 @@ class Change(NamedTuple):
         """The steps of a worker's command that the cluster must have stored."""
         sent = self.command.steps if isinstance(self.command, AddSteps) else ()
         if isinstance(self.command, AddSteps) and self.command.has_more:
+            # The cluster leaves out the children that would stop a retry.
             task = self.after[self.command.task_id]
             return [new for new in sent if new.name in task.steps or new.name not in task.resumable]
         if not self.is_stop:
             return sent
+        # A stop still stores cancellations, outcomes, and the children that can go on.
         return [
             new for new in sent if new.cancel or new.result or new.error or self._is_sibling(new)
         ]
@@ -237,6 +239,7 @@ class _Replay:
             yield change._replace(command=None) if is_void else change._replace(reply=reply)
 
     def _note(self, command: Command[Any] | None) -> None:
+        """Append the `Change` for *command*, which was just applied. None is the entry's end."""
         machine, tasks = self._machine, self._tasks
         noted_count = sum(len(change.events) for change in self._changes)
         events = machine.state.events[noted_count:]
@@ -252,24 +255,25 @@ class _Replay:
         before = {id_: tasks.pop(id_) for id_ in affected if id_ in tasks}
         after = {id_: copy for id_ in affected if (copy := self._copy(id_, before.get(id_)))}
         tasks.update(after)
-        date_ms = machine.wall_time_ms + machine.calendar_offset_ms
-        times = machine.wall_time_ms, date_ms, machine.cluster_time_ms
+
         is_held = machine.state.of(Maintenance).mode is not None
         is_settled = command is None and machine.state.units_left > 0 and not is_held
-        unread = frozenset(awaited[:2] for awaited in machine.state.of(Archive).awaited)
+        unread = frozenset((id_, step) for id_, step, _ in machine.state.of(Archive).awaited)
         erasing = machine.state.of(Maintenance).erasing
         is_erasure = isinstance(command, ActOnFound) and command.operation_id in erasing
         self._changes.append(
             Change(
-                machine.applied_index,
-                *times,
-                command,
-                events,
-                before,
-                after,
-                is_settled,
-                unread,
-                machine.version,
+                log_index=machine.applied_index,
+                wall_ms=machine.wall_time_ms,
+                date_ms=machine.wall_time_ms + machine.calendar_offset_ms,
+                cluster_ms=machine.cluster_time_ms,
+                command=command,
+                events=events,
+                before=before,
+                after=after,
+                is_settled=is_settled,
+                unread=unread,
+                version=machine.version,
                 is_last=command is None,
                 erased=tuple(id_ for id_ in before if is_erasure and id_ not in after),
                 operations=tuple(op.id for op, done in self._done.items() if op.done > done),
@@ -286,7 +290,7 @@ class _Replay:
         page = None if run.steps is None else self._machine.answer(GetSteps(task_id))
         view = self._machine.answer(GetTask(task_id))
         assert view is not None, "the task exists"
-        has_late_token = run.late_token and self._machine.version >= 9
+        has_late_token = run.late_token and self._machine.version >= STOPPING_FROM
         lasting = frozenset(
             step.name
             for step in steps.by_name.values()
@@ -331,7 +335,7 @@ class _Replay:
         """Read the next page for each reader of *old*, and for one that has all of its output."""
         pages = [*(earlier for earlier, _ in old.readers), old.output]
         distinct = list({page.next: page for page in pages if page.values}.values())
-        return [
+        return [  # Two of three readers can rewind. The third starts over instead.
             (page, self._read(GetOutput(old.id, page.next, rewinds=number % 3 != 1)))
             for number, page in enumerate(distinct[-_READERS_MAX:])
         ]

@@ -44,6 +44,7 @@ class FamilyPromises:
             yield from _check_size(task)
 
     def _check_key(self, event: Event, task: TaskCopy) -> Iterator[Finding]:
+        """Track the ancestors' keys of each unfinished child, and check a lease against them."""
         if event.kind == "submitted" and task.extras.parent is not None:
             parent = self._tasks[task.extras.parent]
             parent_key = {(parent.spec.queue, parent.extras.key): parent.id}
@@ -56,6 +57,7 @@ class FamilyPromises:
                     yield "a key is held until all descendants end", f"{task.id} beside {child}"
 
     def _check_end(self, change: Change, event: Event, task: TaskCopy) -> Iterator[Finding]:
+        """Track the failed tasks, and check why a task has failed or was removed."""
         was_cancelled = change.before.get(task.id, task).status == "cancelled"
         if event.kind in ("ready", "blocked") and was_cancelled:
             # Its end has released the children, and a retry does not take that back.
@@ -73,6 +75,7 @@ class FamilyPromises:
                 yield "a failed child stays while its workflow needs it", task.id
 
     def _is_needed(self, task: TaskCopy) -> bool:
+        """Whether *task* is a failed child of an unfinished task, a dead letter or such a child."""
         parent = self._tasks.get(task.extras.parent or "")
         step = parent and parent.steps.get(task.extras.step or "")
         if not (parent and step and task.id in self._failed):
@@ -84,6 +87,7 @@ class FamilyPromises:
 
 
 def _check_size(task: TaskCopy) -> Iterator[Finding]:
+    """Check what the steps count for against an upper bound. Signals count in full."""
     most = 0
     for step in task.steps.values():
         sizes = step.result_bytes or len(step.result or b""), len(step.exception or b"")

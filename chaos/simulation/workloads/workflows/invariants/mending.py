@@ -37,7 +37,7 @@ class MendingPromises:
         self._visible: dict[str, tuple[str, ...] | None] = {}  # The queues of each last retry.
 
     def check(self, change: Change) -> Iterator[Finding]:
-        """Check one change."""
+        """Check one change, and update the model. The `_check` methods also do both."""
         self._tasks.update(change.after)
         if change.version < CHILD_RETRIES_FROM:
             return
@@ -61,6 +61,10 @@ class MendingPromises:
                     yield rule, f"{name} of {task_id}"
 
     def _check_keys(self, old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
+        """Check that a function that keeps its key warns if it runs again with other inputs.
+
+        The old inputs are recorded when a retry replaces the function by its `begun:` step.
+        """
         for name in [key for key in new.steps if key not in old.steps]:
             if lost := old.steps.get(name.removeprefix(BEGUN_PREFIX)):
                 is_uncertain = lost.name in old.uncertain
@@ -73,6 +77,7 @@ class MendingPromises:
                     yield "a kept key with other inputs gives a warning", f"{name} of {new.id}"
 
     def _close(self, child: TaskCopy, rule: str) -> None:
+        """Record that the step of *child* breaks *rule* if it waits for a child again."""
         parent = self._tasks.get(child.extras.parent or "")
         step = parent and parent.steps.get(child.extras.step or "")
         if step and step.task_id == child.id:
@@ -85,7 +90,7 @@ class MendingPromises:
         command = change.command
         self._abandoned.discard(task.id)
         self._visible[task.id] = command.visible if isinstance(command, Retry) else None
-        if isinstance(command, AddSteps):
+        if isinstance(command, AddSteps):  # Its parent's run has resumed it.
             visible = self._visible[task.id] = self._visible.get(command.task_id)
             if visible is not None and task.spec.queue not in visible:
                 yield "a retry resumes no child outside its token's queues", task.id
@@ -100,6 +105,7 @@ class MendingPromises:
             self._close(task, "a parent never learns of a child that ran alone")
 
     def _check_reopened(self, old: TaskCopy, new: TaskCopy, names: list[str]) -> Iterator[Finding]:
+        """Check a task whose steps *names* are open again, because their children were retried."""
         if new.status is PROCESSING and new.lease_token == old.lease_token:
             yield "no run goes on with a failure that was taken back", new.id
         is_revived = (old.status, new.status) == (FAILED, BLOCKED)

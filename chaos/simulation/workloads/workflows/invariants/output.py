@@ -28,9 +28,15 @@ class _Value:
 
     def stays(self, task: TaskCopy) -> bool:
         """Whether a new run of *task* keeps the value."""
-        is_valid = not self.is_outdated if self.step is None else task.has_ended(self.step)
-        is_valid |= self.is_copy and (self.step in task.steps or self.step in task.resumable)
-        return task.spec.has_steps and (self.is_settled or is_valid)
+        if not task.spec.has_steps:
+            return False
+        if self.is_settled:
+            return True
+        if self.is_copy and (self.step in task.steps or self.step in task.resumable):
+            return True
+        if self.step is None:
+            return not self.is_outdated
+        return task.has_ended(self.step)
 
 
 class OutputPromises:
@@ -70,6 +76,7 @@ class OutputPromises:
             self._values[parent] += [_Value(data, step, set(), is_copy=True) for data, _ in new]
 
     def _follow(self, change: Change, task: TaskCopy) -> None:
+        """Update the expected values of *task* and its ancestors with a change."""
         values = self._values[task.id]
         kinds = {event.kind for event in change.events if event.task_id == task.id}
         if "submitted" in kinds or (change.is_retried(task.id) and not task.spec.has_steps):
@@ -78,6 +85,7 @@ class OutputPromises:
             value.is_settled |= "restarted" in kinds
             value.is_outdated |= not value.follows <= _positions(task)
         old = change.before.get(task.id, task)
+        # The steps that got a new child instead of resuming the old one, whose values must go.
         anew = {
             name
             for name, child in task.awaited_tasks().items()
@@ -102,7 +110,8 @@ class OutputPromises:
             what = f"{task.id} has {page.values} instead of {expected}"
             yield "a new run replaces exactly the values that it emits again", what
         steps = [value.step for value in values]
-        if ([source.step for source in page.sources] or [None] * len(values)) != steps:
+        stored_steps = [source.step for source in page.sources] or [None] * len(values)
+        if stored_steps != steps:
             yield "each value names its step", f"{task.id} has {page.sources} instead of {steps}"
         by_handler = sum(value.step is None and not value.is_settled for value in values)
         if page.sources and task.emitted not in (None, by_handler):

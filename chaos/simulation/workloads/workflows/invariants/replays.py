@@ -33,7 +33,7 @@ class ReplayPromises:
     """Compares each task before and after a change, and follows the versions of workers."""
 
     def __init__(self) -> None:
-        self._versions: Counter[str | None] = Counter()  # By worker.
+        self._versions: Counter[str | None] = Counter()  # The highest of each worker.
         self._has_quota = False  # If so, warnings may be dropped.
 
     def check(self, change: Change) -> Iterator[Finding]:
@@ -41,7 +41,7 @@ class ReplayPromises:
         command = change.command
         self._has_quota |= isinstance(command, SetDiskQuota)
         if isinstance(command, Register):
-            self._versions |= Counter({command.worker_id: command.replay})
+            self._versions |= Counter({command.worker_id: command.replay})  # `|` keeps the maximum.
         elif isinstance(command, AddSteps) and not isinstance(change.reply, Refused):
             yield from self._check_added(command, change)
         yield from self._check_versions(change)
@@ -84,8 +84,9 @@ class ReplayPromises:
         old, new = change.before[command.task_id], change.after[command.task_id]
         of_keys = [text for text in new.warnings if "has the step_key" in text]  # See `mending.py`.
         expected = tuple(dict.fromkeys((*old.warnings, *of_keys, *command.warnings)))
-        is_noted = change.is_stop or any("runs in its place" in text for text in new.warnings[-1:])
-        kept = new.warnings[: len(expected)] if is_noted else new.warnings
+        # The cluster may append warnings of its own, about a stop or a replaced child.
+        has_own = change.is_stop or any("runs in its place" in text for text in new.warnings[-1:])
+        kept = new.warnings[: len(expected)] if has_own else new.warnings
         if kept != expected[:WARNINGS_MAX] and not (self._has_quota and kept == old.warnings):
             yield "a task keeps each warning once", f"{old.id} has {new.warnings}"
         for sent in (item for item in change.stored if item.name not in old.steps):
@@ -120,7 +121,9 @@ def _check_unseen_ends(old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
 
 
 def _check_retry(old: TaskCopy, new: TaskCopy, start: StepView | None) -> Iterator[Finding]:
-    is_first = old.spec.replay == FIRST_REPLAY
+    """Check the steps that a retry has discarded. *start* is its `from` step, if it has one."""
+    is_first_version = old.spec.replay == FIRST_REPLAY
+    # The steps that have a new key. The name `RETRIES_FROM` stands for all steps.
     renewed = Counter(new.discarded) - Counter(old.discarded)
     for name, step in old.steps.items():
         if name in new.steps:
@@ -136,7 +139,7 @@ def _check_retry(old: TaskCopy, new: TaskCopy, start: StepView | None) -> Iterat
         if new.keeps_keys or name in old.uncertain:
             continue  # `trees.py` checks these.
         # Simulated functions that raise in version 2 have an exception.
-        if (name in renewed) != (is_first or step.exception is not None):
+        if (name in renewed) != (is_first_version or step.exception is not None):
             yield "a function gets a new step key unless it was cut off", what
-    if (RETRIES_FROM in renewed) != (start is not None and not is_first):
+    if (RETRIES_FROM in renewed) != (start is not None and not is_first_version):
         yield "a retry from a step changes all step keys", old.id

@@ -36,13 +36,13 @@ class RunPromises:
         self._stepped_ms: dict[int | None, int] = {}  # From when each lease's timeout counts.
         # The tasks that must be cancelled soon, with the rule and the index from which it applies.
         self._must_cancel: dict[tuple[str, str], int] = {}
-        self._deletions: set[tuple[str | None, tuple[str, ...]]] = (
-            set()
-        )  # Filter's and token's queues.
+        # For each bulk deletion: the queue of its filter, and the queues that its token may use.
+        self._deletions: set[tuple[str | None, tuple[str, ...]]] = set()
         self._hidden: set[str] = set()  # The tasks at which a token's deletion may have stopped.
 
     def check(self, change: Change) -> Iterator[Finding]:
-        """Check one change."""
+        """Check one change, and update the model. The `_check` methods also do both."""
+        # These three need `_tasks` as it was before the change.
         self._note_hidden(change)
         self._note_orphans(change)
         yield from self._check_command(change)
@@ -53,6 +53,10 @@ class RunPromises:
             if task := change.after.get(event.task_id or ""):
                 yield from self._check_event(change, event, task)
         self._order.note(change)
+        yield from self._check_cancellations(change)
+
+    def _check_cancellations(self, change: Change) -> Iterator[Finding]:
+        """Drop what is done or excused from `_must_cancel`, and report what is overdue."""
         for (task_id, rule), index in list(self._must_cancel.items()):
             task = self._tasks.get(task_id)
             is_excused = task is not None and (task.cancel_requested or task_id in self._hidden)
@@ -62,6 +66,7 @@ class RunPromises:
                 yield rule, f"{task_id} is still {task.status}"
 
     def _note_hidden(self, change: Change) -> None:
+        """Record the descendants of deleted tasks that are outside the deleting token's queues."""
         command = change.accepted
         queues = getattr(command, "descendants_in", None)
         if isinstance(command, ActOnTasks) and queues:
@@ -69,7 +74,9 @@ class RunPromises:
         for old in [old for old in change.before.values() if old.id not in change.after]:
             if queues and old.id == getattr(command, "task_id", None):
                 self._hide_below(old.id, queues)
-            for queue, reach in self._deletions if change.operations else ():
+            if not change.operations:
+                continue
+            for queue, reach in self._deletions:
                 if queue in (None, old.spec.queue):
                     self._hide_below(old.id, reach)
 
@@ -81,6 +88,7 @@ class RunPromises:
                 self._hidden.add(child.id)
 
     def _note_orphans(self, change: Change) -> None:
+        """Record that children must be cancelled if their parent has stopped waiting for them."""
         given_up = [step.name for step in change.stored if step.cancel]
         for old in change.before.values():
             new = change.after.get(old.id)
@@ -119,7 +127,10 @@ class RunPromises:
                 yield "a suspension uses no attempt", new.id
 
     def _force(self, task_id: str, index: int, *, is_certain: bool = True) -> None:
-        """Force need not pass through a task that is removed, or has ended and is discarded."""
+        """Record a forced end of a task and its descendants. It is required only if *is_certain*.
+
+        Force need not pass through a task that is removed, or has ended and is discarded.
+        """
         self._forced.add(task_id)
         if is_certain:
             self._must_cancel.setdefault((task_id, _FORCED), index)

@@ -44,7 +44,7 @@ class StepPromises:
         self._cancelled_leases: set[int | None] = set()
 
     def check(self, change: Change) -> Iterator[Finding]:
-        """Check one change."""
+        """Check one change, and update the model. The `_check` methods also do both."""
         command = change.command
         kinds = {(event.task_id, event.kind) for event in change.events}
         for task_id, old in change.before.items():
@@ -75,6 +75,7 @@ class StepPromises:
             yield from self._check_signal(command, change)
 
     def _check_reopened(self, old: TaskCopy, new: TaskCopy, names: list[str]) -> Iterator[Finding]:
+        """Check a task whose steps *names* are open again, because their children were retried."""
         first = min(old.steps[name].position or 0 for name in names)
         if first <= self._handled.get(old.id, 0):
             yield "a retry never resumes behind a compensation", f"{names} of {old.id}"
@@ -91,9 +92,12 @@ class StepPromises:
         if old.lease_token != command.lease_token:
             yield "only the current lease adds steps", what
         added = [sent for sent in change.stored if sent.name not in old.steps]
+        # Whether the task was asked to cancel before the handler knew it.
+        _epoch, known_changes = command.cursor or (0, 0)
         is_unaware = command.lease_token in self._cancelled_leases and (
-            CANCEL not in old.steps or (command.cursor or (0, 0))[1] < old.steps[CANCEL].added
+            CANCEL not in old.steps or known_changes < old.steps[CANCEL].added
         )
+        # From version 3 of replays, the step of a cancelled child is open until the child ends.
         stopping = new.awaited_tasks() if new.spec.replay >= THIRD_REPLAY else {}
         for sent in change.stored:
             must_end = sent.cancel and sent.name not in stopping
@@ -117,13 +121,21 @@ class StepPromises:
             yield "a step creates exactly one child", f"{what} created {sorted(children)}"
         if new.attempts and any(sent.attempt is None for sent in added):
             yield "attempts count anew after a step", what
-        if added and not (command.continues or is_unaware):
+        if added and not command.continues:
+            self._note_handled(command, old, new, is_unaware=is_unaware)
+
+    def _note_handled(
+        self, command: AddSteps, old: TaskCopy, new: TaskCopy, *, is_unaware: bool
+    ) -> None:
+        """Record which ended steps the handler may have reacted to by adding steps."""
+        if not is_unaware:
             self._handled[old.id] = max((s.position or 0 for s in old.steps.values()), default=0)
-        elif added and not command.continues and command.replay != FIRST_REPLAY:
-            before = (new.steps[CANCEL].position or 0) - 1
-            self._handled[old.id] = max(self._handled.get(old.id, 0), before)
+        elif command.replay != FIRST_REPLAY:
+            before_cancel = (new.steps[CANCEL].position or 0) - 1
+            self._handled[old.id] = max(self._handled.get(old.id, 0), before_cancel)
 
     def _check_failure(self, command: Fail, old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
+        """Check that a failed run keeps all steps. If its handler raised, unhandled timers go."""
         is_stopped = command.is_cancelled and old.cancel_requested
         has_raised = command.started and not (command.step or command.has_crashed or is_stopped)
         for name, step in old.steps.items():
@@ -172,6 +184,7 @@ class StepPromises:
     def _check_retry(
         self, old: TaskCopy, new: TaskCopy, start: StepView | None
     ) -> Iterator[Finding]:
+        """Check which steps a retry keeps. It must discard those from *start* on (`later`)."""
         handled = self._handled.get(old.id, 0)
         later = {name for name, step in old.steps.items() if start and step.added >= start.added}
         if start is not None:
@@ -205,7 +218,8 @@ def _check_forward_resume(old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
         is_completed = step.status is StepStatus.COMPLETED
         is_trace = name.startswith(BEGUN_PREFIX)
         if step.compensates in (None, CLEANUP):
-            yield from _check_kept(old, new, [name] if is_completed and name != CANCEL else [])
+            if is_completed and name != CANCEL:
+                yield from _check_kept(old, new, [name])
         elif is_completed and step.kind is not StepKind.SLEEP and not is_trace:
             yield "a resume does not go forward after a compensation", what
         elif name in new.steps:
@@ -235,6 +249,7 @@ def _check_restart(command: Restart, old: TaskCopy, new: TaskCopy) -> Iterator[F
     }
     if old.cancel_requested:
         expected[CANCEL] = None
+    # Unread signals are numbered from 1 again, so the signals that were read get numbers up to 0.
     numbers = Counter({name: -count for name, count in command.read})
     for name, step in _signals(old):
         numbers[name] += 1

@@ -62,7 +62,7 @@ class TreePromises:
         self._hidden: set[str] = set()  # The children whose end no run of their parent may see.
 
     def check(self, change: Change) -> Iterator[Finding]:
-        """Check one change."""
+        """Check one change, and update the model. The `_check` methods also do both."""
         self._tasks.update(change.after)
         if change.version < TREES_FROM:
             return
@@ -72,12 +72,7 @@ class TreePromises:
                 yield from _check_cut_off(change, old, new)
                 if change.is_retried(task_id):
                     yield from self._check_retry(change, old, new)
-                for name in change.reopened(task_id):
-                    self._earlier[task_id].pop(name, None)
-                    self._hidden.discard(new.steps[name].task_id or "")
-                    if old.status.is_final:
-                        self._resumed.pop(task_id, None)
-                    self._uncertain -= {(task_id, lost) for lost in old.steps.keys() - new.steps}
+                self._note_reopened(change, old, new)
         for task_id in change.erased:
             self._above_erased.update(self._lineage(change.before[task_id]))
         if isinstance(change.command, AddSteps) and not isinstance(change.reply, Refused):
@@ -92,11 +87,21 @@ class TreePromises:
         if isinstance(started := change.accepted, ActOnTasks | RetryDead) and started.keeps_keys:
             self._bulk_keeping.add(started.operation_id)
 
+    def _note_reopened(self, change: Change, old: TaskCopy, new: TaskCopy) -> None:
+        """Forget what no longer holds for a task whose children were retried by themselves."""
+        for name in change.reopened(old.id):
+            self._earlier[old.id].pop(name, None)
+            self._hidden.discard(new.steps[name].task_id or "")
+            if old.status.is_final:
+                self._resumed.pop(old.id, None)
+            self._uncertain -= {(old.id, lost) for lost in old.steps.keys() - new.steps}
+
     def _lineage(self, task: TaskCopy) -> list[str]:
         parent = self._tasks.get(task.extras.parent or "")
         return [task.id] if parent is None else [task.id, *self._lineage(parent)]
 
     def _is_named(self, parent: TaskCopy, child: str | None) -> bool:
+        """Whether a retry of *parent* or of an ancestor has asked that *child* start anew."""
         is_named = any(child in self._anew[task_id] for task_id in self._lineage(parent))
         return is_named and child not in self._above_erased
 
@@ -112,6 +117,8 @@ class TreePromises:
         has_result = any(step.kind is StepKind.FUNCTION and step.result for step in steps)
         if task.spec.has_steps and has_result:
             self._with_results.add(task.id)
+        # A child cannot go on if it has made no progress since its resume, and has again ended
+        # after a cancellation or a failed step.
         is_stuck = self._resumed.pop(task.id, None) == _positions(task)
         has_reacted = CANCEL in task.steps or (
             task.status is FAILED and any(step.status is StepStatus.FAILED for step in steps)
@@ -122,13 +129,16 @@ class TreePromises:
             yield "a stopped retry lets the other children finish", task.id
 
     def _check_hidden(self, task: TaskCopy) -> Iterator[Finding]:
-        for step in _children(task) if task.status is PROCESSING else ():
+        if task.status is not PROCESSING:
+            return
+        for step in _children(task):
             if step.name in task.lasting:
                 continue
             if step.task_id in self._hidden and step.status not in (OPEN, StepStatus.COMPLETED):
                 yield "no handler sees that a child cannot go on", f"{step.name} of {task.id}"
 
     def _check_retry(self, change: Change, old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
+        """Check a task that a `Retry`, a bulk operation or its parent's `AddSteps` has put back."""
         command = change.command if isinstance(change.command, Retry) else Retry(old.id)
         start = old.start_of_retry(command.from_step)
         if change.goes_forward:  # Without its compensations, it is like a plain retry.
@@ -145,10 +155,22 @@ class TreePromises:
                 yield "a resumed child keeps its keys", old.id
         self._hidden.discard(old.id)
         self._anew[old.id].update(command.anew)
-        self._keeping = self._keeping | {old.id} if keeps_keys else self._keeping - {old.id}
+        if keeps_keys:
+            self._keeping.add(old.id)
+        else:
+            self._keeping.discard(old.id)
         yield from self._check_keys(old, new)
         if old.spec.replay < THIRD_REPLAY:
             return
+        yield from self._check_children(change, old, new, start)
+        yield from _check_traces(old, new, start)
+        if keeps_keys and change.version >= KEPT_TRACES_FROM:
+            yield from _check_kept(old, new)
+
+    def _check_children(
+        self, change: Change, old: TaskCopy, new: TaskCopy, start: StepView | None
+    ) -> Iterator[Finding]:
+        """Check the children of a retried task, and record those that a later run may resume."""
         earlier = self._earlier[old.id]
         if start is not None:  # The steps no longer show which of these came before it.
             earlier |= {name: child._replace(must_resume=False) for name, child in earlier.items()}
@@ -159,13 +181,12 @@ class TreePromises:
                 if step.name not in new.awaited_tasks():
                     yield "a retry waits for a child that is stopping", f"{step.name} of {old.id}"
             if step.status is OPEN or step.name not in new.steps:
-                earlier[step.name] = _Earlier(step.task_id or "", step.inputs, is_before, is_before)
+                earlier[step.name] = _Earlier(
+                    step.task_id or "", step.inputs, may_resume=is_before, must_resume=is_before
+                )
             is_counted = new.discarded.get(step.name) != old.discarded.get(step.name)
             if not (step.name in new.steps or is_counted) and change.version >= CHILD_IDS_FROM:
                 yield "a child that starts anew gets another id", f"{step.name} of {old.id}"
-        yield from _check_traces(old, new, start)
-        if keeps_keys and change.version >= KEPT_TRACES_FROM:
-            yield from _check_kept(old, new)
 
     def _check_keys(self, old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
         for name, step in old.steps.items():
@@ -247,6 +268,7 @@ def _check_kept(old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
 
 
 def _check_cut_off(change: Change, old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
+    """Check `doubts_code`: a lease after a cut-off run of other code sets it, a result ends it."""
     kinds = [event.kind for event in change.events if event.task_id == old.id]
     if kinds in (["leased"], ["ready", "leased"]) and not old.status.is_final:
         is_other = new.code_version is None or new.code_version != old.code_version

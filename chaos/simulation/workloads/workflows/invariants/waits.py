@@ -31,6 +31,10 @@ class _Ending(NamedTuple):
     result: bytes | None
     log_index: int
 
+    @property
+    def outcome(self) -> tuple[StepStatus, bytes | None]:
+        return self.status, self.result
+
 
 class WaitPromises:
     """Follows each open step, and what each blocked task waits for."""
@@ -48,7 +52,7 @@ class WaitPromises:
         self._cancelled_leases: set[int | None] = set()
 
     def check(self, change: Change) -> Iterator[Finding]:
-        """Check one change."""
+        """Check one change, and update the model. Each call uses what the earlier ones noted."""
         yield from self._check_sleeps(change)
         self._note_endings(change)
         yield from self._check_endings(change)
@@ -59,6 +63,7 @@ class WaitPromises:
             yield from _check_dependencies(task)
 
     def _check_sleeps(self, change: Change) -> Iterator[Finding]:
+        """Record new sleeps, check all open ones, and forget those that have ended."""
         command = change.accepted
         if isinstance(command, AddSteps):
             for new in change.stored:
@@ -95,9 +100,10 @@ class WaitPromises:
             for step, other in self._awaited.items():
                 if other == task_id:
                     self._owed.setdefault(step, ending)
-                    self._possible.get(step, set()).add(ending[:2])
+                    self._possible.get(step, set()).add(ending.outcome)
 
     def _check_endings(self, change: Change) -> Iterator[Finding]:
+        """Check the steps that wait for a task, and then record the new ones."""
         for step, other in list(self._awaited.items()):
             task_id, name = step
             status, owed = _status(change, *step), self._owed.get(step)
@@ -108,12 +114,12 @@ class WaitPromises:
                 continue
             del self._awaited[step]
             self._owed.pop(step, None)
-            possible = self._possible.pop(step, set()) | ({owed[:2]} if owed else set())
+            possible = self._possible.pop(step, set()) | ({owed.outcome} if owed else set())
             if status is None or (status is StepStatus.CANCELLED and _gives_up(change, *step)):
                 continue
             ended = change.after[task_id].steps[name]
             if possible and (ended.error or "").startswith("cluster_full"):
-                continue
+                continue  # There was no space for the outcome.
             if (status, ended.result) not in possible:
                 yield "a step ends as its task did", f"{name} of {task_id} is {status}, not {owed}"
         for task in change.after.values():
@@ -123,10 +129,11 @@ class WaitPromises:
                     self._owed.setdefault((task.id, name), self._ended[other])
 
     def _note_lookups(self, change: Change) -> None:
+        """Collect the outcomes that the leader may find for dependencies that it looks up."""
         for step in change.unread & self._awaited.keys():
             other, possible = self._awaited[step], self._possible.setdefault(step, set())
             if owed := self._owed.pop(step, None):
-                possible.add(owed[:2])
+                possible.add(owed.outcome)
             if other in self._removed:
                 possible.add((StepStatus.CANCELLED, None))
             if other in self._ended:
