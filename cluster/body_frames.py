@@ -89,8 +89,10 @@ def owed_bodies(frame: bytes) -> int:
         return (len(frame) - PREFIX_BYTES) // REFERENCE.size
     if is_owed(frame):
         return int.from_bytes(frame[PREFIX_BYTES:])
+    if not is_bodies(frame):
+        return 0
     count, end = 0, PREFIX_BYTES
-    while is_bodies(frame) and end + REFERENCE.size <= len(frame):
+    while end + REFERENCE.size <= len(frame):
         _, size, _ = REFERENCE.unpack_from(frame, end)
         count += 1
         end += REFERENCE.size + size

@@ -58,7 +58,7 @@ class MajorityClock:
         # Event-loop time at which the peers' clocks were requested.
         self._asked_ms: int | None = None
         self._wall_minus_loop_ms = wall_ms() - self._loop_ms()  # Changes when the clock jumps.
-        self._jumped_ms = -1  # Event-loop time at which the last jump was detected.
+        self._jumped_ms = -1  # Event-loop time at which the last jump was detected; -1 if none.
 
     def begin(self) -> None:
         """On becoming the leader, forget what this node decided in an earlier term."""
@@ -71,7 +71,7 @@ class MajorityClock:
             self.stopwatch.adjust_to(measured, delay_ms=connection.clock.delay_ms)
 
     def now_ms(self) -> int:
-        """The wall time to write into a new log entry."""
+        """The wall time to write into a new log entry. A term's first call sets the stopwatch."""
         if self._machine.version < DATES_FROM:
             return self._calendar_ms()
         if not self._has_begun:
@@ -144,6 +144,7 @@ class MajorityClock:
             return None
         earliest = sorted(bounds.earliest_ms for bounds in clocks)
         latest = sorted(bounds.latest_ms for bounds in clocks)
+        # A majority's clocks are not before the first bound, and a majority's not after the second.
         return Bounds(earliest[-majority], latest[majority - 1])
 
     def own_error_ms(self) -> int:
@@ -203,6 +204,7 @@ class MajorityClock:
             elapsed_ms += self._hidden_outage_ms(jump_ms - elapsed_ms)
         else:
             elapsed_ms = jump_ms - self._undone_ms(jump_ms)
+        # A remainder within the tolerance is not worth a change of the calendar.
         return jump_ms if jump_ms - elapsed_ms <= TOLERANCE_MS else elapsed_ms
 
     def _undone_ms(self, jump_ms: int) -> int:
@@ -222,8 +224,11 @@ class MajorityClock:
         clocks may have been behind before the outage too.
         """
         undone = [(size_ms, hides) for size_ms, hides in self._set_backs() if size_ms <= jump_ms]
+        if not undone:
+            return 0
+        largest_ms = max(size_ms for size_ms, _ in undone)
         hiding_ms = max((size_ms for size_ms, hides_outage in undone if hides_outage), default=0)
-        return min(jump_ms - max(undone)[0], hiding_ms) if undone else 0
+        return min(jump_ms - largest_ms, hiding_ms)
 
     def _set_backs(self) -> Iterator[tuple[int, bool]]:
         """For each set-back: how far the clocks are still behind, and if it may hide an outage."""
@@ -263,9 +268,9 @@ class MajorityClock:
     def _confirmed_error_ms(self) -> int:
         """How far the cluster's calendar time is ahead of a majority's clocks; negative if behind.
 
-        A difference is reported only after fresh readings of the clocks confirm it. With cached
-        readings, it could seem that a majority of the clocks is wrong now, although they were wrong
-        at different times.
+        A difference is reported only after fresh readings of the clocks confirm it: the first call
+        that sees it asks for them, and returns 0. With cached readings, it could seem that a
+        majority of the clocks is wrong now, although they were wrong at different times.
         """
         date_ms = self.date_ms()
         if abs(_distance_ms(date_ms, self.agreed())) <= TOLERANCE_MS:

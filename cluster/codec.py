@@ -215,8 +215,10 @@ def _unwritten(bodies: Bodies, live: list[Stored]) -> Iterator[tuple[Stored, byt
 
 def _unwritten_of_archive(bodies: Bodies, manifests: list[Manifest]) -> list[Stored]:
     """The unwritten bodies that manifests list, or may list if they are not in memory."""
+    if not manifests:
+        return []
     by_range: dict[int, list[Stored]] = {}
-    for stored in bodies.all_unwritten() if manifests else []:
+    for stored in bodies.all_unwritten():
         by_range.setdefault(stored.number >> RANGE_BITS, []).append(stored)
     unwritten: list[Stored] = []
     for manifest in manifests:

@@ -84,9 +84,8 @@ class Injector:
             self._reserved -= reserved
 
     def _choose(self, planned: PlannedFault) -> list[str]:
+        """The processes that the fault hits; empty if too few are healthy."""
         nodes, workers = self._lab.target.nodes, self._lab.target.workers
-        views = self._lab.observer.newest
-        leader = leader_of(views)
         if planned.role is Role.EVERYONE:
             return [*nodes] if planned.kind == "ring of majorities" else [*nodes, *workers]
         if planned.role is Role.MAJORITY:
@@ -96,6 +95,12 @@ class Injector:
         if planned.role is Role.WORKER:
             healthy = [name for name in workers if name not in self._reserved]
             return [_pick(healthy, planned.pick)] if healthy else []
+        return self._choose_nodes(planned)
+
+    def _choose_nodes(self, planned: PlannedFault) -> list[str]:
+        """One node, with the planned role if possible. A `pair cut` also gets a second node."""
+        nodes, views = self._lab.target.nodes, self._lab.observer.newest
+        leader = leader_of(views)
         # Skip nodes that are still starting. They may have no traffic yet, so a fault might have no
         # effect on them.
         healthy = [name for name in nodes if name not in self._reserved and views[name] is not None]
@@ -114,7 +119,7 @@ class Injector:
     async def _run_fault(self, planned: PlannedFault, victims: Sequence[str]) -> None:
         """Inject the fault, wait, and heal it."""
         lab, victim = self._lab, victims[0]
-        match planned.kind.split()[-1]:
+        match planned.kind.split()[-1]:  # The last word is the action, as in "worker killed".
             case "restarted":
                 await lab.restart(victim, called=planned.kind)
             case "killed" if planned.role is Role.EVERYONE:
@@ -154,7 +159,9 @@ class Injector:
         if planned.kind != "flapping":
             await asyncio.sleep(planned.seconds)
             return
-        for _ in range(int(planned.seconds / (2 * FLAP_SECONDS) - 0.5)):
+        # The links are cut already. Leave time for a last period in which they stay cut.
+        cycles = int(planned.seconds / (2 * FLAP_SECONDS) - 0.5)
+        for _ in range(cycles):
             await asyncio.sleep(FLAP_SECONDS)
             await self._lab.target.mend()
             await asyncio.sleep(FLAP_SECONDS)

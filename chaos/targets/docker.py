@@ -308,6 +308,7 @@ class DockerTarget(BaseTarget):
         await self._links.change(changed, **changes)
 
     def _note(self, what: str, name: str, **undo: object) -> None:
+        """Record a fault in the journal, so that `leftovers.py` can undo it after a crash."""
         assert self._journal is not None, "a fault was injected before the target was started"
         self._journal.note(f"{what} {self._containers[name]}", **undo)
 
@@ -344,6 +345,7 @@ class DockerTarget(BaseTarget):
 def _find_session(workers: Iterable[Mapping[str, Any]], container: str) -> str | None:
     """Return the id of the active worker that runs in *container*."""
     for worker in workers:
+        # A worker's name begins with its host name, which Docker sets to the id's first 12 digits.
         if worker["status"] == "active" and worker["name"].startswith(container[:12]):
             session: str = worker["id"]
             return session

@@ -105,7 +105,9 @@ class NetworkLinks:
                 raise outcome
 
     async def _impose_on(self, node: str, addresses: Mapping[str, str]) -> None:
-        sources, targets, one_way = {}, {}, []
+        """Set *node*'s firewall rules for incoming packets, and its queues for outgoing ones."""
+        sources, targets = {}, {}  # The conditions by the peer's address.
+        one_way = []  # The sources to which this node can still send.
         for (source, target), condition in self._conditions.items():
             if target == node and source in addresses:
                 sources[addresses[source]] = condition
@@ -113,7 +115,7 @@ class NetworkLinks:
                     one_way.append(addresses[source])
             if source == node and target in addresses and condition.is_queueing:
                 targets[addresses[target]] = condition
-        await self._count(node)
+        await self._count(node)  # New rules and queues reset the kernel's counters.
         interfaces = await asyncio.to_thread(self._interfaces, node)
         if not sources and not targets:
             await asyncio.to_thread(interfaces.mend)

@@ -28,6 +28,7 @@ PAUSE_ATTEMPTS = 5  # How many times to try to pause a container.
 # How many times to try to remove a project. Its containers, networks and volumes may briefly still
 # be in use.
 REMOVAL_ATTEMPTS = 10
+ERROR_CHARACTERS_MAX = 200  # How much of an error of the SDK a message quotes.
 LOCAL_HINT = "--target local needs no Docker"
 
 
@@ -72,7 +73,7 @@ class Engine:
                 client = docker.from_env(timeout=RESPONSE_SECONDS)
             except docker.errors.DockerException as error:
                 reason = _first_line(error)
-            gc.collect()
+            gc.collect()  # Collect that socket now, while its warning is ignored.
         if client is None:
             raise Unsupported(f"no Docker engine answers ({reason}): start one; {LOCAL_HINT}")
         return cls(client)
@@ -252,7 +253,9 @@ class Engine:
         tag = f"quorate:chaos-{hashlib.sha256(str(sources).encode()).hexdigest()[:8]}"
         former = self._api.images(tag, quiet=True)
         compose.build(sources, tag=tag, base_image=self.base_image(sources))
-        for image in {*former} & {*self._api.images(quiet=True, filters={"dangling": True})}:
+        # If the build has moved the tag to a new image, remove the former one.
+        untagged = self._api.images(quiet=True, filters={"dangling": True})
+        for image in {*former} & {*untagged}:
             self._try_removal(self._client.images.remove, image)
         return tag
 
@@ -285,7 +288,7 @@ class Engine:
     def _signal_and_wait(self, container: str, signal: Any) -> None:
         if not self.state(container).is_running:
             return
-        with contextlib.suppress(Refused):
+        with contextlib.suppress(Refused):  # The container may have ended meanwhile.
             signal()
         self._api.wait(container, timeout=RESPONSE_SECONDS)
 
@@ -325,4 +328,6 @@ def _docker() -> Any:
 
 
 def _first_line(error: Exception) -> str:
-    return (str(error).splitlines() or [type(error).__name__])[0][:200]
+    lines = str(error).splitlines()
+    line = lines[0] if lines else type(error).__name__
+    return line[:ERROR_CHARACTERS_MAX]

@@ -210,10 +210,11 @@ def ring_of_majorities(nodes: Iterable[str]) -> tuple[NetworkLink, ...]:
     """
     names = list(nodes)
     count = len(names)
+    neighbours = (1,) if count == 3 else (1, count - 1)  # Steps along the ring to a reachable node.
     return tuple(
         (one, other)
         for (i, one), (j, other) in permutations(enumerate(names), 2)
-        if min((i - j) % count, (j - i) % count) > 1 or (count == 3 and (j - i) % count == 2)
+        if (j - i) % count not in neighbours
     )
 
 

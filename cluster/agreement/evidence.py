@@ -57,7 +57,8 @@ def read(files: Files) -> Summary:
         except (OSError, ValueError, msgspec.DecodeError):
             heals += 1
             continue
-        heals += incident.is_healed
-        if not incident.is_healed:
+        if incident.is_healed:
+            heals += 1
+        else:
             unhealed = incident.trouble
     return Summary(heals, unhealed)

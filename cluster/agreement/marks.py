@@ -87,20 +87,21 @@ class Marks:
             return
         taking = self._snapshots.take_if_idle()
         if taking is not None:
+            # All nodes must digest the state at this very entry. So apply no further entries until
+            # the first step of *taking* has copied the state. The callback runs after that step.
             self._engine.stop_index = self._machine.applied_index + 1
-            # This runs after the first step of *taking*, which copies the state.
             asyncio.get_running_loop().call_soon(self._resume_applying)
             if self._digesting is not None:
                 self._digesting.cancel()
             self._digesting = self._snapshots.run(self._digest(taking, self._place(WHOLE)))
 
     def _resume_applying(self) -> None:
-        if not self._engine.is_out:
+        if not self._engine.is_out:  # A node that is out of service must stay stopped.
             self._engine.stop_index = math.inf
             self._driver.wake()
 
     async def _digest(self, taking: asyncio.Task[None], place: Place) -> None:
-        await asyncio.shield(taking)
+        await asyncio.shield(taking)  # Cancelling the digest must not cancel the snapshot.
         _, index, _ = place
         if self._snapshots.newest_index() != index:
             return

@@ -58,14 +58,14 @@ class Watchdog:
         self.marks = Marks(driver, machine, snapshots, whole_seconds=settings.compare_seconds)
         self.heals = 0  # Since this node started.
         self._reports: dict[str, Report] = {}  # The last report of each connected peer.
-        self._next_report_at = 0.0
+        self._next_report_at = 0.0  # Event-loop time. 0 makes the next `poll` report at once.
         self._cause: Trouble | None = None  # Why this node is out.
         self._dispute: Trouble | None = None
         self._undecided_index = -1  # The oldest entry at which members differ; -1 if there is none.
         self._undecided_since = 0.0
         self._recording: asyncio.Task[None] | None = None  # Saves the evidence.
         self._recording_heal: asyncio.Task[None] | None = None
-        self._may_heal = False
+        self._may_heal = False  # While out: whether no earlier heal is on record.
         snapshots.await_confirmation = self._await_confirmation
 
     def start(self) -> None:
@@ -97,7 +97,10 @@ class Watchdog:
         self._go_out(trouble.halted(self._machine, raw, index, error), error)
 
     def poll(self) -> None:
-        """Every `REPORT_SECONDS`, compare the reports and send this node's report. Called often."""
+        """Every `REPORT_SECONDS`, compare the reports and send this node's report. Called often.
+
+        A leader that is out also tries to hand over its leadership, at every call.
+        """
         now = self._loop.time()
         if self._engine.is_out and self._engine.is_leader and self._engine.transfer_target is None:
             self._engine.hand_over(None)
@@ -133,7 +136,7 @@ class Watchdog:
         cause = self._cause
         if cause is None:
             return False
-        if not (self._may_heal and self._is_recorded()):
+        if not (self._may_heal and self._is_recorded()):  # Stay out, and apply nothing after it.
             self._engine.stop_index = self._engine.applied_index + 1
             return False
         self._recording_heal = self._snapshots.run(self._write_report(cause, is_healed=True))
@@ -150,6 +153,7 @@ class Watchdog:
 
     def _go_out(self, cause: Trouble, error: Exception | None = None) -> None:
         self._cause, self._dispute = cause, None
+        # The report of a recent heal may not be on the disk yet.
         is_just_healed = self._recording_heal is not None and not self._recording_heal.done()
         self._may_heal = not (is_just_healed or evidence.read(self._storage).heals)
         self._engine.unfit.add(self._engine.node_id)
@@ -203,6 +207,7 @@ class Watchdog:
         return bool(leader and cause and self._verdict().confirms(leader, cause.index))
 
     def _is_recorded(self) -> bool:
+        """Whether saving the evidence has ended. No snapshot may replace the state before that."""
         return self._recording is not None and self._recording.done()
 
     def _record_if_outvoted(self) -> None:
@@ -236,7 +241,7 @@ class Watchdog:
         if self._engine.applied_index >= index:
             self._snapshots.send(peer, index)
         elif self._engine.applied_index == self._engine.log.last_index == index - 1:
-            self._engine.append_no_op()  # The cluster is idle.
+            self._engine.append_no_op()  # The cluster is idle, so nothing else creates that entry.
             self._driver.wake()
 
     async def _await_confirmation(self, sender: str, received: StateMachine) -> None:

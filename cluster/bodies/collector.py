@@ -47,7 +47,9 @@ class Collector:
         self._run = run
         self._is_due = self._is_running = False
         self._next_round = asyncio.Event()  # Set when the next round has ended.
-        self._erasures_due = 0  # While there are any, no pack may keep a dead body.
+        # While there are any, no pack may keep a dead body. It is a count, so that a round can
+        # subtract those that it began with, and leave later requests to the next round.
+        self._erasures_due = 0
         self._reported: set[Pack] = set()  # The damaged packs that `on_damage` knows of.
         # A cache of each pack's `_liveness_digest` and live share. The digest rarely changes.
         self._live_shares: dict[Pack, tuple[bytes, float]] = {}
@@ -60,7 +62,8 @@ class Collector:
     def start(self, *, erases: bool = False) -> None:
         """Collect soon. With *erases*, leave no dead body, even in a pack that is mostly live."""
         self._is_due = True
-        self._erasures_due += erases
+        if erases:
+            self._erasures_due += 1
         if not self._is_running:
             self._is_running = True
             self._run(self._work())
@@ -83,15 +86,16 @@ class Collector:
         That snapshot is committed, so these bodies are dead on the leader. If the transfer fails,
         this node lacks only data of removed tasks, until it has caught up.
         """
-        store, lists = self._store, [copy.copy(newer)]
+        store = self._store
+        live = copy.copy(newer)  # The copy also carries the manifests for one pack at a time.
         logger.warning("the disk is full; deleting the data of tasks that the cluster has removed")
         for pack in self._packs.all:
             # The new manifests may not be on this disk yet.
             manifests = newer.archived.near(pack.first, pack.last)
             unread = [manifest for manifest in manifests if manifest not in newer.carried]
             fetched = await store.load(unread, timeout_seconds=FETCH_SECONDS)
-            lists[0].carried = newer.carried | fetched
-            kept = await store.on_thread(self._to_move, pack, lists, 0)
+            live.carried = newer.carried | fetched
+            kept = await store.on_thread(self._to_move, pack, [live], 0)  # Allow no dead bytes.
             if kept == []:
                 await store.on_thread(self._packs.remove, pack)
             elif kept is not None:
@@ -125,7 +129,8 @@ class Collector:
                 if shortfall.silent
                 else "no member has them",
             )
-        self._is_due |= not self._packs.damaged <= self._reported
+        if self._packs.damaged - self._reported:  # This round has found more damage.
+            self._is_due = True
         self.missing = shortfall.bodies
         # While a peer is silent, it may have the bodies, so no further body counts as lost.
         self._store.lost = self._store.lost & self.missing if shortfall.silent else self.missing
@@ -149,10 +154,12 @@ class Collector:
         return not self._reported <= before
 
     async def _collect(self) -> Shortfall:
+        """Delete dead bodies, then fetch the missing ones. Return what is still missing."""
         erasures = self._erasures_due
         lists = await self._sweep(dead_share_max=0 if erasures else DEAD_SHARE_MAX)
         if not lists:
             return Shortfall(set(), set())
+        # An older snapshot or an unreadable manifest may have kept dead bodies.
         if len(lists) == 1 and not self._is_uncertain:
             self._erasures_due -= erasures
         was_damage_known = bool(self._packs.damaged or self.missing)
@@ -175,6 +182,7 @@ class Collector:
                 lists = await self._read_lists()
                 if not lists:
                     return lists
+                # Drop the cached shares of deleted packs, and all that may rest on a guess.
                 valid = set() if self._is_uncertain else self._live_shares.keys() & self._packs.all
                 self._live_shares = {pack: self._live_shares[pack] for pack in valid}
                 self._is_uncertain = False
@@ -226,7 +234,7 @@ class Collector:
     def _to_move(
         self, pack: Pack, lists: Sequence[LiveList], dead_share_max: float
     ) -> list[Stored] | None:
-        """The bodies to keep if *pack* should be replaced, and otherwise None."""
+        """The bodies to keep if *pack* should be replaced. None: leave it; empty: delete it."""
         may_stay = pack.size >= SMALL_SHARE * self._store.pack_bytes
         if may_stay and pack.holds_exactly(lists[-1].references.between(pack.first, pack.last)):
             return None
@@ -243,10 +251,15 @@ class Collector:
         return None if may_stay and live_share >= 1 - dead_share_max else kept
 
     def _kept(self, bodies: Collection[Stored], lists: Sequence[LiveList]) -> list[Stored]:
-        """Those of *bodies* that are live. All count as live if a manifest is unreadable."""
+        """Those of *bodies* that are live.
+
+        If a manifest is unreadable, all count as live, and `_is_uncertain` is set.
+        """
         needed = set(_needed(bodies, lists))
         numbers = [stored.number for stored in bodies if stored not in needed]
-        for live in lists if numbers else ():
+        if not numbers:
+            return list(bodies)
+        for live in lists:
             read = self._store.reader_for(live)
             archived, is_whole = live.archived.between(min(numbers), max(numbers), read)
             needed.update(archived if is_whole else bodies)
@@ -254,6 +267,8 @@ class Collector:
         return [stored for stored in bodies if stored in needed]
 
     async def _rewrite(self, group: list[tuple[Pack, list[Stored]]]) -> None:
+        """Replace the packs of *group* by one, unless it is a single pack without dead bodies."""
+
         def rewrite() -> None:
             pack, kept = group[0]
             if len(group) > 1 or len(kept) < len(self._packs.references(pack) or ()):

@@ -68,9 +68,11 @@ class BackupBodies(OfflineBodies):
         self._places: defaultdict[int, bytearray] = defaultdict(bytearray)
         self.missing = 0  # How many bodies the backup lists, but does not carry.
         self._is_copy = path is None
-        self._file: IO[bytes] = (
-            path.open("rb") if path else spool or tempfile.SpooledTemporaryFile(_SPOOLED_BYTES)  # noqa: SIM115
-        )
+        self._file: IO[bytes]
+        if path:
+            self._file = path.open("rb")
+        else:
+            self._file = spool or tempfile.SpooledTemporaryFile(_SPOOLED_BYTES)  # noqa: SIM115
         weakref.finalize(self, self._file.close)
 
     def note(self, frame: bytes, offset: int) -> None:
@@ -86,6 +88,7 @@ class BackupBodies(OfflineBodies):
             offset += stored.size
 
     def _read(self, stored: Stored) -> bytes | None:
+        # In the packed index, the offset follows the reference.
         _, _, rest = self._places[stored.number >> _PLACE_BITS].partition(pack_reference(stored))
         if not rest:
             return None

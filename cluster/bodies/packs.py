@@ -23,6 +23,7 @@ from quorate.cluster.raft.storage import Files, Storage
 from quorate.cluster.state_machine.payloads import Stored, digest_of
 
 TABLES_MAX = 32  # How many tables stay in memory. One has at most about 1 MiB.
+# The values of `errno` that mean damage. None is for `StorageDamaged`, which has no `errno`.
 # Other errors, such as a lack of file descriptors, say nothing about the file.
 _DAMAGE = frozenset({errno.ENOENT, errno.EIO, errno.EBADMSG, None})
 
@@ -48,7 +49,8 @@ class PackReader:
         found: dict[Stored, bytes] = {}
         packs, ordered = None, sorted(bodies, key=attrgetter("number"))
         numbers = [stored.number for stored in ordered]
-        # Another thread may move a body to a new pack meanwhile.
+        # Another thread may move a body to a new pack meanwhile. That replaces `self.all`, so
+        # search again until it has stayed the same.
         while packs is not self.all and len(found) < len(bodies):
             packs, first, last = self.all, numbers[0], numbers[-1]
             for pack in (pack for pack in packs if pack.first <= last and first <= pack.last):
@@ -124,7 +126,9 @@ class PackReader:
     def _read_run(
         self, pack: Pack, run: list[tuple[int, Stored]]
     ) -> Iterator[tuple[Stored, bytes]]:
-        start, end = run[0][0], run[-1][0] + run[-1][1].size
+        """Read neighbouring bodies with one call. *run* has each with its offset, in order."""
+        (start, _), (last_offset, last) = run[0], run[-1]
+        end = last_offset + last.size
         try:
             part = self._files.read_at(pack.name, start, end - start)
         except (StorageDamaged, OSError) as error:
@@ -185,7 +189,7 @@ class Packs(PackReader):
     def write_new(self, bodies: Mapping[Stored, bytes]) -> None:
         """Like `write`, but skip the bodies that were stored before the log was replayed."""
         held = self.read(bodies)
-        if self.damaged:  # Such a pack is about to be deleted.
+        if self.damaged:  # A copy may be in a damaged pack, which is about to be deleted.
             held = {}
         self.write({stored: content for stored, content in bodies.items() if stored not in held})
 
@@ -207,7 +211,7 @@ class Packs(PackReader):
                     replaced.append(pack)
             new = self.write(kept)
             for pack in replaced:
-                if new is None or pack.name != new.name:
+                if new is None or pack.name != new.name:  # The same bodies give the same name.
                     self.remove(pack)
 
     def remove(self, pack: Pack) -> None:
@@ -232,6 +236,7 @@ class Packs(PackReader):
                 pass
 
     def _forget(self, name: str, *, instead: tuple[Pack, ...] = ()) -> None:
+        """Drop all that is known of the pack *name*, and list the packs *instead* in `all`."""
         former = {pack for pack in self.all if pack.name == name}
         self.all = tuple(sorted([*(pack for pack in self.all if pack.name != name), *instead]))
         self.damaged -= former

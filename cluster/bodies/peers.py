@@ -51,12 +51,16 @@ class Peers:
         self._run = run
         self.fetched_bytes = 0  # Since this node started.
         self._request_id = 0
+        # The response to each request, by peer and request id. It is None after a disconnection.
         self._pending: dict[tuple[str, int], asyncio.Future[Sequence[Any] | None]] = {}
 
     async def fetch(
         self, bodies: Sequence[Stored], *, timeout_seconds: float, first: str | None = None
     ) -> Fetched:
-        """Ask one member after the other. The time limit applies to each round of requests."""
+        """Ask *first*, the leader, and then the other members, for what is still missing.
+
+        The time limit applies to each round of requests.
+        """
         engine, fetched = self._driver.engine, Fetched({}, [])
         member_ids = (member.id for member in engine.configuration.members)
         for peer in dict.fromkeys([first, engine.leader, *member_ids]):
@@ -107,12 +111,11 @@ class Peers:
         finally:
             for key in keys:
                 self._pending.pop(key, None)
-        received = [
-            pair
-            for batch, response in zip(batches, responses, strict=True)
-            if response.done() and len(contents := response.result() or ()) == len(batch)
-            for pair in zip(batch, contents, strict=True)
-        ]
+        received: list[tuple[Stored, Any]] = []  # The content is None if the peer lacks the body.
+        for batch, response in zip(batches, responses, strict=True):
+            contents = response.result() if response.done() else None
+            if contents and len(contents) == len(batch):
+                received += zip(batch, contents, strict=True)
         for stored, content in received:
             if isinstance(content, bytes) and pack.is_intact(stored, content):
                 found[stored] = content
@@ -135,7 +138,7 @@ class Peers:
         if is_old and pack.size_of(bodies) > FRAME_BYTES_MAX - REQUEST_BYTES:
             bodies = []
         found = await self._read(bodies)
-        # A restarted peer uses the same numbers again.
+        # A restarted peer reuses request numbers, so respond only on the same connection.
         if self._driver.mesh.connections.get(peer) is requester:
             response = ["fetched", number, [found.get(stored) for stored in bodies]]
             self._driver.tell(peer, response, channel=Channel.SNAPSHOT)

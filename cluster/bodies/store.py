@@ -141,6 +141,9 @@ class BodyStore:
     async def complete(self, live: LiveList, *, first: str | None = None) -> Shortfall:
         """Store in packs what a snapshot needs and does not carry. *first* is the preferred peer.
 
+        *first* is given only for a received snapshot, whose sender it is. Then `checked` is not
+        trusted or filled, and the search stops as soon as that peer is silent.
+
         Raises:
             OSError: a pack cannot be written.
         """
@@ -169,7 +172,8 @@ class BodyStore:
     async def _complete(
         self, wanted: References, live: LiveList, shortfall: Shortfall, first: str | None
     ) -> Shortfall:
-        # These may be written while the packs are searched.
+        """Write those of *wanted* that no pack has. Return *shortfall* with the outcome added."""
+        # Note these before the search: they may be written during it, and then seem to be lacking.
         waiting = live.carried.keys() & self.memory.waiting.keys()
         unpacked = await self.on_thread(self.packs.lacking, wanted)
         lacking = (stored for stored in unpacked if stored not in waiting)
@@ -200,6 +204,7 @@ class BodyStore:
                 yield stored
 
     async def _read(self, bodies: Sequence[Stored]) -> dict[Stored, bytes]:
+        """Read from this node. If a body is missing and not known as lost, also start a repair."""
         found = await self._read_here(bodies)
         if any(stored not in found and stored not in self.lost for stored in bodies):
             self.checked.clear()
@@ -236,6 +241,7 @@ class BodyStore:
         """Move these bodies from the memory to a pack. Raises `OSError`."""
         bodies = {stored: self.memory.waiting[stored] for stored in unwritten}
         is_behind = self.memory.waiting_bytes > BEHIND_PACKS * self.pack_bytes
+        # Using the log's thread holds up new entries, so that the packs can catch up.
         thread = self._log_thread if is_behind else self._writer
         await self._loop.run_in_executor(thread, self.packs.write_new, bodies)
         # Until now, a snapshot had to carry them.
