@@ -166,7 +166,7 @@ def _opens_for_all(state: State, limiter: Limiter) -> bool:
     if state.machine_version >= ONE_ORDER_FROM:
         # The search for savers must see all lanes that their tenant's limits admit.
         return limiter.siblings is not None and bool(state.flow.sub_queues)
-    # Earlier rules open it for all if a waiter outside the lines has a workflow that has started.
+    # Earlier rules do so if a waiter outside the lines has children or tasks with steps.
     return state.ready.started > 0 and any(map(_has_started_work, limiter.unsorted))
 
 

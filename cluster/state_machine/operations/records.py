@@ -120,9 +120,9 @@ class Operations:
 
         Operations with a pace come last, so that they delay no other, in the order of `due_ms`.
         """
-        paced = None
         if not self.open:  # This saves a call if idle.
             return None
+        paced = None
         for operation in self.open.values():
             if operation.is_held or operation.emptied_ms is not None:
                 continue

@@ -54,7 +54,8 @@ class CountTroubles(Query[Census[Troubles]]):
 @answers(CountTroubles, scope=no_queue, hides=Hides.RECORDS)
 def count_troubles(state: State, query: CountTroubles) -> Census[Troubles]:
     view = Viewpoint(state, query.elapsed_ms, query.sees)
-    return next_step_of(query.cursor, view, Troubles({}, {}, []), partial(_count_troubles, query))
+    empty = Troubles(found={}, retrying={}, unchecked=[])
+    return next_step_of(query.cursor, view, empty, partial(_count_troubles, query))
 
 
 class Reason(Tally):

@@ -56,7 +56,7 @@ class CountRemaining(Query[Census[Remaining]]):
 
 @answers(CountRemaining, scope=of_worker, hides=Hides.NOTHING)
 def count_remaining(state: State, query: CountRemaining) -> Census[Remaining]:
-    view = Viewpoint(state, query.elapsed_ms, None)
+    view = Viewpoint(state, query.elapsed_ms, sees=None)
     return next_step_of(query.cursor, view, Remaining(), partial(_count, query.worker_id))
 
 
@@ -69,7 +69,7 @@ def _count(worker_id: str, view: Viewpoint, remaining: Remaining) -> Work:
     if not worker.leases:
         yield from _scan_lists(view, worker, remaining)
         yield from _scan_tasks(view, worker, remaining)
-    remaining.has_work |= bool(worker.leases)
+    remaining.has_work |= bool(worker.leases)  # Ask again: it may have got a task during the scans.
 
 
 def _scan_lists(view: Viewpoint, worker: Worker, remaining: Remaining) -> Work:
@@ -129,7 +129,8 @@ def _state_of(view: Viewpoint, task: Task) -> str:
 def _state_of_pending(state: State, task: Task) -> str:
     if keys.is_held_back(task) or (key_of(task) is not None and not task.has_key):
         return "behind_key"
-    for limiter, units in state.flow.limiters_of(task.spec) if task.spec.has_limiters else ():
+    limiters = state.flow.limiters_of(task.spec) if task.spec.has_limiters else ()
+    for limiter, units in limiters:
         if limiter.paused_until_ms is not None:
             return "paused"
         if limiter.concurrency is not None and units > limiter.concurrency:

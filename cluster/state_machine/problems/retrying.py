@@ -50,7 +50,7 @@ REFUSED_STARTS: Final = "refused_starts"
 _COMPLETED_PER_FAILURE_MAX: Final = 4  # So a fifth of the attempts must fail.
 _ATTEMPTS_ALONE: Final = 5  # A task that has failed this often is unusual whatever the others do.
 _TASK_WORK: Final = 6
-_LINES_MAX: Final = 10_000
+_LINES_MAX: Final = 10_000  # The cache of causes by error is cleared at this size.
 
 
 class Group(NamedTuple):
@@ -125,7 +125,8 @@ class _Counter:
         is_step: bool,
         is_polling: bool,
     ) -> Retrying:
-        cached = self._view.state.tables.listing.causes
+        """Count one task or step in its group, and return the group."""
+        cached = self._view.state.tables.listing.causes  # A cache by task number, not replicated.
         cause = cached.get(task.number) or self._cause_of(error)
         if not is_step and len(cached) < CAUSES_MAX:  # Finding it is most of the work.
             cached[task.number] = cause
@@ -177,6 +178,7 @@ class _Counter:
     def add_step(self, task: Task, step: Step, attempts: Attempts) -> None:
         error = (step.outcome or StepOutcome()).error
         attempts_max = attempts.max_attempts or task.spec.policy.max_attempts
+        # As in `_task_polls`: it has asked for the retry, and more than half its attempts are left.
         is_polling = not attempts.has_counted or (
             ChosenRetry.matches(error) and 2 * attempts.failed < attempts_max
         )
@@ -203,7 +205,8 @@ def _task_polls(view: Viewpoint, task: Task, run: TaskRun) -> bool:
 
 def _failing_since_ms(view: Viewpoint, task: Task, run: TaskRun) -> int:
     """When the first of the failures, refused starts or snoozes in a row happened."""
-    times, has_beginning = list[int](), False
+    times: list[int] = []
+    has_beginning = False  # Whether the timeline still has an entry from before that row.
     for entry in event_history.entries(run.timeline):
         if entry.kind in ("retrying", "snoozed"):
             times.append(view.as_wall_ms(entry.time_ms))
@@ -230,6 +233,7 @@ def count(view: Viewpoint, groups: dict[Group, Retrying], problems: Problems, ju
             if _is_unusual(view, periods.at(minute), (key.queue, key.type), tasks):
                 group.unusual += group.attempts[minute]
             yield periods.work
+    # Refused starts count in this minute and the last. `OTHER` may include hidden queues.
     for minute in (view.wall_ms // MINUTE_MS - 1, view.wall_ms // MINUTE_MS):
         periods.work = 0
         for names, row in periods.at(minute).items():
@@ -249,7 +253,7 @@ def _count_tasks(view: Viewpoint, counter: _Counter) -> Work:
 
 
 def _count_steps(view: Viewpoint, counter: _Counter) -> Work:
-    counted: dict[int, None] = {}
+    counted: dict[int, None] = {}  # The numbers of tasks. Each counts once, whatever its steps.
     for steps in chunks(list(view.state.of(Workflows).backoffs)):
         counter.work = CHUNK
         for step in steps:
@@ -276,6 +280,9 @@ def _running_again(view: Viewpoint, counter: _Counter, judge: Judge) -> Work:
 
 
 def _is_unusual(view: Viewpoint, rows: Rows, key: Key, tasks: int) -> bool:
-    """The statistics do not count the attempts of steps, so the *tasks* themselves count too."""
+    """Whether at least a fifth of the attempts of this queue and type have failed.
+
+    The statistics do not count the attempts of steps, so the *tasks* themselves count too.
+    """
     row = rows.get(key) or (rows.get(OTHER) if view.sees_all else None) or Figures()
     return max(tasks, row.failed_attempts) * _COMPLETED_PER_FAILURE_MAX >= row.completed

@@ -97,9 +97,12 @@ def _tally_for(
 ) -> Tally | None:
     """The problem of the list that begins with *task*, unless a user has asked for its wait."""
     state, spec, is_limited = view.state, task.spec, False
-    for limiter, units in state.flow.limiters_of(spec) if spec.has_limiters else ():
+    limiters = state.flow.limiters_of(spec) if spec.has_limiters else ()
+    for limiter, units in limiters:
+        # The task can never fit. But a limit of 0 is a deliberate stop, and no problem.
         if limiter.concurrency is not None and units > limiter.concurrency > 0:
-            subject = Subject(SMALL_LIMIT, spec.queue, spec.type, limiter.key[1])
+            _scope, limit_name, _tenant = limiter.key
+            subject = Subject(SMALL_LIMIT, spec.queue, spec.type, limit_name)
             return tally_of(problems, subject, Tally)
         is_limited = is_limited or _is_bottleneck(limiter, units, view.cluster_ms)
     # An autoscaler may stop all workers of a queue whose tasks wait for a limit.

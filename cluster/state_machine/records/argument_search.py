@@ -28,7 +28,7 @@ _CONSTANTS: Final = {
     "true": True, "false": False, "null": None, "True": True, "False": False, "None": None,
 }  # fmt: skip
 _PLAIN_FROM, _EXACT_BELOW = 1e-4, 1e15  # JSON writes the floats in this range without an exponent.
-_UNREADABLE: Final = object()
+_UNREADABLE: Final = object()  # Stands for data that cannot be decoded. It matches nothing.
 
 
 class Argument:
@@ -65,6 +65,7 @@ class Argument:
         while stack:
             value, path = stack.pop()
             if type(value) is dict:
+                # Only the end of a path is compared, so deep nesting need not make it long.
                 stack += [
                     (item, f"{path[-length:]}.{name}")
                     for name, item in value.items()
@@ -77,7 +78,7 @@ class Argument:
         return False
 
     def _equals(self, value: object) -> bool:
-        return (type(value), value) in self._values
+        return (type(value), value) in self._values  # With the type, so that True differs from 1.
 
 
 def data_of(content: bytes, content_type: str) -> Any:
@@ -86,6 +87,7 @@ def data_of(content: bytes, content_type: str) -> Any:
     with suppress(ValueError, TypeError, KeyError, RecursionError):
         if content_type in (JSON, MSGPACK):
             data = json.loads(content) if content_type == JSON else msgspec.msgpack.decode(content)
+        # For any data but a message of Celery, this raises, and `data` stays as it is.
         args, kwargs, _ = json.loads(data["celery"]["body"])
         data = {"args": args, "kwargs": kwargs}
     return data

@@ -71,6 +71,7 @@ class DiskUse:
 
     def count_task(self, task: Task, sign: int) -> None:
         """Count a task that is loaded (1) or removed (-1)."""
+        # A shortcut, also in `count_ended`: while nothing is stored, no counted task has a body.
         size = task_bytes(task) if sign > 0 or self.bytes_used else 0
         if size:
             self.bytes_used += sign * size

@@ -103,7 +103,7 @@ class DurationsByType:
                 del self.by_type[name]
 
     def _is_full(self) -> bool:
-        return len(self.by_type) - (OTHER in self.by_type) >= TYPES_MAX
+        return len(self.by_type) - (OTHER in self.by_type) >= TYPES_MAX  # `OTHER` does not count.
 
     def rows(self) -> Iterator[DurationsRow]:
         """One record for each type, in the order in which the types first ran."""

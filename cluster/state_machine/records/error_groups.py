@@ -26,11 +26,13 @@ NO_VARIANT: Final = "-"
 CAUSE_FACTOR: Final = 3
 
 _IN_ADDRESS: Final = r"[^\s<>()\[\]{},;:=@]"
+# A mail address, a URL, or the path after `url: `.
 _ADDRESS: Final = re.compile(
     rf"(?<!{_IN_ADDRESS}){_IN_ADDRESS}++(?:@[^\s<>()\[\]{{}},;]++|://\S*+)|(?<=url: )/\S*+",
     re.ASCII,
 )
 _URL: Final = re.compile(r"(?:://|url: /)\S*+", re.ASCII)
+# Up to five digits that are not part of a word, and do not begin a date, a time or a decimal.
 _NUMBER: Final = re.compile(r"\d(?<![\w.]\d)\d{0,4}+(?!\w|[-.:/]\d)", re.ASCII)
 _NUMBERS_MAX: Final = 16  # Later numbers of a line are not examined.
 _LEAD_CHARACTERS_MAX: Final = 24
@@ -97,6 +99,7 @@ def _code_in(line: str) -> str | None:
         number = found[0]
         start, end = found.span()
         before = line[max(0, start - _LEAD_CHARACTERS_MAX) : start]
+        # Reduce it to ASCII first, so that `lower` does not depend on Python's Unicode version.
         lead = before.rstrip(_PUNCTUATION).encode("ascii", "replace").decode().lower()
         if lead.endswith(_BEFORE_CODE) or (before.endswith("(") and _MESSAGE.match(line, end)):
             return number

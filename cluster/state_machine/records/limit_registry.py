@@ -47,7 +47,7 @@ class Limit:
     def __init__(self, name: str, settings: LimitSettings) -> None:
         self.name = name
         self.settings = settings
-        self.owners: tuple[str, ...] = ()  # See `owners.py`.
+        self.owners: tuple[str, ...] = ()  # See `owners/records.py`.
         # If each tenant has a separate limit, this maps each tenant to its limiter. Otherwise there
         # is one limiter, stored under the key None.
         self.limiters: dict[str | None, Limiter] = {}
@@ -70,7 +70,7 @@ class Limit:
         limiter = Limiter(key, settings.concurrency, settings.rate, siblings, owner)
         if self.pauses:
             limiter.paused_until_ms = self.paused_until_ms(owner)
-        if siblings is None:
+        if siblings is None:  # A tenant's limiter is stored only once it is used: see `settle`.
             self.limiters[None] = limiter
         return limiter
 
@@ -133,6 +133,7 @@ class FlowControl:
             if name in self.by_key:
                 continue
             uses, key = self.unknown_uses, (name, spec.queue)
+            # Move the key to the end. If it is new and the table is full, drop the oldest.
             if uses.pop(key, None) is None and len(uses) >= UNKNOWN_USES_MAX:
                 del uses[next(iter(uses))]
             uses[key] = (task_id, spec.type, self.now_ms)
@@ -229,6 +230,7 @@ class FlowControl:
         """
         timer = None
         if limiter.rate is not None:
+            # The timer of a tenant's limiter without waiters is for discarding it, not for opening.
             is_unused = limiter.siblings is not None and not limiter.waiters
             due_ms = limiter.idle_from_ms() if is_unused else limiter.opens_ms()
             if is_unused and limiter.line_until:

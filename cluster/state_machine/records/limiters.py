@@ -153,6 +153,7 @@ class Limiter:
         self.last_sort_key: int | None = None
         self.paused_until_ms: int | None = None  # Wall time. `pauses.py` sets and clears it.
         self.timer: tuple[int, LimiterKey] | None = None  # When the rate lets the limiter reopen.
+        # In steps: the time that one unit of a task or a function takes, and the room for a burst.
         self._interval = self._function_interval = self._slack = 0
         self.set(concurrency, rate)
 
@@ -232,6 +233,8 @@ class Limiter:
         if self.rate is not None:
             self._spend(units * self._interval, now_ms)
             return True
+        # It may have to close for a waiter. Without waiters, the caller must still `settle` it,
+        # which stores a tenant's limiter. `give` does the same, so that it is discarded again.
         return not self.waiters or not self.has_capacity(self.largest)
 
     def charge(self, units: int, start_ms: int) -> None:
@@ -327,6 +330,6 @@ class Limiter:
                 opened.append(waiter)
             if waiter.closed_limiters == (0 if was_closed else 1):  # Just unblocked, or blocked.
                 waiter.refresh()
-            else:
+            else:  # Another limiter blocks it. Only its place in this limiter's lines changes.
                 waiter.line_up(waiter.line_key, waiter.line_queue)
         return opened

@@ -153,6 +153,7 @@ class Queues:
 
         This does not apply new concurrency or rate limits. `limit_queue` does that.
         """
+        # Each count changes by -1, 0 or 1: whether the queue counts now, minus whether it did.
         self.with_settings += (settings != NO_SETTINGS) - (queue.settings != NO_SETTINGS)
         self.turns.weighted += (settings.weight != 1) - (queue.settings.weight != 1)
         queue.settings = NO_SETTINGS if settings == NO_SETTINGS else settings

@@ -72,7 +72,7 @@ def row_of(step: Step, outcome: StepOutcome | None) -> tuple[Any, ...]:
     order = divmod(step.order, _ORDER_SPLIT)
     row = step.name, step.kind, step.status, step.created_ms, outcome, order
     values = _values_of_step(step)
-    if step.attempts is not None and not step.attempts.limits:
+    if step.attempts is not None and not step.attempts.limits:  # Write them as version 5 does.
         attempts_v5 = values[_ATTEMPTS_INDEX][:_ATTEMPTS_FIELDS_V5]
         values = (*values[:_ATTEMPTS_INDEX], attempts_v5, *values[_ATTEMPTS_INDEX + 1 :])
     return *row, *without_defaults(values, _BLANK_STEP, keep=_ROW_FIELDS_V4)

@@ -421,13 +421,18 @@ class Steps:
 
     def named(self, name: str) -> Step | None:
         """The step that a user means. A name that was used only once needs no number."""
+        # The uses of a name are called `name#1`, `name#2`… If there is a second, it is ambiguous.
         if name in self.by_name or f"{name}#2" in self.by_name:
             return self.by_name.get(name)
         first = f"{name}#1"
         return self.by_name.get(first) or self.beginning_of(name) or self.beginning_of(first)
 
     def beginning_of(self, name: str) -> Step | None:
-        """The marker that a retry has left of the step *name*. A worker's steps have outcomes."""
+        """The marker that says that the step *name* had begun, if there is one.
+
+        Only a compensation's marker counts, or one that a retry has left. The latter has no
+        outcome, unlike a step that a worker has saved.
+        """
         step = self.by_name.get(BEGUN_PREFIX + name)
         is_left = step is not None and step.status is _COMPLETED and step.outcome is None
         return step if step is not None and (step.compensates or is_left) else None
@@ -469,7 +474,7 @@ class Steps:
         for step in self.changes:
             step.added = 0
         for change, step in enumerate(self.changes, start=1):
-            step.added = step.added or change
+            step.added = step.added or change  # A step may be listed twice: keep its first place.
             step.changed = change
 
     def __repr__(self) -> str:

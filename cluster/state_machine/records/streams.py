@@ -138,6 +138,7 @@ class Stream:
         end = self._buffer_begin + span.end - span.begin
         if not self.spans or self.spans[-1].body != span.body:
             self.stored += span.body.size
+        # A span that continues the last one is merged with it.
         if self.spans and (self.spans[-1].body, self.spans[-1].end) == (span.body, span.begin):
             span = Span(span.body, self.spans.pop().begin, span.end)
             self._span_ends.pop()
@@ -152,7 +153,7 @@ class Stream:
     def trim(self, size_max: int) -> None:
         """Drop the oldest values until `size` is at most *size_max*, which must not be negative."""
         excess = self.size - size_max
-        count = freed = 0
+        count = freed = 0  # How many values go, and the bytes of their contents.
         while freed + VALUE_BYTES * count < excess:
             freed = self._ends[count] - self._base
             count += 1
@@ -178,6 +179,7 @@ class Stream:
         del self._content[max(0, end - self._buffer_begin) :]
         at = bisect_right(self._span_ends, end)
         begin = self._span_ends[at - 1] if at else self._base
+        # If the cut falls inside a span, the part before it stays.
         rest = self._part(at, begin, end) if at < len(self.spans) and begin < end else None
         del self.spans[at:], self._span_ends[at:]
         self.stored = bodies_size(self.spans)
@@ -197,7 +199,7 @@ class Stream:
         content, offset = self._content, self._buffer_begin
         values: list[bytes | Span] = []
         for end in ends:
-            if begin < end <= offset:
+            if begin < end <= offset:  # It is in a stored body. An empty value is in none.
                 values.append(self._part(bisect_left(self._span_ends, end), begin, end))
             else:
                 values.append(bytes(content[begin - offset : end - offset]))

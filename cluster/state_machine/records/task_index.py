@@ -179,7 +179,7 @@ class Listing:
         """Add a task in order of number. Return its neighbours, on its page and the next pages."""
         self.extend([task])
         page = self._pages[task.number >> PAGE_BITS]
-        page.tasks.pop()
+        page.tasks.pop()  # `extend` has updated the counts, but has put the task at the end.
         at = bisect_left(page.tasks, task.number, key=_number)
         neighbours = page.tasks[max(0, at - 1) : at + 1]
         page.tasks.insert(at, task)

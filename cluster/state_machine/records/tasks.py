@@ -344,6 +344,7 @@ def batch_of(task: Task) -> Item | None:
     run = task.run
     if run is None or run.item is None or run.item.size < 2:
         return None
+    # A batch has consecutive tokens. A higher token is that of a later lease, outside the batch.
     return run.item if (run.lease_token or 0) < run.item.first_token + run.item.size else None
 
 

@@ -79,7 +79,8 @@ class Tenants:
         """Record that the task list *task_list* belongs to the tenant *name*. Return the tenant."""
         tenant = self.by_name.get(name)
         if tenant is None:
-            self.starts += version >= ONE_ORDER_FROM
+            if version >= ONE_ORDER_FROM:  # Under earlier rules, two tenants can have equal turns.
+                self.starts += 1
             tenant = self.by_name[name] = Tenant(self.clock + self._step(name), self.starts)
         tenant.lists[task_list] = None
         return tenant
@@ -104,7 +105,7 @@ class Tenants:
         # up at the expense of the others.
         self.clock = max(self.clock, tenant.served)
         if len(self.by_name) == 1:
-            return
+            return  # It has no competitor, so its rank need not change.
         self.starts += 1
         tenant.set(self.clock + self._step(name), self.starts)
         for listed, partition in tenant.ranked.items():

@@ -68,7 +68,7 @@ def commands(
     for records in _tree(state, root, is_awaited=True):
         added_size = len(msgspec.msgpack.encode(records))
         if batch and (len(batch) + len(records) > records_max or size + added_size > BYTES_MAX):
-            yield _command(state, root, batch, "")
+            yield _command(state, root, batch, error="")  # Only the last command has the error.
             batch, size = [], 0
         batch += records
         size += added_size
@@ -78,13 +78,13 @@ def commands(
 def _command(state: State, root: Task, records: list[_Record], error: str) -> Resubmit:
     return Resubmit(
         root.id,
-        state.now.index,
-        tuple([record for record in records if isinstance(record, NewTask)]),
-        tuple([record for record in records if isinstance(record, SavedRun)]),
-        tuple([record for record in records if isinstance(record, SavedStep)]),
-        tuple([record for record in records if isinstance(record, DiscardedStep)]),
-        tuple([record for record in records if isinstance(record, str)]),
-        error,
+        source=state.now.index,
+        tasks=tuple([record for record in records if isinstance(record, NewTask)]),
+        runs=tuple([record for record in records if isinstance(record, SavedRun)]),
+        steps=tuple([record for record in records if isinstance(record, SavedStep)]),
+        discarded=tuple([record for record in records if isinstance(record, DiscardedStep)]),
+        whole=tuple([record for record in records if isinstance(record, str)]),
+        error=error,
     )
 
 
@@ -118,6 +118,7 @@ def _tree(state: State, task: Task, *, is_awaited: bool) -> Iterator[list[_Recor
     steps = steps_of(task) or Steps(0)
     goes_on = is_awaited and not task.status.is_final
     yield [_new_task(state, task), _run(state, task, steps, goes_on=goes_on)]
+    # Open steps are saved as cancelled, so they get the positions after those that have ended.
     positions = {step.name: at for at, step in enumerate(steps.open_steps(), start=steps.ended + 1)}
     for step in steps.by_name.values():
         saved = _step(state, task, step)
@@ -138,31 +139,32 @@ def _new_task(state: State, task: Task) -> NewTask:
     payload = state.answer(read_whole, task.payload, {})
     run_at_ms = calendar.run_date_ms(state, task)
     spec = task.spec.plain._replace(is_urgent=False, implicit=None)
-    return NewTask(task.id, payload, spec, 0, run_at_ms, extras)
+    return NewTask(task.id, payload, spec, run_at_ms=run_at_ms, extras=extras)
 
 
 def _run(state: State, task: Task, steps: Steps, *, goes_on: bool) -> SavedRun:
     run = task.run or TaskRun()
     status, error = task.status, run.error and run.error[:_ERROR_CHARACTERS_MAX]
-    if not task.spec.is_child:
+    if not task.spec.is_child:  # The root is a dead letter. It gets its real error once whole.
         status, error = FAILED, _INCOMPLETE
     elif not status.is_final:
-        status, error = TaskStatus.CANCELLED, DORMANT if goes_on else None
+        status = TaskStatus.CANCELLED
+        error = DORMANT if goes_on else None
     result = run.result if status is COMPLETED else None
     dormant_at = steps.ended if goes_on else steps.dormant_at
     return SavedRun(
-        status,
-        error,
-        _read(state, result),
-        None if result is None else run.result_content_type,
-        payloads.is_large(result),
-        _read(state, run.progress),
-        run.progress_content_type,
-        run.attempts,
-        run.deliveries,
-        run.cancel_requested,
-        run.other_code_was_cut_off,
-        tuple((steps.signal_ids or {}).items()),
+        status=status,
+        error=error,
+        result=_read(state, result),
+        content_type=None if result is None else run.result_content_type,
+        is_large=payloads.is_large(result),
+        progress=_read(state, run.progress),
+        progress_content_type=run.progress_content_type,
+        attempts=run.attempts,
+        deliveries=run.deliveries,
+        cancel_requested=run.cancel_requested,
+        other_code_was_cut_off=run.other_code_was_cut_off,
+        signal_ids=tuple((steps.signal_ids or {}).items()),
         **{name: getattr(steps, name) for name in OF_STEPS},
     )._replace(ended=steps.ended + steps.open, dormant_at=dormant_at)
 
@@ -172,20 +174,20 @@ def _step(state: State, task: Task, step: Step) -> SavedStep:
     is_backoff = attempts is not None and step.order and not attempts.waits_for_limit
     until_ms = due_ms(step.order) if step.kind is StepKind.SLEEP or is_backoff else None
     return SavedStep(
-        task.id,
-        step.name,
-        step.kind,
-        step.status,
-        calendar.date_ms(state, step.created_ms),
-        calendar.date_ms(state, step.finished_ms or state.now.wall_ms),
-        _read(state, outcome.result),
-        outcome.content_type,
-        payloads.is_large(outcome.result),
-        outcome.error,
-        _read(state, outcome.exception),
-        until_ms if step.is_dated else calendar.date_ms(state, until_ms),
-        None if attempts is None else attempts.failed,
-        step.order if step.kind is StepKind.SIGNAL else 0,
+        owner=task.id,
+        name=step.name,
+        kind=step.kind,
+        status=step.status,
+        created_ms=calendar.date_ms(state, step.created_ms),
+        finished_ms=calendar.date_ms(state, step.finished_ms or state.now.wall_ms),
+        result=_read(state, outcome.result),
+        content_type=outcome.content_type,
+        is_large=payloads.is_large(outcome.result),
+        error=outcome.error,
+        exception=_read(state, outcome.exception),
+        until_ms=until_ms if step.is_dated else calendar.date_ms(state, until_ms),
+        failed_attempts=None if attempts is None else attempts.failed,
+        place=step.order if step.kind is StepKind.SIGNAL else 0,
         **{name: getattr(step, name) for name in OF_STEP},
     )
 

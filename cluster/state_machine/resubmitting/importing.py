@@ -130,6 +130,7 @@ def _forget_cancellations(state: State, changes: Resubmit) -> None:
 
 
 def _source_of(task: Task | None) -> int:
+    """The backup from which *task* is being imported; 0 if it is whole, or does not exist."""
     task_steps = None if task is None else steps_of(task)
     return 0 if task_steps is None else task_steps.source
 
@@ -168,6 +169,7 @@ def _conflict(state: State, command: Resubmit, root: Task | None) -> Refused | N
         return Refused(Refusal.ID_CONFLICT, detail)
     for new in command.tasks:
         task, parent = lookups.known_task(state, new.id), (new.extras or NO_EXTRAS).parent
+        # An existing task must be one that an earlier part of this import has added.
         if task is not None and (
             root is None or task.number < root.number or (task.extras or NO_EXTRAS).parent != parent
         ):
@@ -179,7 +181,7 @@ def _conflict(state: State, command: Resubmit, root: Task | None) -> Refused | N
 def _refusal(state: State, changes: Resubmit) -> Refused | None:
     maintenance = state.of(Maintenance)
     refused = maintenance.refuse_types([new.spec.type for new in changes.tasks])
-    if state.machine_version < RESUME_FROM:  # Nothing runs, so the mode is no reason to refuse.
+    if state.machine_version < RESUME_FROM:  # Later rules allow it in maintenance: nothing runs.
         refused = refused or maintenance.refuse_work()
     refused = refused or origins.refusal(state, changes.tasks)
     return refused or _unknown_upload(state, changes) or _lack_of_space(state, changes)
@@ -253,7 +255,7 @@ def _add_task(
     if spec.policy.ttl_ms is not None and not spec.has_steps:
         task.expires_at_ms = state.now.wall_ms + spec.policy.ttl_ms
     if state.machine_version >= FIRST_STATUS_FROM:
-        task.status = first_status(task)
+        task.status = first_status(task)  # Only for the event `submitted`.
     state.submitted(spec, [task])
     task.status, task.run, task.sort_key = status, run, transitions.next_sort_key(state)
     run.is_kept = spec.is_child
@@ -261,6 +263,7 @@ def _add_task(
     spec.tables.tally.submitted_ever += 1
     quota.count_in(state, task)
     restoring.put_in(state, task)
+    # The event grows the task's timeline, which counts as memory of an ended task.
     before = state.bytes_used
     state.emit_event(status, task, error="resubmitted from a backup")
     state.bytes_ended += state.bytes_used - before

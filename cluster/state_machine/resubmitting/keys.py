@@ -82,13 +82,14 @@ def copy_keys(state: State, command: CopyKeys) -> tuple[str, ...] | Refused:
     if command.is_dry_run:
         return owners
     count = owners.count("")
+    # With `later`, the claim only checks for space. The loop counts the memory that it uses.
     refused = idempotency_keys.refuse_more(state, count) or quota.claim(
         state, [], keys=0, later=count * _KEY_BYTES_MAX
     )
     if refused is not None:
         return refused
     for key in command.keys:
-        if _owner(state, key):
+        if _owner(state, key):  # Ask again, because the command may have the same key twice.
             continue
         if key.slot:
             now_ms = state.now.wall_ms

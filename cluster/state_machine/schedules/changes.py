@@ -111,7 +111,8 @@ def _define(state: State, command: PutSchedule, old: Schedule | None) -> Schedul
             ("schedules_full", SCHEDULES_MAX),
         )
     now_ms = calendar.date_ms(state, state.now.wall_ms)
-    schedule = old or Schedule(command.name, definition, 0, now_ms)
+    # A new schedule gets its number below, once it is sure to be added.
+    schedule = old or Schedule(command.name, definition, number=0, after_ms=now_ms)
     size = definition_bytes(definition)
     size += SCHEDULE_BYTES if old is None else -definition_bytes(old.definition)
     refused = quota.claim_bytes(

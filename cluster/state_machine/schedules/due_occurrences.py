@@ -97,9 +97,9 @@ def take_due(state: State) -> bool:
     state.units_left = max(state.units_left - UNITS + 1, 1)  # The caller subtracts one more unit.
     postponed_ms = schedule.postponed_ms
     if postponed_ms is None or state.of(Schedules).is_busy(schedule.name):
-        _take_next(state, schedule, now_ms)
+        _take_next(state, schedule, now_ms)  # No postponed occurrence can run now.
     elif _skip_if_refused(state, schedule) or _submit(state, schedule, postponed_ms, now_ms):
-        if postponed_ms == schedule.queued_ms:
+        if postponed_ms == schedule.queued_ms:  # It is handled, so drop it from where it waited.
             schedule.queued_ms = None
         else:
             schedule.backlog = schedule.backlog[1:]
@@ -125,6 +125,7 @@ def drop_backlog(state: State, schedule: Schedule, *, keep: int = 0) -> None:
 def _take_next(state: State, schedule: Schedule, now_ms: int) -> None:
     """Drop the occurrences that are too late to run, or else handle the next occurrence."""
     occurrences = schedule.occurrences
+    # `late` and `overdue` count occurrences from the front of the list.
     late = bisect_left(occurrences, now_ms - ON_TIME_MS - schedule.definition.jitter_ms)
     has_backlog = _has_backlog(state, schedule)
     # Occurrences that are due together would skip each other, even if they are not late yet.
@@ -138,7 +139,7 @@ def _take_next(state: State, schedule: Schedule, now_ms: int) -> None:
     if missed > 0:
         _miss(state, schedule, missed)
         _drop_occurrences(schedule, missed)
-    elif has_backlog and (late or overdue > 1):
+    elif has_backlog and (late or overdue > 1):  # Postpone them, to run one after the other.
         schedule.backlog += occurrences[:overdue]
         _drop_occurrences(schedule, overdue)
         drop_backlog(state, schedule, keep=max(overdue, CAUGHT_UP_MAX[CatchUp.ALL]))
@@ -154,13 +155,10 @@ def _has_backlog(state: State, schedule: Schedule) -> bool:
 
 
 def _late_runs(schedule: Schedule, late: int, now_ms: int) -> int:
-    """How many overdue occurrences should still run, according to `catch_up`.
-
-    *late* is the number of overdue occurrences.
-    """
+    """How many of the first *late* occurrences should still run, according to `catch_up`."""
     catch_up = schedule.definition.catch_up
     if catch_up is CatchUp.LATEST and bisect_right(schedule.occurrences, now_ms) > late:
-        return 0  # The most recent due occurrence is on time, so the overdue ones are dropped.
+        return 0  # The most recent due occurrence is on time, so the late ones are dropped.
     return min(late, CAUGHT_UP_MAX[catch_up])
 
 
@@ -174,6 +172,7 @@ def _take(state: State, schedule: Schedule, occurrence_ms: int, now_ms: int) -> 
         return True
     if overlap is Overlap.ALLOW or not state.of(Schedules).is_busy(schedule.name):
         return _submit(state, schedule, occurrence_ms, now_ms)
+    # Only one occurrence can wait. If one does, QUEUE skips the new one and REPLACE the old one.
     if overlap is Overlap.SKIP or schedule.queued_ms is not None:
         _skip(state, schedule, OVERLAPPED)
     if overlap is Overlap.REPLACE:
@@ -228,7 +227,8 @@ def submit(
 ) -> SubmittedTask | Refused:
     """Submit a task of *schedule* with this id."""
     definition = schedule.definition
-    new = NewTask(task_id, definition.payload, definition.spec, 0, occurrence_ms, definition.extras)
+    payload, spec, extras = definition.payload, definition.spec, definition.extras
+    new = NewTask(task_id, payload, spec, run_at_ms=occurrence_ms, extras=extras)
     reply = submissions.submit_internal(state, new)
     if isinstance(reply, Refused):
         return reply

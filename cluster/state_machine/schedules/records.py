@@ -194,19 +194,19 @@ class Schedules:
         """Add a schedule with a new key."""
         self.by_key[schedule.name] = schedule
         self._listing.add(schedule)
-        self.paused += schedule.is_paused
+        self.paused += int(schedule.is_paused)
         self.refresh(schedule)
 
     def remove(self, schedule: Schedule) -> None:
         """Remove a schedule. Its tasks are kept."""
         self._unindex(schedule)
         self._listing.remove(schedule)
-        self.paused -= schedule.is_paused
+        self.paused -= int(schedule.is_paused)
         del self.by_key[schedule.name]
 
     def set_paused(self, schedule: Schedule, *, is_paused: bool) -> None:
         """Set whether a schedule is paused."""
-        self.paused += is_paused - schedule.is_paused
+        self.paused += int(is_paused) - int(schedule.is_paused)
         schedule.is_paused = is_paused
         self.refresh(schedule)
 
@@ -243,7 +243,8 @@ class Schedules:
         The order decides the schedules' new numbers. Without *is_sorted*, it is that of state
         machine version 3, which differs on a node that has loaded a snapshot.
         """
-        for schedule in list(self) if is_sorted else list(self.by_key.values()):
+        in_order = list(self) if is_sorted else list(self.by_key.values())
+        for schedule in in_order:
             if schedule.after_ms > now_ms + SET_BACK_MS:
                 self.begin_anew(schedule, now_ms)
 

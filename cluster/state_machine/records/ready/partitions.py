@@ -45,7 +45,7 @@ class Ready:
         self.partitions: dict[PartitionKey, QueuePartition] = {}
         self.by_queue: dict[str, list[QueuePartition]] = {}
         self.version = 0  # The state machine version of the current entry; 0 in a loading state.
-        self.started = 0  # How many task lists hold started work.
+        self.started = 0  # How many task lists hold started work: children, or tasks with steps.
         # All sub-queues that hold suspects, across all queue partitions.
         self.suspects: dict[SubQueue, None] = {}
         self.gathering = Gathering()  # These tasks are in no sub-queue.
@@ -146,7 +146,8 @@ class Ready:
 
     def _join(self, task_list: TaskList, spec: SharedSpec) -> None:
         """Register a new task list for fair scheduling, and attach it to its tenant's limits."""
-        self.started += spec.is_child or spec.has_steps
+        if spec.is_child or spec.has_steps:
+            self.started += 1
         if task_list.queue.tenants is not None:
             task_list.turn = task_list.queue.tenants.join(task_list.tenant, task_list, self.version)
         if spec.has_limiters:
@@ -163,7 +164,8 @@ class Ready:
     def _close(self, spec: SharedSpec, task_list: TaskList) -> None:
         """Remove a `SubQueue` or `Lane` that has become empty."""
         spec.task_list = None
-        self.started -= spec.is_child or spec.has_steps
+        if spec.is_child or spec.has_steps:
+            self.started -= 1
         partition = self.partitions[spec.partition_key]
         queue = spec.queue_record
         if queue.tenants is not None:

@@ -62,7 +62,7 @@ def _by_stage(sub_queue: SubQueue) -> tuple[int, int]:
 
 
 def _first_of_each_queue(candidates: list[SubQueue]) -> list[SubQueue]:
-    if all(candidate.partition.is_main for candidate in candidates):
+    if all(candidate.partition.is_main for candidate in candidates):  # A queue has only one.
         return candidates
     by_queue: dict[Queue, SubQueue] = {}
     for sub_queue in candidates:
@@ -91,7 +91,7 @@ def _has_turn(sub_queue: SubQueue, candidates: list[SubQueue]) -> bool:
 
 
 def _rank(sub_queue: SubQueue) -> int:
-    return sub_queue.order - (sub_queue.sort_key or 0)
+    return sub_queue.order - (sub_queue.sort_key or 0)  # `order` is the tenant's rank plus the key.
 
 
 def _first_by_weight(candidates: list[SubQueue]) -> SubQueue:

@@ -109,7 +109,7 @@ class SubQueue(TaskList):
         """
         if self.sort_key is None or not self.partition.is_open:
             return None
-        self.partition.sorted_sub_queues()
+        self.partition.sorted_sub_queues()  # This brings `order` up to date.
         return self
 
     def next_task(self) -> Task | None:
@@ -233,7 +233,7 @@ class LimitedSubQueue(SubQueue):
 
     def first_lane(self) -> Lane | None:
         """The open lane that is next in scheduling order, whether or not it is in a group."""
-        self.partition.sorted_sub_queues()
+        self.partition.sorted_sub_queues()  # This brings the order of the lanes up to date.
         first = self.in_order.first
         for lane in self.grouped:
             is_earlier = first is None or _current_order(lane) < _current_order(first)
@@ -423,6 +423,7 @@ class QueuePartition(Waiter):
     def __init__(self, key: PartitionKey, *, is_paused: bool) -> None:
         super().__init__()
         self.key = key
+        # The key is (queue, tags), then the priority for started work, then True if it is urgent.
         self.started_priority: int | None = key[2] if key[2:] else None
         self.is_urgent: bool = len(key) > 3
         self.is_main = key[1:] == ((),)  # Whether it has the new tasks that require no tags.
@@ -462,6 +463,7 @@ class QueuePartition(Waiter):
         return first.sort_key
 
     def next_line_queue(self) -> Queue | None:
+        # All sub-queues of a partition give the same answer, so ask any one of them.
         for by_limits in self.limited.values():
             return next(iter(by_limits.values())).queue_of_turns()
         return None if self.in_order.first is None else self.in_order.first.queue_of_turns()

@@ -66,7 +66,7 @@ def attach_lane(flow: FlowControl, lane: Lane) -> None:
     sub_queue = lane.sub_queue
     former, joined = lane.bundled_in, _bundle_for(flow, lane)
     limiters = flow.tenant_limiters(lane.queue, lane.tenant, sub_queue.limits)
-    if joined is not None:
+    if joined is not None:  # Leave out the limiters that the `TenantBundle` waits for.
         limiters = tuple([pair for pair in limiters if joined not in pair[0].waiters])
     flow.attach(lane, limiters)
     if joined is former:
@@ -91,6 +91,7 @@ def leave_bundle(flow: FlowControl, lane: Lane) -> None:
 
 
 def _bundle_for(flow: FlowControl, lane: Lane) -> TenantBundle | None:
+    """Find or create the lane's `TenantBundle`, and update its limiters. None if it needs none."""
     bundle = lane.sub_queue.bundle
     if bundle is None:
         return None

@@ -85,7 +85,8 @@ class WorkerGroup(Ranked):
 
     def team_key(self, partition: QueuePartition) -> TeamKey:
         """Identifies its team in the pool of *partition*."""
-        return self.profile[0], partition.key[1], self.pool_key
+        queues, required_tags = self.profile[0], partition.key[1]
+        return queues, required_tags, self.pool_key
 
     def serves(self, type_: str) -> bool:
         """Whether its members run tasks of this type."""
@@ -225,7 +226,7 @@ class WorkerGroups:
         is_more = free_slots > worker.free_slots
         worker.free_slots = free_slots
         group = self.of_worker.get(worker.number)
-        if group is None:
+        if group is None:  # The worker is not active.
             worker.free_slots = 0
             return
         if worker.load_key is not None:
@@ -272,7 +273,7 @@ class WorkerGroups:
     def make_available(self, worker: Worker) -> None:
         """Make a worker available again, as if it had just offered its slots."""
         free_slots = worker.free_slots
-        worker.free_slots = 0
+        worker.free_slots = 0  # So `set_free_slots` sees a gain, and marks the group.
         self.set_free_slots(worker, free_slots)
 
     def wait(self, spec: SharedSpec, tasks: list[Task], ready: Ready) -> None:
