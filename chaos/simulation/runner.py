@@ -204,6 +204,7 @@ class Simulation:
         ]
 
     # A run has three phases: inject faults, heal the cluster, and wait for it to converge.
+    # `judge.broken` halts the world, which ends each waiting loop below without a `break`.
 
     def _inject_faults(self) -> None:
         for fault in self.plan.faults:
@@ -214,6 +215,7 @@ class Simulation:
         self._run_until(self.plan.seconds)
 
     def _heal(self) -> None:
+        """Undo the faults, and require that writes succeed through every node that can start."""
         self.cluster.heal()
         self._finish_changing()
         self._finish_maintenance()
@@ -267,6 +269,7 @@ class Simulation:
             self._run_until(self.world.now + 0.2)
 
     def _converge(self) -> None:
+        """End the clients, wait until all nodes have applied the whole log, and compare them."""
         for client in self.clients:
             client.end()
         # A call that was submitted while the disk was slow keeps its delay after the mending.
@@ -359,8 +362,9 @@ class Simulation:
             if self.world.now >= check_at:
                 self.judge.check_nodes()
                 self.cluster.sizes.check(self.cluster.nodes)
-                for node in self.cluster.nodes if self.plan.body_bytes else ():
-                    self.cluster.bodies.check_memory(node, self.world.now)
+                if self.plan.body_bytes:
+                    for node in self.cluster.nodes:
+                        self.cluster.bodies.check_memory(node, self.world.now)
 
     def _report(self) -> Report:
         judge = self.judge
@@ -372,16 +376,16 @@ class Simulation:
         else:
             verdict = Verdict.HELD
         return Report(
-            self.plan,
-            verdict,
-            tuple(judge.violations),
-            self.world.trace_hash,
-            self.world.now,
-            self.world.events,
-            len(judge.ledger),
-            len(judge.leaders),
-            summary(self.history.attempts),
-            self._counters(),
+            plan=self.plan,
+            verdict=verdict,
+            violations=tuple(judge.violations),
+            trace_hash=self.world.trace_hash,
+            seconds=self.world.now,
+            events=self.world.events,
+            entries=len(judge.ledger),
+            terms=len(judge.leaders),
+            attempts=summary(self.history.attempts),
+            counters=self._counters(),
         )
 
     def _counters(self) -> dict[str, int]:

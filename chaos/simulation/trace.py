@@ -68,7 +68,10 @@ QUIET_SECONDS = 1.0  # How often the log gets a line that summarizes the clients
 
 
 class Narrator:
-    """Writes a simulation's events as log lines."""
+    """Writes a simulation's events as log lines.
+
+    It replaces the judge's log, so create it before a `Recorder`, which adds to that log.
+    """
 
     def __init__(self, simulation: Simulation, write: Callable[[str], None]) -> None:
         self._simulation = simulation

@@ -50,7 +50,7 @@ def page(recording: Recording, report: Report, *, title: str) -> str:
         meaning=text(meaning),
         end="violation" if report.violations else "end",
         style=(folder / "replay.css").read_text(encoding="utf-8"),
-        content=content.replace("<", "\\u003c"),
+        content=content.replace("<", "\\u003c"),  # No text of the run can then end the element.
         script=script,
         script_hash=b64encode(sha256(script.encode()).digest()).decode(),
     )

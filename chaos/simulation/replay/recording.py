@@ -115,6 +115,7 @@ class Recording:
             self._close(step)
 
     def _close(self, step: Step) -> None:
+        """Add the nodes' changes to *step*, set its detail, and keep it unless it is empty."""
         cluster = self._simulation.cluster
         views = {node.name: view_of(node, self._last_view(node.name)) for node in cluster.nodes}
         views |= {name: self._last_view(name)._replace(role=DOWN) for name in cluster.retired}
@@ -148,15 +149,24 @@ class Recording:
         return frame
 
     def _write(self, original: Any, connection: PeerConnection, frame: bytes) -> None:
+        """Record a Raft frame as sent. Its messages are known from the `_pack` call before."""
         end = connection._transport
         if self._packed is not None and self._packed[0] is frame and isinstance(end, End):
             (_, content), self._packed = self._packed, None
             stream, now = end.outgoing, self._simulation.world.now
             is_election = any("vote" in message["type"] for message in content)
             self._under_way[stream.receiver].append(len(self.messages))
-            summary = _summarize(content)
+            term, text = _summarize(content)
             self.messages.append(
-                Sent(stream.source, stream.target, *summary, is_election, now, len(self.steps))
+                Sent(
+                    stream.source,
+                    stream.target,
+                    term,
+                    text,
+                    is_election,
+                    now,
+                    since=len(self.steps),
+                )
             )
         original(connection, frame)
 
@@ -175,7 +185,7 @@ class Recording:
         self._as_step(original, receiver, connection, channel, content, message=number)
 
     def _arrived(self, under_way: list[int], summary: tuple[int, str]) -> int | None:
-        """Find the frame that has arrived. An urgent one may have overtaken others."""
+        """Mark a frame as arrived, and return its number. An urgent one may overtake others."""
         for number in under_way:
             sent = self.messages[number]
             if (sent.term, sent.text) == summary:

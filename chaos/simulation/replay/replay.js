@@ -1,4 +1,6 @@
 // Shows one step of a recorded run. Everything from the run enters the page as text.
+// `page.py` writes the data. `marked` has the log indexes that the violation names. A view is the
+// state of one node (`View` in `views.py`), and its `log` has [first index, last index, term] rows.
 
 const byId = (id) => document.getElementById(id);
 const { nodes, marked, steps, messages } = JSON.parse(byId("run").textContent);
@@ -45,6 +47,7 @@ function columns(views) {
 	return indexes;
 }
 
+/** The box of one log entry, or "" if the node's log ends before it. */
 function entry(view, index) {
 	if (index < view.log[0]?.[0]) return make("span", "entry snapshot", "S");
 	const term = view.log.find(([first, last]) => first <= index && index <= last)?.[2];
@@ -52,7 +55,7 @@ function entry(view, index) {
 	const box = make("span", "entry", term);
 	const isCommitted = box.classList.toggle("committed", index <= view.commit_index);
 	box.classList.toggle("unsynced", index > view.durable_index);
-	box.style.setProperty("--hue", 296 + term * 137);
+	box.style.setProperty("--hue", 296 + term * 137); // The golden angle keeps near terms apart.
 	box.title = `entry ${index} of term ${term}, ${isCommitted ? "" : "not "}committed`;
 	return box;
 }
@@ -68,6 +71,7 @@ function logRow(name, view, indexes) {
 	);
 	head.scope = "row";
 	const cells = indexes.map((index, at) => {
+		// Omitted indexes show as dots only if this node has the entry after them.
 		if (index === null) return make("td", "quiet", entry(view, indexes[at + 1]) && "…");
 		return make("td", marked.includes(index) ? "marked" : "", entry(view, index));
 	});
@@ -81,6 +85,7 @@ function showLogs({ views }) {
 	);
 	const rows = Object.entries(views).map(([name, view]) => logRow(name, view, indexes));
 	byId("logs").replaceChildren(make("tr", "", make("th", "quiet", "index"), ...heads), ...rows);
+	// Scroll to the last marked column if this step is about it, and otherwise to the log's end.
 	const isAboutMark = steps[current].is_marked || current === steps.length - 1;
 	const focus = (isAboutMark && heads[indexes.indexOf(marked.at(-1))]) || heads.at(-1);
 	byId("scroller").scrollLeft = (focus?.offsetLeft ?? 0) + 110 - byId("scroller").clientWidth;
@@ -99,6 +104,7 @@ function sentences(step) {
 	return arrived ? [make("p", "quiet", quoted(arrived, step.at)), ...lines] : lines;
 }
 
+/** The position of a node on the ellipse in the drawing of the network. */
 function place(name) {
 	const angle = (2 * Math.PI * nodes.indexOf(name)) / nodes.length;
 	return [100 * Math.sin(angle), -72 * Math.cos(angle)];
@@ -174,6 +180,7 @@ function showStory(listed) {
 	}
 }
 
+/** Shows step `at`. A move that finds no step passes `undefined`, and so stays on the current. */
 function show(at = current) {
 	current = at;
 	const [step, all] = [steps[at], stops()];

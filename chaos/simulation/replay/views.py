@@ -58,6 +58,7 @@ def view_of(node: SimulatedNode, before: View) -> View:
     if engine is None:
         return before._replace(role=DOWN, is_frozen=False)
     log, runs = engine.log, before.log
+    # Grouping the whole log is slow, so keep the former runs if their ends and terms still match.
     ends = (runs[0][0], runs[-1][1]) if runs else None
     is_unchanged = ends == (log.first_index, log.last_index) and all(
         log.term_at(first) == log.term_at(last) == term for first, last, term in runs
@@ -68,12 +69,12 @@ def view_of(node: SimulatedNode, before: View) -> View:
         runs = tuple((group[0][1], group[-1][1], term) for term, group in groups)
     other_role = "candidate" if engine.is_candidate else "follower"
     return View(
-        "leader" if engine.is_leader else other_role,
-        engine.term,
-        log.getVotedForNodeId(),
-        runs,
-        engine.commit_index,
-        log.durable_index,
+        role="leader" if engine.is_leader else other_role,
+        term=engine.term,
+        voted_for=log.getVotedForNodeId(),
+        log=runs,
+        commit_index=engine.commit_index,
+        durable_index=log.durable_index,
         is_frozen=node.process is not None and not (node.process.can_run or node.process.is_dead),
         is_voter=engine.is_member,
     )
@@ -119,7 +120,7 @@ def _log_changes(old: dict[int, int], new: dict[int, int]) -> Iterator[Change]:
         for term, group in groupby(differing, log.get):
             indexes = list(group)
             span = range(indexes[0], indexes[-1] + 1)
-            yield Change(f"{verb} {entries(span)} of term {term}", span, is_major=log is old)
+            yield Change(f"{verb} {entries(span)} of term {term}", span, is_major=verb == "deletes")
 
 
 def entries(indexes: range) -> str:

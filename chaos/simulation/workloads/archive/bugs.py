@@ -166,6 +166,8 @@ def _archived_bodies_left_out(stack: ExitStack) -> None:
 
 
 def _complete_without_manifests(stack: ExitStack, *, in_transfers: bool) -> None:
+    """Ignore manifests in snapshot transfers, which pass `first`, or else in repairs."""
+
     def make(original: Any) -> Any:
         return lambda self, live, first=None: original(
             self, _without_manifests(live) if bool(first) == in_transfers else live, first=first

@@ -64,6 +64,7 @@ class Historian(Submitter):
         await asyncio.gather(*(self.repeat(job, seconds) for job, seconds in pauses.items()))
 
     def as_proposed(self, command: Command[Any]) -> Command[Any]:
+        """Half of the time, attach the task's rows as they were last read, however old."""
         task_id = (
             command.tasks[0].id if isinstance(command, Submit) else getattr(command, "task_id", "")
         )
@@ -96,8 +97,9 @@ class Historian(Submitter):
             return random_id
         times = [node.replica.machine.wall_time_ms for node in self.nodes if node.replica]
         now_ms = max(times, default=0) + self.rng.choice(_ID_OFFSETS_MS)
+        # A UUIDv7 has 12 hex digits of time and the version 7. The rest stays random.
         time = f"{abs(now_ms):012x}"
-        return f"{time[:8]}-{time[8:]}-7{random_id[15:]}"  # A UUIDv7.
+        return f"{time[:8]}-{time[8:]}-7{random_id[15:]}"
 
     async def _revisit(self) -> None:
         archived = [task for task in self._old if task.id in self._archived]

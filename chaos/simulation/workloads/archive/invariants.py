@@ -98,6 +98,7 @@ class ArchivePromises:
             del self._tasks[task_id]
             self._removed.add(task_id)
         elif event.status != task.status:
+            # `pop` moves the task to the end, which gives the order in which `ListDead` lists.
             self._tasks[task_id] = self._tasks.pop(task_id)._replace(status=event.status)
 
     def _new(self, task_id: str) -> _Task:
@@ -107,12 +108,15 @@ class ArchivePromises:
         return _Task(task.number, task.spec.plain, (task.extras or NO_EXTRAS).meta)
 
     def _agrees(self, query: object, result: Any) -> bool:
+        """Whether *result* is what the model gives. True for queries that it does not cover."""
         match query:
             case GetTask(task_id):
                 return bool((result and result.status) == self._tasks.get(task_id, _Task()).status)
             case ListTasks(selection, _, cursor):
                 numbers = {task.number: key for key, task in self._matching(selection).items()}
-                low, high = result.next or 0, float("inf") if cursor is None else cursor
+                # A page has the tasks from its own cursor down to that of the next page.
+                low = result.next or 0
+                high = float("inf") if cursor is None else cursor
                 expected = [numbers[at] for at in sorted(numbers, reverse=True) if low <= at < high]
                 return [view.id for view in result.tasks] == expected
             case ListDead(queue, type_, _, None):
@@ -142,6 +146,8 @@ def _claims(command: Command[Any], reply: Any) -> Iterator[tuple[str, bool]]:
     if refusal is None and not reply.tasks[0].is_duplicate:
         yield from ((task_id, True) for task_id in extras.depends_on)
     elif refusal is None and new.idempotency is None and extras.unique is None:
-        yield reply.tasks[0].task_id if extras.debounce else new.id, True
+        # A duplicate by its id, or a debounced submission that has joined an earlier task.
+        earlier_id = reply.tasks[0].task_id if extras.debounce else new.id
+        yield earlier_id, True
     elif refusal is Refusal.DEPENDENCY_UNKNOWN and len(extras.depends_on) == 1:
         yield extras.depends_on[0], False

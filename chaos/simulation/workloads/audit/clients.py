@@ -16,9 +16,8 @@ from quorate.cluster.state_machine.rule_versions import AUDIT_FROM, MESSAGES_FRO
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 
 NAMES = ("audited-a", "audited-b")  # Of limits and types that no other client uses.
-FLOOD = (
-    900  # Three commands with this many records fill the space that the trail has for one action.
-)
+# Three commands with this many records fill the space that the trail has for one action.
+FLOOD = 900
 
 
 class Auditor(Client):
@@ -37,6 +36,7 @@ class Auditor(Client):
         rng = self.rng
         name, number = rng.choice(NAMES), rng.choice((1, 2))
         options = tuple(TypeOptions(type_, priority=rng.choice((1, 2))) for type_ in NAMES)
+        # Each has a command, its caller, and the targets, of which each gets a record.
         draws: tuple[tuple[Command[Any], str | None, tuple[str, ...]], ...] = (
             (SetLimit(name, LimitSettings(number)), "ann", (name,)),
             (DeleteLimit(name), None, (name,)),

@@ -48,6 +48,8 @@ def _use_slots(stack: ExitStack) -> None:
 
 
 def _batch_with(stack: ExitStack, **changes: Any) -> None:
+    """Change fields of the batch options, which are the last argument of `batches.serve`."""
+
     def make(original: Any) -> Any:
         return lambda *args: original(*args[:-1], args[-1]._replace(**changes))
 

@@ -39,6 +39,7 @@ class BatchWorker(Worker):
         return replace(offer, batching=BATCHING) if self.has_version(BATCH_HANDLERS_FROM) else offer
 
     async def _work(self, leases: tuple[Lease, ...]) -> bool:
+        # A lease outside any batch forms a group of its own.
         for _, group in groupby(leases, lambda item: item.batch[0] if item.batch else item.token):
             items = list(group)
             if self.rng.random() < CRASHES:

@@ -63,6 +63,7 @@ class BatchPromises:
         yield from self._check_waits(events)
 
     def _check_event(self, event: Event, *, is_shared: bool) -> Iterator[Finding]:
+        """Check and record an event. *is_shared* says that a failure hit the task's whole batch."""
         task = event.task_id or ""
         if event.kind == "leased":
             self._sizes.pop(task, None)
@@ -78,6 +79,7 @@ class BatchPromises:
             self._attempts.pop(task, None)
 
     def _check_batch(self, tasks: list[Task]) -> Iterator[Finding]:
+        """Check a batch that was just leased, and record its size."""
         batching, ids = self._batching[tasks[0].spec.type], [task.id for task in tasks]
         self._sizes |= dict.fromkeys(ids, len(ids))
         if len(ids) > batching.size:
@@ -98,6 +100,7 @@ class BatchPromises:
             yield "an item waits for its batch to fill", f"{first.id} has started at once"
 
     def _check_waits(self, events: Sequence[Event]) -> Iterator[Finding]:
+        """Update and check how long each task has gathered. Any event restarts its task's wait."""
         now_ms, before = self._machine.wall_time_ms, self._gathering_ms
         for event in events:
             before.pop(event.task_id or "", None)

@@ -90,6 +90,8 @@ def _bodies_not_verified(stack: ExitStack) -> None:
 
 @planted("packs-not-repaired", removes="a node fetches the bodies it has lost", profile=_PROFILE)
 def _packs_not_repaired(stack: ExitStack) -> None:
+    """Give repairs an empty list of bodies. Snapshot transfers, which pass `first`, still work."""
+
     def make(original: Any) -> Any:
         return lambda self, live, first=None: original(
             self, live if first else LiveList(), first=first

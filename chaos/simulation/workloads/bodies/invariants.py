@@ -124,7 +124,7 @@ class BodyPromises:
         self._catch_up()
         self._judge.counters["backups"] += 1
         reader, bodies = FrameReader(), Bodies()
-        frames = list(reader.feed(backup))[1:]
+        frames = list(reader.feed(backup))[1:]  # The first frame is the header.
         for frame in filter(body_frames.is_bodies, frames):
             with suppress(StorageDamaged):
                 for stored, content in body_frames.unpack_bodies(frame):
@@ -172,7 +172,9 @@ class BodyPromises:
         unwritten, _ = self._in_memory(node)
         if unwritten >= self._plan.pack_bytes:
             yield BOUNDED, f"{node.name} has not written {unwritten} bytes"
-        self._holdings.pop(node.name, None)
+        self._holdings.pop(
+            node.name, None
+        )  # Search the disk anew: a fault may have changed a file.
         for stored in self._lacking(node.name, node.host.disk):
             yield REPAIRED, f"{node.name} still lacks {stored}"
         for stored in reversed(dead):
@@ -197,6 +199,7 @@ class BodyPromises:
         return any(content in file for content in contents for file in damaged)
 
     def _is_manifest(self, stored: Stored) -> bool:
+        """Whether the body looks like a list of references whose first is to a known body."""
         contents = self._bodies.contents
         is_list = not stored.size % packing.REFERENCE.size
         return is_list and packing.references_in(contents[stored])[0] in contents
@@ -224,7 +227,10 @@ class BodyPromises:
         return unwritten, sum(stored.size for stored in held) - unwritten
 
     def _lacking(self, host: str, disk: Disk) -> Iterator[Stored]:
-        """The bodies of the newest snapshot that are neither in it nor in a pack."""
+        """Yield the bodies of the newest snapshot that are neither in it nor in a pack.
+
+        Searching is slow, so `_holdings` remembers each body's file for as long as that exists.
+        """
         newest = _newest_snapshot(disk)
         if newest is None:
             return
@@ -245,6 +251,7 @@ class BodyPromises:
                 yield stored
 
     def _catch_up(self) -> None:
+        """Apply the entries that are new in the merged log, and check that none reads a body."""
         for index, applied in list(self._judge.ledger.items())[self._entries :]:
             self._entries += 1
             if applied.command is not None:
@@ -279,7 +286,9 @@ def judge_reads(attempts: Sequence[Attempt], *, intact: Container[str]) -> Itera
         if attempt.lacks_bodies and attempt.node in intact:
             yield READ, f"{attempt.node} lacked a body for {attempt.request}"
             return
-        for view in attempt.value if type(attempt.value) is tuple else (attempt.value,):
+        # Only a plain tuple is a list of views. A named tuple is a single view.
+        views = attempt.value if type(attempt.value) is tuple else (attempt.value,)
+        for view in views:
             if isinstance(view, Lease):
                 task_id, result = view.task_id, None
             elif isinstance(view, TaskView):
@@ -296,7 +305,8 @@ def judge_reads(attempts: Sequence[Attempt], *, intact: Container[str]) -> Itera
 
 
 def _has_expired(task: Task, now_ms: int) -> bool:
-    if task.run is None or task.run.is_kept or (task.status == "failed" and not task.spec.is_child):
+    is_dead_letter = task.status == "failed" and not task.spec.is_child
+    if task.run is None or task.run.is_kept or is_dead_letter:
         return False
     expiry_ms = (task.run.finished_at_ms or 0) + task.spec.policy.retention_ms
     return max(expiry_ms, task.run.kept_until_ms) <= now_ms

@@ -63,7 +63,7 @@ class TaggedFleet(Client):
                 return
 
     def _register(self, worker_id: str, tag: str, node: str, name: str) -> Register:
-        return Register(worker_id, name, (QUEUE,), (), (tag,), SLOTS, node)
+        return Register(worker_id, name, (QUEUE,), types=(), tags=(tag,), slots=SLOTS, node=node)
 
     def _result(self, task_id: str, token: int, attempt: str) -> Complete:
         return Complete(task_id, token, self.body(attempt))
@@ -78,6 +78,7 @@ class RoundRobinFleet(TaggedFleet):
         await asyncio.gather(self._submit(ROUND_ROBIN_QUEUES), self._keep_worker("turns"))
 
     def _burst(self, burst: int, tag: str, attempt: str) -> Submit:
+        """Here *tag* names a queue."""
         new = partial(NewTask.of, queue=tag, submitted_by=attempt)
         ids = [f"{self.name}-{burst}-{number}" for number in range(5)]
         return Submit(tuple(new(task_id, "turn", b"", "text/plain") for task_id in ids))

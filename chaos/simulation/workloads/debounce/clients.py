@@ -35,6 +35,10 @@ class Editor(Client):
                 await self._cancel_or_retry(tasks)
 
     async def _submit(self, edit: int) -> str | None:
+        """Submit an edit, and return the id of its task, or None if it was not accepted.
+
+        Odd edits are of the versioned page. Every twentieth edit is dated far in the future.
+        """
         page, version = "timed", None
         made_us = FAR_FUTURE_US if edit % 20 == 0 else edit
         if edit % 2:
@@ -43,7 +47,12 @@ class Editor(Client):
         debounce = Debounce(WAIT_MS, WAIT_MS_MAX, version, made_us)
         name = f"{key}-{edit}"
         new = NewTask.of(
-            name, "echo", self.body(name), "text/plain", delay_ms=WAIT_MS, policy=Policy(1)
+            name,
+            "echo",
+            self.body(name),
+            "text/plain",
+            delay_ms=WAIT_MS,
+            policy=Policy(max_attempts=1),
         )
         attempt = await self.write_until_known(
             lambda tag: Submit(

@@ -68,6 +68,7 @@ class DebouncePromises:
             yield from self._compare(task_id)
 
     def _check_edit(self, new: NewTask, debounce: Debounce, task_id: str) -> Iterator[Finding]:
+        """Check an accepted edit. If it is the newest of its key, record what its task must be."""
         key, _, number = new.id.rpartition("-")
         if debounce.made_us == FAR_FUTURE_US:
             yield FUTURE, f"{new.id} was accepted"
@@ -75,6 +76,7 @@ class DebouncePromises:
             self._newest[key] = int(number)
             now_ms = self._machine.wall_time_ms
             first_ms = self._edits[task_id].first_ms if task_id in self._edits else now_ms
+            # Without a longest wait, `now_ms` serves as one that is never reached.
             due_ms = min(now_ms + debounce.wait_ms, first_ms + (debounce.max_ms or now_ms))
             self._edits[task_id] = _Edit(new, int(number), first_ms, due_ms)
 
