@@ -218,6 +218,7 @@ class State:
 
     def task_opened(self, task: Task) -> None:
         """Tell the parts that a task was submitted or is retried."""
+        # `_hooks[True]` also has the parts that concern only tasks with extras.
         for opened in self._hooks[task.extras is not None].opened:
             opened(self, task)
 
@@ -248,11 +249,11 @@ class State:
                         task.id,
                         spec.queue,
                         task.status,
-                        None,
-                        None,
-                        None,
-                        None,
-                        None,
+                        None,  # worker_id
+                        None,  # lease_token
+                        None,  # attempt
+                        None,  # error
+                        None,  # node
                         spec.schedule,
                         self.actor,
                     ),
@@ -267,11 +268,11 @@ class State:
         attempt: int | None = None,
         error: str | None = None,
     ) -> None:
-        """Add an event after *task* has changed. If a run caused it, include the lease token."""
+        """Add an event after *task* has changed, and extend the task's timeline if it has one."""
         now, run, events, token = self.now, task.run, self.events, None
         actor = None if kind == "leased" else self.actor  # Users do not grant leases.
         if run is not None and (worker_id is not None or attempt is not None):
-            token = run.lease_token
+            token = run.lease_token  # A run has caused the event.
         if error is not None:
             error = error[:EVENT_ERROR_MAX]
         # `_new` is three times as fast as `Event(…)`, and each task has at least three events.
@@ -290,7 +291,7 @@ class State:
                 token,
                 attempt,
                 error,
-                None,
+                None,  # node
                 task.spec.schedule,
                 actor,
             ),
@@ -303,7 +304,7 @@ class State:
         entry = (now.index, now.term, now.cluster_ms, kind, worker_id, token, attempt, error)
         timeline = run.timeline
         if error is None and len(timeline) < event_history.LENGTH_MAX:
-            run.timeline = timeline + entry
+            run.timeline = timeline + entry  # The usual case, whose size is known.
             self.bytes_used += sizes.ENTRY_BYTES
         else:
             run.timeline = event_history.extended(timeline, entry)

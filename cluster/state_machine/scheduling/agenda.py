@@ -45,9 +45,12 @@ class Agenda:
     def __init__(self, state: State) -> None:
         self._state = state
         self._hidden = HiddenLists(state)
+        # Items cannot be compared, so heap entries name them by their position in this list.
         self._items: list[Source | LimitLine] = []
         self._positions: dict[Source | LimitLine, int] = {}
-        self._orders: list[int | None] = []  # Each item's order. Other heap entries are outdated.
+        # The current order at each position; None if the item has nothing to start. A heap entry
+        # with another order is outdated.
+        self._orders: list[int | None] = []
         self._heaps: dict[_Subject, _Heap] = {}
         for line in usage.begin_opening(state):
             self._add_line(line)
@@ -85,7 +88,10 @@ class Agenda:
             groups.fresh.clear()  # What the lines have not reached cannot start.
 
     def _front(self, heap: _Heap) -> SubQueue | None:
-        """The first sub-queue in *heap* whose next task can start."""
+        """The first sub-queue in *heap* whose next task can start.
+
+        On the way, this corrects outdated entries, opens lines, and hides the lists that must wait.
+        """
         while heap:
             order, at = heap[0]
             item = self._items[at]
@@ -98,12 +104,16 @@ class Agenda:
                 self._add_line(item)
                 continue
             sub_queue = _next_in(item)
-            if sub_queue is not None and sub_queue.order == order and not self._yields(sub_queue):
+            if (
+                sub_queue is not None
+                and sub_queue.order == order
+                and not self._hide_if_waiting(sub_queue)
+            ):
                 return sub_queue
             self._add_source(item)
         return None
 
-    def _yields(self, sub_queue: SubQueue) -> bool:
+    def _hide_if_waiting(self, sub_queue: SubQueue) -> bool:
         """If the next task must wait despite free slots and units, hide it and return True."""
         task = sub_queue.next_task()
         assert task is not None, "a sub-queue that is ready to be served must have a task"
@@ -149,6 +159,7 @@ class Agenda:
         self._put(line, line.first_order(), line.queue)
 
     def _put(self, item: Source | LimitLine, order: int | None, subject: _Subject) -> None:
+        """Give *item* a new order in the heap of *subject*. An order of None withdraws the item."""
         at = self._positions.get(item)
         if at is None:
             at = self._positions[item] = len(self._items)
@@ -172,5 +183,6 @@ def _holds_behind(saving: Saving, task: Task) -> bool:
     saver, queue = saving.saver, task.spec.queue_record
     if saver is None or saver.spec.queue_record is queue:
         return True
-    is_one_tenant = queue.tenants is None or saving.limiter.siblings is not None
+    is_per_tenant_limit = saving.limiter.siblings is not None
+    is_one_tenant = queue.tenants is None or is_per_tenant_limit
     return is_one_tenant and not queue.turns.weighted

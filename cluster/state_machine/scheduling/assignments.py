@@ -24,6 +24,7 @@ def assign(state: State, task: Task, sub_queue: SubQueue, worker: Worker) -> boo
         transitions.expire(state, task)
         return True
     run = task.run
+    # Avoid the workers that could not start the task, or on which it failed, if another is free.
     if run is not None and run.unstarted_by:
         worker = _least_loaded_other(sub_queue, run.unstarted_by) or worker
     if run is not None and worker.number in run.failed_on:

@@ -98,9 +98,10 @@ def lease(
     size = _size_for(first, batching)
     bytes_left = BYTES_MAX - payloads.size_of(first.payload)
     for task_list in _lists(state, first, first_list, batching):
+        # Each lease takes its task out of the list, so `first` moves on.
         while (task := task_list.tasks.first) is not None:
-            smaller = min(size, item_of(task).size_max)
-            if len(tasks) >= smaller or payloads.size_of(task.payload) > bytes_left:
+            size_with_task = min(size, item_of(task).size_max)
+            if len(tasks) >= size_with_task or payloads.size_of(task.payload) > bytes_left:
                 break
             if not _may_ride(state, task, batching):
                 break
@@ -108,7 +109,7 @@ def lease(
                 break
             leases.grant(state, task, worker, is_rider=True)
             tasks.append(task)
-            size = smaller
+            size = size_with_task
             bytes_left -= payloads.size_of(task.payload)
         if len(tasks) == size:
             break
@@ -168,9 +169,9 @@ def _wait_ms(state: State, task: Task, batching: Batching) -> int:
         return 0
     since_ms = arrival_of(task.sort_key, task.spec.priority) // ARRIVALS_PER_MS
     wait_ms = batching.wait_ms - max(0, state.now.cluster_ms - since_ms)
-    if item.size > 1:
+    if item.size > 1:  # The task has returned from a batch with other items.
         wait_ms = max(wait_ms, REGATHER_MS)
-    if task.expires_at_ms is not None:  # It must not expire beside an idle worker.
+    if task.expires_at_ms is not None:  # Use half its time left, so it does not expire unserved.
         wait_ms = min(wait_ms, (task.expires_at_ms - state.now.wall_ms) // 2)
     return wait_ms
 
@@ -200,6 +201,7 @@ def _lists(
     if spec.tenant is None and spec.type in partition.sub_queues:
         lists.append(partition.sub_queues[spec.type])
     yield from sorted(lists, key=_order)
+    # Other tenants' lists come in growing portions, because the caller stops at a full batch.
     seen, count = dict.fromkeys(lists), batching.size
     while not batching.is_per_tenant and (lists := _next_lists(partition, spec.type, seen, count)):
         yield from lists
@@ -211,7 +213,7 @@ def _next_lists(
     partition: QueuePartition, type_: str, seen: dict[TaskList, None], count: int
 ) -> list[TaskList]:
     """The first *count* lists of a type that are not in *seen*. Open lanes are sorted already."""
-    partition.sorted_sub_queues()
+    partition.sorted_sub_queues()  # Called for its side effect: it updates outdated orders.
     lists: list[TaskList] = [partition.sub_queues[type_]] if type_ in partition.sub_queues else []
     for sub_queue in partition.limited.get(type_, {}).values():
         lists.extend(islice(sub_queue.in_order, len(seen) + count))

@@ -37,14 +37,15 @@ def revoke(state: State, worker: Worker, reported: Mapping[int, None], *, was_si
     # A worker that is stalled or stopping takes no leases, whatever their tasks are.
     is_stalled = was_silent or worker.blocked_slots >= worker.slots
     is_working = worker.status is WorkerStatus.ACTIVE and not is_stalled
-    counts = is_working and state.machine_version >= DROPPED_LEASES_FROM
+    counts_drops = is_working and state.machine_version >= DROPPED_LEASES_FROM
     # Prefetched leases come last, and are not counted as dropped.
-    with_slots = leases.running_count(state, worker) if counts else 0
+    counted_places = leases.running_count(state, worker) if counts_drops else 0
     for place, task in omitted:
-        _revoke(state, task, counts=place < with_slots)
+        _revoke(state, task, counts=place < counted_places)
 
 
 def _revoke(state: State, task: Task, *, counts: bool) -> None:
+    """End the lease unless it is too recent. With *counts*, that counts towards `DROPS_MAX`."""
     run = transitions.run_of(state, task)
     assert run.leased_at_ms is not None, "a running task must have a lease start time"
     drops = _drops_before(run) if counts else 0

@@ -65,6 +65,7 @@ def match(state: State, token_max: int) -> None:
         is_changed = token != state.newest_token or units_left != state.units_left
         hidden.show_all(fresh if is_changed else state.groups.yielded)
         if not state.units_left or state.newest_token >= token_max:
+            # Stop early. The unfinished sources go before those that this iteration has added.
             added = list(fresh)
             fresh.clear()
             fresh.update(dict.fromkeys(_left_over(sources) + added))
@@ -92,9 +93,9 @@ class _Turns:
     __slots__ = ("at", "heap", "sort_key")
 
     def __init__(self, at: int) -> None:
-        self.at = at
+        self.at = at  # Its own position in `_Agenda._items`.
         self.heap: _Heap = []
-        self.sort_key: int | None = None  # Of its one valid entry in the agenda's heap.
+        self.sort_key: int | None = None  # Of its one valid entry in the agenda's heap, if any.
 
 
 class _Agenda:
@@ -135,7 +136,7 @@ class _Agenda:
 
     def _take_turn(self, turns: _Turns) -> SubQueue | None:
         """The sub-queue whose turn it is, unless a task of another queue may be older."""
-        turns.sort_key = _AT_ONCE  # This keeps it out of the heap meanwhile.
+        turns.sort_key = _AT_ONCE  # No key is lower, so `_enqueue_turns` adds no entry for now.
         sub_queue: SubQueue | None = None
         while sub_queue is None and turns.heap:
             order, at = heappop(turns.heap)
@@ -144,6 +145,7 @@ class _Agenda:
         if sub_queue is None or sub_queue.sort_key is None:
             return None
         if self._heap and self._heap[0][0] < sub_queue.sort_key and self._could_start(sub_queue):
+            # Another item may have an older task, so put the source back.
             heappush(turns.heap, (sub_queue.order, self._taken))
             self._enqueue_turns(turns, sub_queue.sort_key)
             return None
@@ -286,6 +288,7 @@ def _sources_of_waiters(opened: list[Waiter]) -> list[SubQueue | WorkerGroup]:
     found: list[SubQueue | WorkerGroup] = []
     for waiter in opened:
         if isinstance(waiter, QueuePartition):
+            # Both lead to all tasks of the partition, so take the shorter list.
             has_few = len(waiter.in_order) <= len(waiter.groups)
             found.extend(waiter.sorted_sub_queues() if has_few else waiter.groups)
         else:

@@ -46,6 +46,7 @@ class HiddenLists:
 
     def __init__(self, state: State) -> None:
         self._state = state
+        # By the saver, the limiter, the units that the tasks need, and `savings.demand_of`.
         self._yielding: dict[tuple[Task, Limiter, int, int], _Yielding] = {}
         self._others: list[TaskList] = []  # The hidden lists whose reason has no quick check.
         self.findings = Findings()
@@ -66,8 +67,9 @@ class HiddenLists:
         """
         task_list, limiter = list_of(task), saving.limiter
         if isinstance(task_list, Lane):
+            # A lane is one tenant's list. Widen it to the largest list that needs this limiter.
             tenant_bundle = task_list.bundled_in
-            if limiter.siblings is None:
+            if limiter.siblings is None:  # All tenants share the limiter.
                 # The other members of a bundle do not need this member's own limits.
                 is_common = with_bundle and task_list.sub_queue not in limiter.waiters
                 task_list = task_list.offered_in() if is_common else task_list.sub_queue
@@ -92,9 +94,11 @@ class HiddenLists:
         self.findings = Findings()
         if not self._yielding and not self._others:
             return
+        # The reasons for `_others` have no quick check, so those lists are always shown.
         ended = [key for key, group in self._yielding.items() if not group.still_holds(self._state)]
         if ended or self._others:
             # A lane that is shown may be ahead of the saver to which its whole sub-queue yields.
+            # So also show what yields for a limiter (`key[1]`) that all tenants share.
             ended += [key for key in self._yielding if key[1].siblings is None]
         for key in dict.fromkeys(ended):
             _show(self._yielding.pop(key).lists, to_check)

@@ -55,7 +55,7 @@ def _check_pending(state: State) -> Iterator[str]:
     pending = [task for task in state.all_tasks() if task.status is TaskStatus.PENDING]
     for task in pending:
         is_ready = (task.has_key or key_of(task) is None) and not keys.is_held_back(task)
-        if waiting[task.number] != is_ready:
+        if waiting[task.number] != int(is_ready):
             yield f"task {task.id} is in {waiting[task.number]} sub-queues, expected {is_ready:d}"
         arrival = arrival_of(task.sort_key, task.spec.priority)
         if not 0 < arrival <= state.newest_arrival or arrival % ARRIVAL_STEP:
@@ -120,6 +120,7 @@ def _check_bundles(partition: QueuePartition) -> Iterator[str]:
 
 
 def _is_grouped_correctly(bundle: Bundle, members: list[LimitedSubQueue]) -> bool:
+    """Whether the bundle's indexes by tenant and by turn hold exactly the lanes of *members*."""
     expected: defaultdict[object, list[Lane]] = defaultdict(list)
     for lane in sorted([lane for member in members for lane in member.grouped], key=by_sort_key):
         expected[lane.turn, lane.sub_queue.is_blocked].append(lane)
@@ -134,6 +135,7 @@ def _is_grouped_correctly(bundle: Bundle, members: list[LimitedSubQueue]) -> boo
 
 
 def _has_its_order(listed: BundleEntry) -> bool:
+    """Whether the entry has the order of its first lane, or is marked as outdated."""
     lane = next(iter(listed.in_order))
     outdated = lane.sub_queue.partition.outdated
     return (lane.group or lane) in outdated or listed.order == lane.order_of(lane.sort_key or 0)
@@ -153,7 +155,8 @@ def _check_pools(partition: QueuePartition) -> Iterator[str]:
         for place in places:
             member = place.member
             is_sorted = place in member.sorted_in and place.load_key == _lowest_load(member)
-            if is_sorted == (place in place.ranking.changed):
+            is_marked_changed = place in place.ranking.changed
+            if is_sorted == is_marked_changed:  # Exactly one of the two must hold.
                 yield f"queue partition {partition.key}: a pool has missed a change of load"
 
 
@@ -189,6 +192,7 @@ def _check_lanes(
     position: tuple[int | None, int | None] = (None, None)
     if first is not None and not sub_queue.closed_limiters:
         position = first.sort_key, first.order
+    # The order means nothing while the sort key is None, so it then counts as None too.
     if (sub_queue.sort_key, sub_queue.sort_key and sub_queue.order) != position:
         yield f"{name}: its sort key differs from that of its first lane"
     for tenant, lane in sub_queue.lanes.items():

@@ -70,7 +70,7 @@ def free_worker(state: State, sub_queue: SubQueue) -> Worker | None:
     """The worker that can take the sub-queue's first suspect now, if there is one."""
     groups = groups_of(sub_queue)
     _, run = _first(sub_queue)
-    if not run.suspects_max:
+    if not run.suspects_max:  # The task is on trial.
         if _is_trial_running(state, groups):
             return None
         drained = [worker for worker in reserved_in(state, groups) if _is_drained(state, worker)]
@@ -80,6 +80,7 @@ def free_worker(state: State, sub_queue: SubQueue) -> Worker | None:
             return min(drained + idle, key=by_leases)
         if not _is_overdue(state, sub_queue):
             return None
+    # Another suspect, or a trial that is overdue, starts beside the tasks of a worker.
     found = [_first_to_join(state, sub_queue, group) for group in groups]
     return min([worker for worker in found if worker is not None], key=by_load, default=None)
 
@@ -155,6 +156,7 @@ def _unpaused(state: State) -> list[SubQueue]:
 
 
 def _serve(state: State) -> None:
+    """Lease suspects, the least suspected first. Reserve a worker for a trial that finds none."""
     waiting = _unpaused(state)
     while waiting and state.units_left:
         sub_queue = min(waiting, key=_by_suspicion)
@@ -180,6 +182,7 @@ def _first_to_join(state: State, sub_queue: SubQueue, group: WorkerGroup) -> Wor
 def _may_join(state: State, sub_queue: SubQueue, worker: Worker) -> bool:
     """Whether the sub-queue's first suspect may start beside the tasks of an unreserved worker."""
     _, run = _first(sub_queue)
+    # The `suspects_max` of each suspect on the worker, by lease token; None if it has no suspects.
     limits = state.groups.suspects_of.get(worker.number)
     if run.suspects_max:
         return limits is None or len(limits) < min(run.suspects_max, *limits.values())
@@ -192,6 +195,7 @@ def _is_trial_running(state: State, groups: list[WorkerGroup]) -> bool:
 
 
 def _is_overdue(state: State, sub_queue: SubQueue) -> bool:
+    """Whether the first suspect has limits, and has waited for `LIMITED_WAIT_MS`."""
     task, _ = _first(sub_queue)
     since_ms = arrival_of(task.sort_key, task.spec.priority) // ARRIVALS_PER_MS
     return task.spec.has_limiters and since_ms + LIMITED_WAIT_MS <= state.now.cluster_ms

@@ -193,6 +193,8 @@ class _Fresh(dict[SubQueue | WorkerGroup, None]):
     """The snapshot's `WorkerGroups.fresh`. Loading adds other items there as a side effect."""
 
 
+# The stored keys of partitions and worker groups begin with a namespace, which is always the
+# default one. The loaders drop it with `[1:]`.
 def _dump_bundles(state: State) -> Contents:
     if state.machine_version >= ONE_ORDER_FROM:
         return batches(())
@@ -242,7 +244,11 @@ def _scheduler_loaded(loading: Loading) -> None:
 
 
 def _source_row(source: SubQueue | WorkerGroup) -> tuple[Any, ...] | None:
-    """How a snapshot stores an item of `WorkerGroups.fresh`; None if the item has been removed."""
+    """How a snapshot stores an item of `WorkerGroups.fresh`; None if the item has been removed.
+
+    The length of the row tells the kind: 1 for a worker group, 2 for a plain sub-queue, 3 for one
+    with limits, and 4 for a bundle.
+    """
     if isinstance(source, WorkerGroup):
         return ((DEFAULT_NAMESPACE, *source.profile),) if source.members else None
     partition = source.partition

@@ -241,6 +241,7 @@ class ListLiveQueues(Query[tuple[QueueView, ...]]):
 @answers(ListLiveQueues, scope=all_queues, hides=Hides.NOTHING)
 def list_live_queues(state: State, query: ListLiveQueues) -> tuple[QueueView, ...]:
     def rank(queue: Queue) -> tuple[bool, bool, str]:
+        """False sorts first: queues with work, then served ones, then other used ones."""
         counts = queue.by_status
         is_served = queue.name in state.groups.by_queue
         has_work = counts[PENDING] + counts[PROCESSING] > 0

@@ -15,7 +15,7 @@ def count(state: State, worker: Worker, change: int) -> None:
         before = counts.pop(queue, 0)
         if before + change:
             counts[queue] = before + change
-        if not before or queue not in counts:
+        if not before or queue not in counts:  # The queue begins or ceases to take turns.
             _rebuild_lines(state, queue)
 
 

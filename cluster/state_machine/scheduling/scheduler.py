@@ -87,6 +87,8 @@ def _serve_next(state: State, token_max: int) -> bool:
     if sub_queue is None or worker is None:
         fresh.clear()
         return True
+    # With named limits, batches that are ending, or little space for notifications, the next task
+    # may have to wait. Only an agenda checks that.
     if (
         flow.sub_queues
         or flow.postponed
@@ -103,7 +105,8 @@ def _serve_agenda(state: State, token_max: int) -> bool:
     agenda = Agenda(state)
     units_left = state.units_left
     may_go_on = True
-    # An expiry can make other tasks pending, of which the agenda does not know.
+    # An expiry can make other tasks pending, of which the agenda does not know. It costs a unit, so
+    # a change of `units_left` ends this agenda.
     while may_go_on and units_left == state.units_left and (sub_queue := agenda.next_sub_queue()):
         worker = assignments.least_loaded(sub_queue)
         assert worker is not None, "a task that can start must have a worker"
@@ -157,6 +160,7 @@ def prefetch(state: State) -> None:
 def _prefetch_one(state: State, worker: Worker, counts: dict[str, int]) -> bool:
     """Try to prefetch the next task for *worker*, and return whether that succeeded.
 
+    *counts* says for each type how many tasks the worker takes beyond its slots.
     If the next task cannot be prefetched, the tasks behind it are not prefetched either.
     """
     group = state.groups.of_worker.get(worker.number)
@@ -170,9 +174,9 @@ def _prefetch_one(state: State, worker: Worker, counts: dict[str, int]) -> bool:
         return False
     task = sub_queue.next_task()
     assert task is not None, "a sub-queue that is ready to be served must have a task"
-    # Suspects are not prefetched, so they would never find a free slot behind prefetched tasks.
     batching = worker.batching.get(sub_queue.type) if worker.batching else None
     takes_timeouts = worker.ahead_timeouts and batching is None
+    # Suspects are not prefetched, so they would never find a free slot behind prefetched tasks.
     if not _may_wait_in_worker(state, task, takes_timeouts) or suspect_before(state, task, worker):
         return False
     if batching is None:

@@ -84,7 +84,10 @@ def _count_by_queue(
 
 
 class _SlotCounter:
-    """Goes through one queue, and notes the units that its tasks would take."""
+    """Goes through one queue, and notes the units that its tasks would take.
+
+    Counting uses up visits and units, so each instance gives only one count.
+    """
 
     def __init__(
         self, state: State, queue: Queue, query: CountWantedSlots, visits_max: int
@@ -95,14 +98,16 @@ class _SlotCounter:
         self._state, self._queue = state, queue
         self._partitions = state.ready.by_queue.get(queue.name, [])
         self._now_ms = max(query.now_ms, state.flow.now_ms)
-        self._taken: dict[LimiterKey, int] = {}
+        self._taken: dict[LimiterKey, int] = {}  # The units that the counted tasks would take.
         self._batch_space: dict[GroupKey, int] = {}  # How many more items fit into each last batch.
 
     def wanted_slots(self) -> int:
         slots = self._queue.by_status[PROCESSING] - self._queue.riders + self.missing_slots()
         if slots or not self._may_start():
             return slots
-        return int(self._waits_for_other_queues() or self._is_cut_short)
+        # In this order, because the search for other queues may itself be cut short.
+        is_unclear = self._waits_for_other_queues() or self._is_cut_short
+        return 1 if is_unclear else 0
 
     def missing_slots(self) -> int:
         partitions = self._partitions if self._may_start() else []
@@ -113,6 +118,7 @@ class _SlotCounter:
         return not is_stopped and self._queue.by_status[PENDING] > 0
 
     def _visit(self, items: Iterable[T]) -> Iterator[T]:
+        """Yield *items* while visits are left. Each item costs one."""
         for item in items:
             if self.visits == self._visits_max:
                 self._is_cut_short = True
@@ -138,6 +144,7 @@ class _SlotCounter:
         return starts
 
     def _start(self, task_list: TaskList) -> int:
+        """Note the units of the list's tasks that could start, and return the slots they need."""
         state, first, count = self._state, first_of(task_list), len(task_list.tasks)
         if first.spec.notify and notification_space.is_short(state) and not is_suspect(first):
             count = int(task_to_lease(state, first) is not None)
@@ -155,7 +162,7 @@ class _SlotCounter:
             return count
         key = spec.partition_key, spec.type, spec.tenant if options.batch.is_per_tenant else None
         left_over = count - self._batch_space.get(key, 0)
-        batches = -(-left_over // options.batch.size)
+        batches = -(-left_over // options.batch.size)  # Rounded up.
         self._batch_space[key] = batches * options.batch.size - left_over
         return batches
 
@@ -187,10 +194,13 @@ class _SlotCounter:
                     yield from self._visit(sub_queue.lanes.values())
 
     def _is_contested(self, limiter: Limiter, units: int) -> bool:
-        if limiter.key[0] != "limit" or limiter.paused_until_ms is not None:
+        """Whether other queues hold or await the units of this closed limiter."""
+        kind, _, _ = limiter.key
+        if kind != "limit" or limiter.paused_until_ms is not None:
             return False
         if not limiter.has_capacity(units):
-            return limiter.has_capacity(units - limiter.used)  # None of the running tasks is ours.
+            # This queue runs no task, so others use all units. Would the task fit without them?
+            return limiter.has_capacity(units - limiter.used)
         waiters = self._visit(limiter.waiters)
         return any(
             isinstance(waiter, TaskList) and waiter.queue is not self._queue for waiter in waiters

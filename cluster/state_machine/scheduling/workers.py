@@ -97,7 +97,7 @@ def _of_new_worker(command: Register) -> Scope:
     is_signed=False,
 )
 def register(state: State, command: Register) -> Registered | Refused:
-    """Start a session. The worker gets no tasks until it asks for them with an `Offer`."""
+    """Start a session, or add abilities to a known one. Only an `Offer` gets the worker tasks."""
     runs_steps = command.runs_steps and state.machine_version >= STEPS_FROM
     takes_large = command.takes_large and state.machine_version >= LARGE_FROM
     replay = min(command.replay, newest_replay(state.machine_version))
@@ -105,8 +105,8 @@ def register(state: State, command: Register) -> Registered | Refused:
     if worker is not None:
         if worker.status is WorkerStatus.LOST:
             return _lost_refusal(worker)
-        gains_ability = runs_steps > worker.runs_steps or takes_large > worker.takes_large
-        if gains_ability or replay > worker.replay:
+        gains_steps = runs_steps and not worker.runs_steps
+        if gains_steps or (takes_large and not worker.takes_large) or replay > worker.replay:
             worker.replay = max(worker.replay, replay)
             worker.runs_steps |= runs_steps
             worker.takes_large |= takes_large
@@ -162,7 +162,7 @@ def offer(state: State, command: Offer) -> Offered | Refused:
         return worker
     if command.epoch < worker.epoch:
         return Offered(())
-    if command.epoch > worker.epoch:
+    if command.epoch > worker.epoch:  # A repeated offer only gets its leases again.
         worker.epoch = command.epoch
         worker.epoch_token = state.newest_token
         worker.asked = command.slots
@@ -317,7 +317,8 @@ def expire_due(state: State) -> bool:
 
     tasks = state.tables.tasks
     # Prefetched tasks are not suspected of having crashed the worker, nor those of a stopping one.
-    if worker.slots_used > (0 if worker.is_stopping else worker.slots):
+    suspected_slots = 0 if worker.is_stopping else worker.slots
+    if worker.slots_used > suspected_slots:  # Prefetched leases come last.
         return_from_lost(state, tasks[next(reversed(worker.leases.values()))])
     elif worker.leases:
         lose_delivery(state, tasks[next(iter(worker.leases.values()))])

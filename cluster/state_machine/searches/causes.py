@@ -42,7 +42,8 @@ from quorate.cluster.state_machine.state import State
 
 CAUSES_MAX: Final = 200_000  # For how many tasks in memory the cause is remembered.
 _TASKS_AT_ONCE: Final = 32
-_CLASSES_PER_UNIT: Final = 16
+_CLASSES_PER_UNIT: Final = 16  # Checking this many classes of a block is one unit of work.
+# Estimates of the memory that `CachedShares` takes.
 _SHARE_BYTES: Final = 700  # Without its texts and its tasks.
 _TASK_BYTES: Final = 24
 _ITEM_BYTES: Final = 100
@@ -85,7 +86,8 @@ class ListCauses(Query[Shares]):
 
     skips_lost_bodies: ClassVar[bool] = True
     filter: TaskFilter = ANY_TASK
-    cursor: Cursor | int | None = None  # The `next` of the previous result.
+    # The `next` of the previous result. It is a task number if the filter reads content.
+    cursor: Cursor | int | None = None
     of_children: bool = False  # As in `ListFailures`.
     sees: Sees | None = None
 
@@ -157,6 +159,7 @@ class _Step:
         self._by_line: dict[str, Cause] = {}
 
     def search(self, cursor: int) -> int | None:
+        """Search the tasks below the number *cursor*. Return the next cursor, or None."""
         state, criteria, classes = self._state, self._filter, self._blocks.classes
         search = Search(state, criteria, sees=self._query.sees, among=classes.__contains__)
         found: dict[Cause, list[Task]] = {}
@@ -171,6 +174,7 @@ class _Step:
         return next_cursor
 
     def advance(self, cursor: Cursor) -> Cursor | None:
+        """Examine the next listed tasks, and then blocks. Return the next cursor, or None."""
         tasks, numbers, done = cursor
         found: dict[Cause, list[Task]] = {}
         while done < len(tasks) and self._work < EXAMINED_MAX:
@@ -185,6 +189,7 @@ class _Step:
     def _add_blocks(self, numbers: Sequence[int]) -> int:
         """Add the first blocks, up to one that has to be read. Return how many these are."""
         state, size_max = self._state, search_cache.bytes_max(self._state.memory_bytes_max)
+        # Only blocks that lie wholly within the times are cached, so the key can leave those out.
         timeless = self._filter._replace(
             created_from_ms=None,
             created_before_ms=None,
@@ -194,20 +199,22 @@ class _Step:
         key = search_cache.key_of("shares", timeless, self._query.of_children)
         entry = state.search_cache.get(key)
         cached = entry if isinstance(entry, CachedShares) else CachedShares()
-        size, count = cached.size, 0
+        size_before, count = cached.size, 0
         while count < len(numbers) and self._work < EXAMINED_MAX and not state.lacks_bodies():
             block = state.of(Archive).blocks.get(numbers[count])
             count += 1
+            # One entry may fill three quarters of the cache.
             shares = [] if block is None else self._of_block(block, cached, size_max * 3 // 4)
             self.shares += shares
             self._work += 1 + len(shares)
-        if cached.size > size:
+        if cached.size > size_before:
             state.search_cache.put(key, cached, size_max)
         return count
 
     def _of_block(self, block: Block, cached: CachedShares, size_max: int) -> list[Share]:
-        is_whole = self._blocks.covers(block)
-        if is_whole and block.number in cached.by_block:
+        """The shares of one block, from *cached* if possible. A complete result is added there."""
+        is_cacheable = self._blocks.covers(block)
+        if is_cacheable and block.number in cached.by_block:
             return cached.by_block[block.number][0]
         found: dict[Cause, list[Task]] = {}
         self._work += len(block.classes) // _CLASSES_PER_UNIT
@@ -215,10 +222,10 @@ class _Step:
             packed = blocks.read(self._state, block).rows
             chosen = Prefilter(self._filter).choose(block, packed)
             self._group([rows.unpack(packed[at]) for at in chosen], found)
-            self._work += EXAMINED_MAX
-            is_whole &= bool(packed)
+            self._work += EXAMINED_MAX  # Reading a block ends the step.
+            is_cacheable &= bool(packed)  # A block has no rows while its body is missing.
         shares = _shares(found)
-        if is_whole and not self._state.lacks_bodies():
+        if is_cacheable and not self._state.lacks_bodies():
             cached.add(block.number, shares, size_max)
         return shares
 
@@ -246,12 +253,14 @@ class _Step:
         line, cached = first_line(_error_of(task)), self._state.tables.listing.causes
         cause = self._by_line.get(line) or cause_of(line)
         cause = self._by_line[line] = self._causes.setdefault(cause, cause)
-        if self._state.task(task.id) is task and len(cached) < CAUSES_MAX:
+        is_in_memory = self._state.task(task.id) is task
+        if is_in_memory and len(cached) < CAUSES_MAX:
             cached[task.number] = cause
         return cause
 
 
 def _shares(found: dict[Cause, list[Task]]) -> list[Share]:
+    """Split the tasks of each cause by queue, and by the step that their errors name."""
     shares = []
     names: dict[str | None, str | None] = {}  # These two make equal names share one object.
     type_names: dict[str, str] = {}

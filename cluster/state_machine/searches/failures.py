@@ -90,18 +90,19 @@ def list_failures(state: State, query: ListFailures) -> Failures:
     task_filter = query.filter.in_wall_time(state.calendar_offset_ms)
     groups: dict[tuple[str, str, bool], list[Task]] = {}
     next_cursor = None
-    examined = passed = 0  # The work for the matches of the simple filters, and for finding them.
+    # The work of examining the matches of the simple filters, and that of finding them.
+    examined = searched = 0
     steps = (
         _children(state, task_filter, bound, query.sees)
         if query.of_children
-        else Search(state, task_filter, sees=query.sees).dead(bound, -1)
+        else Search(state, task_filter, sees=query.sees).dead(bound, direction=-1)
     )
     for step in steps:
-        if max(examined, passed) >= EXAMINED_MAX:
+        if max(examined, searched) >= EXAMINED_MAX:
             next_cursor = bound
             break
         bound, task = step.cursor, step.task
-        passed += step.examined + step.surcharge
+        searched += step.examined + step.surcharge
         if task is None:
             continue
         (checked,) = with_content(with_error([task], task_filter), task_filter, state.read)
@@ -154,8 +155,9 @@ def _group(state: State, pattern: str, tasks: list[Task], until_ms: int) -> Fail
             break
         steps[-1 - age] += 1
     lines = {first_line(_run_of(task).error) for task in tasks}
+    has_one_line = len(lines) == 1
     line = lines.pop()
-    is_common = not lines and len(line) <= PATTERN_CHARACTERS_MAX
+    is_common = has_one_line and len(line) <= PATTERN_CHARACTERS_MAX
     return FailureGroup(
         type=tasks[0].spec.type,
         pattern=pattern,

@@ -35,7 +35,7 @@ from quorate.cluster.state_machine.searches.waiting import (
 )
 from quorate.cluster.state_machine.state import State
 
-_NUMBERS = 1 << 64  # Above the number of any task.
+_NUMBERS = 1 << 64  # Above any task number. A `CountTasks` cursor is `block * _NUMBERS + number`.
 Order = Literal["newest", "oldest", "last_failed"]  # The last lists only dead letters.
 
 _NO_RUN = TaskRun()  # The default values for a task that has no `TaskRun` record.
@@ -128,7 +128,7 @@ def get_status(state: State, query: GetStatus) -> StatusView | None:
 
 
 class TaskPage(NamedTuple):
-    """Tasks, newest first, and the cursor of the next page."""
+    """Tasks in the order of the query, and the cursor of the next page."""
 
     tasks: tuple[TaskView, ...]
     next: int | None
@@ -183,7 +183,7 @@ def _search_in_order(
     if query.order != "last_failed":
         yield from (search.newest_first if query.order == "newest" else search.oldest_first)(bound)
         return
-    for step in search.dead(bound, -1):
+    for step in search.dead(bound, direction=-1):
         task, work = step.task, step.examined
         if task is not None:
             (checked,) = with_error([task], task_filter)
@@ -290,7 +290,7 @@ def list_dead(state: State, query: ListDead) -> DeadPage:
     search = Search(state, TaskFilter(FAILED, query.queue, query.type))
     views: list[TaskView] = []
     examined = cursor = 0
-    for step in search.dead(query.cursor or 0, 1):
+    for step in search.dead(query.cursor or 0, direction=1):
         is_full = len(views) >= query.limit or state.has_read(READ_BYTES_MAX)
         if examined >= EXAMINED_MAX or (is_full and step.cursor > cursor):
             return DeadPage(tuple(views), total, cursor)
@@ -367,7 +367,7 @@ def likeness(state: State, new: NewTask) -> object:
 def _view_for_list(state: State, task: Task) -> TaskView:
     """Like `task_view`, without the bodies that are lost: see `Query.skips_lost_bodies`."""
     view, run = task_view(state, task), task.run or _NO_RUN
-    if not state.has_read(0):
+    if not state.has_read(0):  # No stored body was needed, so none can be lost.
         return view
     if payloads.is_lost(task.payload, view.payload):
         view = view._replace(payload=b"null", content_type=payloads.JSON, has_lost_bodies=True)
@@ -375,6 +375,7 @@ def _view_for_list(state: State, task: Task) -> TaskView:
         view = view._replace(progress=None, has_lost_bodies=True)
     if payloads.is_lost(run.result, view.result):
         view = view._replace(result=None, has_lost_bodies=True)
+    # Item 2 of an exception is its description: see `_exceptions`.
     pairs = zip(run.exceptions, view.exceptions, strict=True)
     intact = tuple(copy for kept, copy in pairs if not payloads.is_lost(kept[2], copy[2]))
     if intact != view.exceptions:

@@ -40,8 +40,8 @@ from quorate.cluster.state_machine.tasks import (
 from quorate.cluster.state_machine.tasks.commands import Retry
 from quorate.cluster.state_machine.tasks.steps import STEPS_A_UNIT
 
-_TASK_WORK: Final = 5  # The costs of counting a task, and of searching its children.
-_PARENT_WORK: Final = 25
+_TASK_WORK: Final = 5  # The cost of counting a task.
+_PARENT_WORK: Final = 25  # The cost of searching its children.
 _RETRIES: Final = (OperationKind.RETRY, OperationKind.RETRY_CHILDREN)
 
 Figure = Literal[
@@ -114,28 +114,32 @@ def count_reach(state: State, query: CountReach) -> Reach:
     """Go from the oldest match to the newest, so that a task comes before its descendants."""
     count = _Count(state, query)
     cursor = query.place.cursor
-    count.descend()
-    for step in () if count.is_exhausted else count.candidates(cursor):
-        cursor = step.cursor
-        count.examined += step.examined + step.surcharge
-        if step.task is not None:
-            count.add_candidate(step.task)
-            count.descend()
-        if count.is_exhausted:
-            break
+    count.descend()  # First finish the parents that the previous query has left.
+    if not count.is_exhausted:
+        for step in count.candidates(cursor):
+            cursor = step.cursor
+            count.examined += step.examined + step.surcharge
+            if step.task is not None:
+                count.add_candidate(step.task)
+                count.descend()
+            if count.is_exhausted:
+                break
     place = Cursor(cursor, tuple(count.parents)) if count.is_exhausted else None
     return Reach(
-        count.figures,
-        tuple(count.counted),
-        place,
-        tuple(count.spared),
-        tuple(count.unguarded),
-        state.newest_arrival,
+        figures=count.figures,
+        counted=tuple(count.counted),
+        next=place,
+        spared=tuple(count.spared),
+        unguarded=tuple(count.unguarded),
+        arrival=state.newest_arrival,
     )
 
 
 class _Count:
-    """One query's part of the count. `parents` is the stack of its depth-first search."""
+    """One query's part of the count. `parents` is the stack of its depth-first search.
+
+    Many figures are counted by adding a condition, which adds 1 if it holds.
+    """
 
     def __init__(self, state: State, query: CountReach) -> None:
         self.figures = Counter[Figure]()
@@ -148,7 +152,10 @@ class _Count:
         self._relatives = child_retries.Relatives(state, lookups.read_task)
         self._action = filtered_actions.ACTIONS[query.action]
         self._filter = query.filter and query.filter.in_wall_time(state.calendar_offset_ms)
-        self._operation = Operation("", query.action, None, None, 0, NEVER, 0)
+        # A stand-in that never runs, with which to ask the rules of real operations.
+        self._operation = Operation(
+            id="", kind=query.action, queue=None, type=None, cursor=0, end=NEVER, total=0
+        )
         self._operation.filter = query.filter
         if query.action is OperationKind.DELETE:
             self._operation.descendants_in = ("*",)
@@ -176,7 +183,7 @@ class _Count:
             # A task that is being cancelled can still be cancelled by force.
             applies |= self._query.action is OperationKind.CANCEL and not task.status.is_final
             applies |= self._query.action is OperationKind.RETRY and self._is_retryable(task)
-            if applies and self._is_new(task):
+            if applies and self._mark_if_new(task):
                 self.figures["named"] += 1
                 self._add_match(task)
         elif task.spec.is_child and not self._is_target(task, self._filter):
@@ -229,6 +236,7 @@ class _Count:
         return isinstance(path, child_retries.Path)
 
     def _push_parent(self, task: Task, root: str, *, is_compensating: bool) -> None:
+        """If *task* is a workflow, count what its steps tell, and note it in `parents`."""
         steps = steps_of(task)
         if steps is None or not task.spec.has_steps or self._state.machine_version < TREES_FROM:
             return
@@ -244,10 +252,16 @@ class _Count:
             retried = children_of(step_retries.lost_steps(steps, None)) + steps.resumable_children()
             if self._query.sees is not None and not self._stops_at_hidden(task, steps):
                 self.unguarded[root] = None
-        ids = dict.fromkeys(children_of(undoing)), dict.fromkeys(retried)
-        self.parents.append(
-            Parent(task.id, task.number, task.id == root, is_compensating, *ids, root)
+        parent = Parent(
+            id=task.id,
+            after=task.number,
+            is_uncounted=task.id == root,
+            is_compensating=is_compensating,
+            compensations=dict.fromkeys(children_of(undoing)),
+            retried=dict.fromkeys(retried),
+            root=root,
         )
+        self.parents.append(parent)
 
     def _stops_at_hidden(self, task: Task, steps: Steps) -> bool:
         """Whether a retry of *task* would stop at a hidden descendant.
@@ -265,6 +279,7 @@ class _Count:
     def _count_children(self, parent: Parent) -> None:
         is_cancel = self._query.action is OperationKind.CANCEL
         criteria = TaskFilter(parent=parent.id)
+        # Archived tasks have ended, so a cancel need not search among them.
         search = Search(self._state, criteria, among=lambda _of: not is_cancel)
         self.examined += _PARENT_WORK
         for step in search.children(parent.after):
@@ -278,12 +293,13 @@ class _Count:
                 return
 
     def _is_reached(self, parent: Parent, child: Task) -> bool:
+        """Whether the action reaches *child* for the first time. If so, it is marked as counted."""
         action = self._query.action
         if action in _RETRIES:
             is_meant = child.id in parent.retried and child.status is not COMPLETED
         else:
             is_meant = action is OperationKind.DELETE or not child.status.is_final
-        return is_meant and self._is_new(child)
+        return is_meant and self._mark_if_new(child)
 
     def _add_child(self, parent: Parent, child: Task) -> None:
         self.examined += _TASK_WORK
@@ -297,10 +313,11 @@ class _Count:
         self.figures["unfinished"] += is_unfinished
         self._push_parent(child, parent.root, is_compensating=is_compensating)
 
-    def _is_new(self, task: Task) -> bool:
-        """Whether *task* was not counted yet. From now on it is."""
+    def _mark_if_new(self, task: Task) -> bool:
+        """Mark *task* as counted. Return False if it was counted before."""
         if task.number in self.counted or task.number in self._query.counted:
             return False
+        # Only a task that the search may still find as a match can come again.
         if self._filter is None or self._filter._replace(is_damaged=False).select([task]):
             self.counted[task.number] = None
         return True

@@ -81,7 +81,7 @@ class PreviewResume(Query[Candidate | None]):
 
 @answers(PreviewResume, scope=no_queue, hides=Hides.RESULT)
 def preview_resume(state: State, query: PreviewResume) -> Candidate | None:
-    """With a step, this also takes a task that has not compensated."""
+    """Preview one task. With `from_step`, it need not have begun to compensate."""
     task = lookups.read_task(state, query.retry.task_id)
     if task is None:
         return None
@@ -171,6 +171,7 @@ def _candidate(
 ) -> Candidate:
     steps = steps_of(task) or Steps(0)
     path = resumes.plan(state, relatives, task, retry, group)
+    # A string is the reason why the task is left out. A retry's check then gives the refusal.
     checked = retries.check(state, relatives, task, retry) if isinstance(path, str) else path
     lineage, forward = list(relatives.lineage(task)), compensations.forward_step(task)
     has_group = compensations.has_begun(task)
@@ -202,23 +203,26 @@ def _is_undone(task: Task, retry: Retry) -> bool:
 
 
 def _lists(steps: Steps, start: Step | None, retry: Retry, *, goes_on: bool) -> StepLists:
+    """Sort the steps by what a resume from *start* does. The *lost* steps are those it discards."""
     if start is not None and retry.goes_forward:
         lost = dict.fromkeys(step_retries.unfinished_steps(steps, start))
     else:
         lost_steps = step_retries.lost_steps(steps, start, is_resume=True) if goes_on else ()
         lost = dict.fromkeys(lost_steps)
-    begun = dict(compensations.list_begun(steps))
+    begun = dict(compensations.list_begun(steps))  # Whether each has completed, by name.
     # A workflow that starts over does not come to its compensations again.
     repeats_them = start is None or start.compensates is not None
     listed = [step for step in _of_handler(steps) if step.name not in begun or step in lost]
-    lists = (
-        [step.name for step in listed if step in lost and (repeats_them or step.name not in begun)],
-        [step.name for step in listed if step not in lost],
-        [name for name, is_completed in begun.items() if is_completed],
-        [name for name, is_completed in begun.items() if not is_completed],
-        [] if start is None else [step.name for step in later_signals.since(steps, start)],
-    )
-    return StepLists(*[tuple(names[: NAMES_MAX + 1]) for names in lists])
+    again = [step for step in listed if step in lost and (repeats_them or step.name not in begun)]
+    signals = [] if start is None else later_signals.since(steps, start)
+    lists = {
+        "again": [step.name for step in again],
+        "stay": [step.name for step in listed if step not in lost],
+        "compensations": [name for name, is_completed in begun.items() if is_completed],
+        "unfinished": [name for name, is_completed in begun.items() if not is_completed],
+        "signals": [step.name for step in signals],
+    }
+    return StepLists(**{field: tuple(names[: NAMES_MAX + 1]) for field, names in lists.items()})
 
 
 def _of_handler(steps: Steps) -> Iterator[Step]:

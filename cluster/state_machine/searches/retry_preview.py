@@ -20,6 +20,8 @@ from quorate.cluster.state_machine.records.error_patterns import first_line
 from quorate.cluster.state_machine.records.steps import (
     ERASED,
     ERASURE_AT_STAKE,
+    ID_AT_STAKE,
+    NO_STAKE,
     STEPS_AT_STAKE,
     WITHDRAWN,
     Step,
@@ -41,6 +43,7 @@ from quorate.cluster.state_machine.tasks import dormancy, retries, step_retries
 from quorate.cluster.state_machine.tasks.child_retries import Relatives
 from quorate.cluster.state_machine.tasks.commands import Retry
 
+# What a retry does with a child: resume it, replace it by a new task, stop there, or leave it.
 Action = Literal["resume", "anew", "stop", "stay"]
 
 _TASK_WORK: Final = 20
@@ -168,8 +171,11 @@ def _last_compensation(steps: Steps) -> str | None:
 def _below(
     task: Task, steps: Steps, above: Child, anew: dict[str, None], retry: Retry
 ) -> Iterator[Child]:
+    """The children of *task*, which *above* describes. If it starts anew, so do they all."""
+    if above.action == "stay":
+        return
     start = next(iter(steps.by_name.values()), None) if above.action == "anew" else None
-    for child in () if above.action == "stay" else _children(task, steps, start, anew, retry):
+    for child in _children(task, steps, start, anew, retry):
         action = "anew" if above.action == "anew" else child.action
         yield child._replace(step=f"{above.step}/{child.step}", action=action)
 
@@ -194,19 +200,21 @@ def _children(
         elif step in lost and is_revived and step.task_id not in anew and step.stake != ERASED:
             action = "resume"
         elif step in lost:
-            action = _action(task, step.task_id, max(step.stake, step.status is OPEN), anew)
+            stake_min = ID_AT_STAKE if step.status is OPEN else NO_STAKE
+            action = _action(task, step.task_id, max(step.stake, stake_min), anew)
         error = first_line(step.outcome.error)[:_ERROR_CHARACTERS_MAX] if step.outcome else ""
         yield Child(
-            step.task_id,
-            task.id,
-            step.name,
-            step.stake,
-            action,
-            is_completed,
-            error or None,
-            step.fate == WITHDRAWN,
-            is_revived,
+            id=step.task_id,
+            parent=task.id,
+            step=step.name,
+            stake=step.stake,
+            action=action,
+            is_completed=is_completed,
+            error=error or None,
+            is_withdrawn=step.fate == WITHDRAWN,
+            is_revived=is_revived,
         )
+    # Then the children whose steps an earlier retry has discarded.
     last = step_retries.place_of(steps, start)
     for name, child in (steps.resumable or {}).items():
         if name not in steps.by_name:
@@ -218,7 +226,7 @@ def _children(
 def _action(parent: Task, child_id: str, stake: int, anew: dict[str, None]) -> Action:
     if stake >= ERASURE_AT_STAKE:
         return "stay" if stake == ERASED else "resume"
-    is_replaced = child_id in anew or not stake or parent.spec.plain.replay < THIRD_REPLAY
+    is_replaced = child_id in anew or stake == NO_STAKE or parent.spec.plain.replay < THIRD_REPLAY
     return "anew" if is_replaced else "resume"
 
 

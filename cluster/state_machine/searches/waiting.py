@@ -51,14 +51,7 @@ def waiting(state: State, task: Task) -> Waiting:
         return Waiting("paused", f"the queue {spec.queue} is paused")
     groups = _sample_groups(state, spec)
     if not groups:
-        tags = f" with the tags {', '.join(spec.plain.requires)}" if spec.plain.requires else ""
-        how = _REPLAYS.get(spec.plain.replay, "")
-        needs = [f"run steps{how}"] if spec.has_steps or how else []
-        if spec.plain.is_large:
-            needs.append("take data over 1 MiB")
-        tags += f" that can {' and '.join(needs)}" if needs else ""
-        detail = f"no worker{tags} serves the type {spec.type} in the queue {spec.queue}"
-        return Waiting("worker", detail)
+        return _for_worker(spec)
     if is_gathering(task):
         return Waiting("batch", "its batch is not full, and the handler's `wait` has not passed")
     return (
@@ -123,6 +116,17 @@ def _sample_groups(state: State, spec: SharedSpec) -> list[WorkerGroup]:
     return [group for group in dict.fromkeys(found) if group.serves(spec.type)]
 
 
+def _for_worker(spec: SharedSpec) -> Waiting:
+    tags = f" with the tags {', '.join(spec.plain.requires)}" if spec.plain.requires else ""
+    how = _REPLAYS.get(spec.plain.replay, "")
+    needs = [f"run steps{how}"] if spec.has_steps or how else []
+    if spec.plain.is_large:
+        needs.append("take data over 1 MiB")
+    abilities = f" that can {' and '.join(needs)}" if needs else ""
+    detail = f"no worker{tags}{abilities} serves the type {spec.type} in the queue {spec.queue}"
+    return Waiting("worker", detail)
+
+
 def _for_steps(task: Task) -> Waiting:
     steps = steps_of(task)
     assert steps is not None, "a blocked task must have steps"
@@ -131,6 +135,7 @@ def _for_steps(task: Task) -> Waiting:
     if others := len(steps.wait.lists) - len(named):
         named.append(f"{others:,} more")
     last = named.pop()
+    # The wait ends when any one of its lists of steps has ended. `missing` has a count for each.
     word = "and" if len(steps.wait.missing) == 1 else "or"
     listed = f"{', '.join(named)} {word} {last}" if named else last
     return Waiting(None, f"the task waits for {listed}")  # Frozen: see `frozen_texts.js`.
@@ -216,6 +221,8 @@ def _for_limiter(state: State, spec: SharedSpec) -> Waiting | None:
         if not limiter.admits(units, now_ms)
     ]
     full = [(limiter, units) for limiter, units in closed if not limiter.has_capacity(units)]
+    # A named limit is reported under its name, whatever closes it. A queue or tenant is named only
+    # if its concurrency is full: their rates come last, with the reason `rate`.
     for what in ("limit", "queue", "tenant"):
         for limiter, units in closed if what == "limit" else full:
             if limiter.key[0] == what:
@@ -224,9 +231,10 @@ def _for_limiter(state: State, spec: SharedSpec) -> Waiting | None:
                 if state.flow.overruns.by_token and not limiter.has_capacity(units):
                     detail += "; runs that have timed out count until their handlers have stopped"
                 return Waiting(reason, detail)
-    for limiter, units in closed:
-        return Waiting("rate", _why_closed(limiter, units, now_ms))
-    return None
+    if not closed:
+        return None
+    limiter, units = closed[0]
+    return Waiting("rate", _why_closed(limiter, units, now_ms))
 
 
 def _why_closed(limiter: Limiter, units: int, now_ms: int) -> str:

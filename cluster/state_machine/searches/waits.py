@@ -48,7 +48,7 @@ _KINDS: Final[Mapping[StepKind, WaitKind]] = MappingProxyType(
     }
 )
 
-# A type, the kind and the name of a step without its number, and a queue.
+# A type, the kind and the name of a step without its number ("" for a dependency), and a queue.
 _Key = tuple[str, StepKind, str, str]
 _Found = tuple[int, str, int | None]  # Since when a task waits, its id, and until when.
 
@@ -141,7 +141,7 @@ def _by_step(state: State, tasks: list[Task]) -> dict[_Key, list[_Found]]:
         assert steps is not None, "a blocked task must have steps"
         names = blocked_on(steps)
         name = names[0]
-        if name.startswith(_DEADLINES):
+        if name.startswith(_DEADLINES):  # A timeout says less than the step that it limits.
             name = next((other for other in names if not other.startswith(_DEADLINES)), name)
         if (step := steps.by_name.get(name)) is not None:
             kind, since_ms = step.kind, step.created_ms
@@ -164,17 +164,17 @@ def _group_of(state: State, key: _Key, found: list[_Found], apart: tuple[str, ..
     until_ms = min([end_ms for _, _, end_ms in found if end_ms is not None], default=None)
     first_ms, last_ms = calendar.date_ms(state, first_ms), calendar.date_ms(state, last_ms)
     return WaitGroup(
-        type_,
-        kind,
-        pattern_of(name),
-        name,
-        len(found),
-        first_ms,
-        last_ms,
-        task_id,
-        until_ms,
-        (queue,),
-        matches(apart, queue),
+        type=type_,
+        kind=kind,
+        pattern=pattern_of(name),
+        step=name,
+        tasks=len(found),
+        first_ms=first_ms,
+        last_ms=last_ms,
+        task_id=task_id,
+        until_ms=until_ms,
+        queues=(queue,),
+        is_apart=matches(apart, queue),
     )
 
 

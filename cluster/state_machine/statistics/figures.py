@@ -26,6 +26,7 @@ def percentile_ms(histogram: Histogram, percent: int) -> int:
     for bucket in sorted(histogram):
         left -= histogram[bucket] * 100
         if left <= 0:
+            # Invert `bucket_of` to get the bucket's lower bound, and add half of its width.
             doublings = max(0, bucket // _BUCKETS - 1)
             return ((bucket - doublings * _BUCKETS) << doublings) + (1 << doublings) // 2
     return 0
@@ -74,7 +75,7 @@ class Figures:
 
     @property
     def plain(self) -> list[Any]:
-        """The values, as `add` takes them."""
+        """The values in their stored order, by which `add` and `add_counts` index them."""
         values = [
             self.completed, self.failed, self.failed_attempts,
             self.submitted, self.waiting, self.running, self.oldest_ms,
@@ -109,7 +110,7 @@ class Figures:
         """Add the values of another row."""
         self.add_counts(plain)
         first_ms, last_ms, waited, ran = plain[8], plain[9], plain[10], plain[11]
-        if ran or len(plain) > _REFUSED:
+        if ran or len(plain) > _REFUSED:  # Only a row with an attempt or a refusal has dates.
             self.first_ms = min(self.first_ms or first_ms, first_ms)
             self.last_ms = max(self.last_ms, last_ms)
             _add(self.waited, waited)

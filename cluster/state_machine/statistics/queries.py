@@ -36,8 +36,10 @@ class TableView(NamedTuple):
         """The rows that the query asks for and may see."""
         queue, name, sees = self.query.queue, self.query.name, self.query.sees
         for key, plain in unpack(packed):
-            is_wanted = queue in (None, key[0]) and name in (None, key[1])
-            if is_wanted and (sees is None or (key != OTHER and sees(key[0]))):
+            row_queue, row_name, _ = key
+            is_wanted = queue in (None, row_queue) and name in (None, row_name)
+            # The row `OTHER` may include hidden queues.
+            if is_wanted and (sees is None or (key != OTHER and sees(row_queue))):
                 yield key, plain
 
 

@@ -72,11 +72,11 @@ class Table:
         self._merge(now_ms - self.delay_ms)
         for tier, periods in enumerate(self.tiers):
             kept_ms = now_ms - self.ranges_kept * RANGES_MS[tier] - self.steps_ms[tier]
-            if tier + 1 < len(self.tiers):
+            if tier + 1 < len(self.tiers):  # Keep what is not merged into the next tier yet.
                 kept_ms = min(kept_ms, self._end_ms(tier + 1))
             # The newest period of a tier says how far the tier before it was merged.
-            is_needed = tier > 0 and len(self.tiers[tier - 1]) > 0
-            while len(periods) > is_needed and periods[0].start_ms < kept_ms:
+            periods_min = 1 if tier > 0 and self.tiers[tier - 1] else 0
+            while len(periods) > periods_min and periods[0].start_ms < kept_ms:
                 del periods[0]
 
     def periods(self, tier: int) -> list[Period]:

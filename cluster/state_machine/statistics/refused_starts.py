@@ -41,6 +41,7 @@ class RefusedStarts:
         self.rows[key] = RefusedRow(*key, 1 if before is None else before.starts + 1, now_ms)
 
     def _make_space(self, now_ms: int) -> bool:
+        """Whether a new pair fits. For that, drop the least recently used one if it is quiet."""
         named = [key for key in self.rows if key != _OTHER_PAIR]
         if len(named) < PAIRS_MAX:
             return True

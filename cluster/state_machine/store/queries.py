@@ -115,6 +115,7 @@ def _following(state: State, query: ListKeys) -> Iterator[Item]:
     bucket, cursor = state.of(Store).buckets.get(query.bucket), query.cursor or ""
     if bucket is None:
         return
+    # `after` leaves out its bound, but a key that equals the prefix matches too.
     if cursor < query.prefix and (exact := bucket.items.get(query.prefix)):
         yield exact
     yield from bucket.items.after(max(cursor, query.prefix))

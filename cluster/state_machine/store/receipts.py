@@ -66,7 +66,10 @@ def drop_due(state: State) -> bool:
 
 
 def _name_of(command: Write) -> bytes:
-    """An id counts only for its own key, so it reveals nothing about other buckets."""
+    """The name of the command's receipt; empty if it gets none, because it has no `write_id`.
+
+    An id counts only for its own key, so it reveals nothing about other buckets.
+    """
     if command.write_id is None:
         return b""
     key = "" if isinstance(command, ClearBucket) else command.key

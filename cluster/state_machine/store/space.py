@@ -64,7 +64,7 @@ def next_evicted(state: State) -> Item | None:
         total = disk_quota.used(state) - disk_quota.unended(state)
     else:
         return None
-    if 2 * size > total:
+    if 2 * size > total:  # `total` includes the values.
         return oldest
     if quota.is_archive_too_large(state) or disk_quota.evicted_archive(state) is not None:
         return None

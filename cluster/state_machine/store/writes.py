@@ -1,4 +1,8 @@
-"""Everything that changes a key: puts, deletions, expiry and eviction."""
+"""Everything that changes a key: puts, deletions, expiry and eviction.
+
+A write that changes nothing returns `MISSING`, unless there is no space even for its receipt. The
+store's events have the bucket in their field `queue`, and the key in their field `error`.
+"""
 
 from __future__ import annotations
 

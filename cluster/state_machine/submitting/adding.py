@@ -33,6 +33,7 @@ def add_all(state: State, new_tasks: tuple[NewTask, ...]) -> list[SubmittedTask]
     tasks = _add(state, new_tasks)
     _block(state, tasks, {})
     scheduler.match(state)
+    # False: none of them is a duplicate.
     return [_new(SubmittedTask, (task.id, task.status, False)) for task in tasks]
 
 
@@ -45,7 +46,8 @@ def add_or_join(
         (new.id, _add(state, (new,))[0], False) if is_new else _duplicate(state, new, visible)
         for new, is_new in zip(new_tasks, are_new, strict=True)
     ]
-    # As a dependency, a duplicate stands for the earlier task, but never for a hidden one.
+    # As a dependency, a duplicate stands for the earlier task. If that task exists but is hidden,
+    # the duplicate stands for "", which is the id of no task.
     replaced = {
         new.id: task_id if task or not lookups.known_task(state, task_id) else ""
         for new, (task_id, task, is_known) in zip(new_tasks, results, strict=True)
@@ -166,6 +168,7 @@ def _new_task(state: State, new: NewTask, spec: SharedSpec) -> Task:
     task_id, payload, _, delay_ms, run_at_ms, extras, idempotency = new
     if idempotency is not None:
         idempotency_keys.remember_key(state, new, task_id, idempotency)
+    # `run_at_ms` is wall time after a delay, and calendar time if the submission names a date.
     is_dated = is_past_date = False
     if delay_ms > 0 and run_at_ms is None:
         run_at_ms = now.wall_ms + delay_ms

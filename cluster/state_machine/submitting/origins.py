@@ -29,6 +29,7 @@ def recorded(
     state: State, new_tasks: tuple[NewTask, ...], visible: Patterns = None
 ) -> tuple[NewTask, ...]:
     """*new_tasks*, with the `origin_tenant` of each task that is derived from a *visible* one."""
+    # This loop only looks for one derived task. Most submissions have none, and are not copied.
     for new in new_tasks:
         extras = new.extras
         if extras is not None and (extras.origin or extras.parent or extras.depends_on):

@@ -75,6 +75,7 @@ def _difference(new: NewTask, known: Task | NewTask) -> str | None:
     if isinstance(known, Task):
         spec, now_ms, run_at_ms = known.spec.plain, known.created.wall_ms, known.run_at_ms
     else:
+        # Neither task exists yet, so both delays count from the same arbitrary time.
         spec, now_ms, run_at_ms = known.spec, 0, _run_at_ms(known, 0)
     earlier = _fields(spec, known.extras or NO_EXTRAS, run_at_ms)
     submitted = _fields(new.spec, new.extras or NO_EXTRAS, _run_at_ms(new, now_ms))
@@ -122,6 +123,7 @@ def _fields(spec: TaskSpec, extras: Extras, run_at_ms: int | None) -> dict[str, 
     fields.update(later)
     fields.update(zip(Extras._fields[_NEWER_EXTRAS:], extras[_NEWER_EXTRAS:], strict=True))
     fields.update(zip(_OF_POLICY, policy, strict=True))
+    # Each metadata key can be implicit by itself. `_difference` reports them all as `meta`.
     fields.update({f"meta.{name}": text for name, text in extras.meta})
     return fields
 
@@ -156,6 +158,7 @@ def _run_at_ms(new: NewTask, now_ms: int) -> int | None:
     return now_ms + new.delay_ms if new.delay_ms > 0 else None
 
 
+# These come last, because `_UNSET` calls `_fields`.
 _ALWAYS_COMPARED: Final = ("type", "queue", "tenant", "key", "parent", "data")
 _OF_POLICY: Final = ("max_attempts", "backoff", "timeout", "ttl", "retention")
 _NEWER_EXTRAS: Final[int] = Extras._fields.index("debounce") + 1
