@@ -3,7 +3,7 @@
 `QUORATE_LOG=json` makes every line a JSON object. Except on a terminal, line breaks in a message
 or traceback are written as `\\n`, so that a line is always one whole record. The fields of `extra=`
 follow the message. The lines of a run end with the task's fields, and those of a traced task or
-request with the trace ids.
+request with the trace ids. `Rarely` limits how often a repeated warning is logged.
 """
 
 from __future__ import annotations
@@ -205,6 +205,7 @@ def _configure_for_program(ours: logging.Handler, **options: Any) -> None:
         if options.get("level") is not None:
             logging.root.setLevel(options["level"])
         return
+    # Make way for Python's function, which does nothing while the root logger has any handler.
     is_first = ours in logging.root.handlers
     logging.root.removeHandler(ours)
     # Handlers that were only added, such as that of a log service, do not prevent the first call.

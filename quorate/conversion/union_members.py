@@ -24,6 +24,7 @@ from quorate.conversion.shapes.records import Record
 from quorate.conversion.shapes.unions import Choice
 
 _RESEMBLANCE_MIN = 0.75
+# These validators get the plain data first, so they may use keys that the class lacks.
 _READING_FIRST = ("BeforeValidator", "WrapValidator", "PlainValidator")
 
 
@@ -64,6 +65,7 @@ def doubts(shapes: Iterable[Shape | None], data: Any, value: Any) -> Iterator[Do
         yield from _in_object(options, data, value)
     elif options and isinstance(value, list | tuple | deque) and len(value) == len(data):
         lists = [part.parts for part in options if isinstance(part, Items) and part.parts]
+        # A list has one shape for all items, and a tuple has one for each. `%` serves both.
         for at, pair in enumerate(zip(data, value, strict=True)):
             yield from doubts([parts[at % len(parts)] for parts in lists], *pair)
 
@@ -87,6 +89,7 @@ def _unwrapped(shapes: Iterable[Shape | None]) -> Iterator[Shape]:
 
 
 def _in_object(options: list[Shape], data: dict[str, Any], value: Any) -> Iterator[Doubt]:
+    """Compare the class that was chosen for *data* with its rivals, then search its fields."""
     records = [option for option in options if isinstance(option, Record)]
     held = [
         record
@@ -99,7 +102,7 @@ def _in_object(options: list[Shape], data: dict[str, Any], value: Any) -> Iterat
             for pair in zip(data.values(), value.values(), strict=True):
                 yield from doubts(inner, *pair)
         return
-    chosen = min(held, key=lambda record: len(record.members))
+    chosen = min(held, key=lambda record: len(record.members))  # Several TypedDicts may hold it.
     if handles_extra_keys(chosen) or has_custom_init(chosen):
         return
     chosen_shapes = shapes_by_key(chosen)
@@ -116,17 +119,19 @@ def _in_object(options: list[Shape], data: dict[str, Any], value: Any) -> Iterat
 
 
 def _compare_with_rival(chosen: Record, rival: Record, data: dict[str, Any]) -> Iterator[Doubt]:
-    kept, other = shapes_by_key(chosen), shapes_by_key(rival)
-    used = data.keys() & {*kept, *getattr(chosen.kind, "__dataclass_fields__", ())}
+    """Yield a doubt for each key that *chosen* drops, if *data* may be meant for *rival*."""
+    chosen_shapes, rival_shapes = shapes_by_key(chosen), shapes_by_key(rival)
+    used = data.keys() & {*chosen_shapes, *getattr(chosen.kind, "__dataclass_fields__", ())}
     for key in used:
-        ours, theirs = kept.get(key), other.get(key)
+        ours, theirs = chosen_shapes.get(key), rival_shapes.get(key)
         if ours and theirs and ours.choices and theirs.choices and data[key] not in theirs.choices:
             return  # A tag tells them apart.
-    covers = used <= other.keys()
-    omitted = [key.lower() for key in other if key not in data and key not in kept]
-    for key in (name for name in data if name not in used):
-        if key in other and (covers or may_take(rival, data)):
+    rival_has_all = used <= rival_shapes.keys()
+    omitted = [key.lower() for key in rival_shapes if key not in data and key not in chosen_shapes]
+    dropped = (key for key in data if key not in used)
+    for key in dropped:
+        if key in rival_shapes and (rival_has_all or may_take(rival, data)):
             yield Doubt(chosen, rival, data, key, is_strong=True)
-        elif covers and omitted:
+        elif rival_has_all and omitted:  # The key may be a misspelt field of the rival.
             similar = get_close_matches(str(key).lower(), omitted, cutoff=_RESEMBLANCE_MIN)
             yield Doubt(chosen, rival, data, key, is_strong=bool(similar))

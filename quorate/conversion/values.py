@@ -198,7 +198,7 @@ def _with_serializers(
 ) -> Any:
     """Dump a model that may have fields which only its serializers for JSON can write."""
     dumped = dump(model)
-    if type(dumped) is not type(model):
+    if type(dumped) is not type(model):  # Otherwise packing it would recurse for ever.
         try:
             msgpack.packb(dumped, default=simplified)
         except TypeError:
@@ -219,7 +219,7 @@ def _refusal(value: object) -> TypeError:
 def advice_for(value: object) -> str:
     """What to send instead of an object that has no plain form."""
     kind = type(value)
-    advice = {
+    advice = {  # The first text whose condition is true is used.
         "send None instead": kind.__name__ in ("NaTType", "NAType"),  # Those of pandas.
         "send the file's content or its path": hasattr(kind, "readline"),
         "make a list of it": isinstance(value, Iterator | AsyncIterator),

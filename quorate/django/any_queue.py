@@ -115,6 +115,7 @@ class FurtherQueues:
         return names
 
     def _serve(self, names: list[str], group: asyncio.TaskGroup) -> None:
+        """Replace the second worker by one that also serves *names*. The old one drains."""
         log.info("also serving the queues %s", ", ".join(names))
         self._discovered = [*self._discovered, *names][-QUEUES_MAX:]
         self._drain_workers()

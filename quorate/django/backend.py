@@ -136,6 +136,7 @@ class QuorateBackend(BaseTaskBackend):
         submission = self.submission_of(task, args, kwargs)
         if (outbox := self.outbox) is not None:
             return self._add(outbox, task, submission)
+        # An explicit `"outbox": False` silences the warning.
         if "outbox" not in self.options and self.alias not in _warned and is_in_transaction():
             once.mark(_warned, self.alias)
             log.warning(_INSIDE_TRANSACTION, task.module_path, self.alias)
@@ -180,7 +181,8 @@ class QuorateBackend(BaseTaskBackend):
         if row is None:  # The task may have moved to the cluster in the meantime.
             return self.read(result_id)
         stored = in_outbox(row.id, Submission.from_json(row.submission), row.refusal)
-        return result_of(stored, as_submitted(_task_of(stored), stored, self.alias), Runs([], None))
+        task = as_submitted(_task_of(stored), stored, self.alias)
+        return result_of(stored, task, Runs(worker_ids=[], started_at=None))
 
     def read(self, result_id: str, task: Task[..., Any] | None = None) -> TaskResult[Any]:
         """Read a task from the cluster, as `get_result` does.
@@ -233,7 +235,7 @@ class QuorateBackend(BaseTaskBackend):
             task_id = outbox.add(submission)
         except ValueError as error:
             raise InvalidTask(str(error)) from None
-        result = result_of(in_outbox(task_id, submission), task, Runs([], None))
+        result = result_of(in_outbox(task_id, submission), task, Runs([], started_at=None))
         outbox.on_commit(lambda: task_enqueued.send_robust(type(self), task_result=result))
         return result
 

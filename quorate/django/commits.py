@@ -27,7 +27,10 @@ def is_in_transaction() -> bool:
 def on_commit(callback: Callable[[], object], database: str) -> None:
     """Call *callback* when the current transaction has committed, or at once if there is none."""
     connection = connections[database]
-    if connection.commit_on_exit if connection.in_atomic_block else connection.get_autocommit():
+    # Inside `atomic`, autocommit is always off, and `commit_on_exit` says whether it was on before.
+    is_atomic = connection.in_atomic_block
+    has_autocommit = connection.commit_on_exit if is_atomic else connection.get_autocommit()
+    if has_autocommit:
         connection.on_commit(callback)
         return
     if not isinstance(connection.commit, _Marked):

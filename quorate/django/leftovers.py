@@ -32,7 +32,9 @@ def watch_connections() -> None:
 def close_cursors(connection: Any) -> None:
     """Close the cursors of *connection*. Call this before another run can get its session."""
     for wrapper in connection.execute_wrappers:
-        while type(wrapper) is _Cursors and wrapper.in_use:
+        if type(wrapper) is not _Cursors:
+            continue
+        while wrapper.in_use:
             with suppress(KeyError, connection.Database.Error):  # It was collected, or is closed.
                 wrapper.in_use.pop().close()
 

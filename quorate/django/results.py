@@ -50,7 +50,8 @@ class Runs(NamedTuple):
 
 def count_runs(stored: Stored) -> int:
     """Count all started attempts. The cluster's `attempts` field counts only failed attempts."""
-    return int(stored["attempts"]) + (stored["status"] == "completed" or _is_running(stored))
+    has_unfailed_attempt = stored["status"] == "completed" or _is_running(stored)
+    return int(stored["attempts"]) + (1 if has_unfailed_attempt else 0)
 
 
 def only_run(stored: Stored) -> Runs | None:
@@ -78,6 +79,7 @@ def runs_from(events: Iterable[Mapping[str, Any]], stored: Stored) -> Runs:
     if worker_ids and not worker_ids[-1]:
         worker_ids[-1] = stored["worker_id"] or ""
     created_at, started_at = as_date(stored["created_at"]), as_date(stored["started_at"])
+    # `started_at` is that of the latest run. Go back by the time since the first one.
     if created_at is not None and started_at is not None and count in leased:
         runs = leases if stored.get("step_counts") else leased.values()  # A replay is no attempt.
         passed_ms = leased[count]["time"] - min(event["time"] for event in runs)
@@ -195,6 +197,7 @@ def _errors(stored: Stored) -> list[TaskError]:
         for error in raised
     ]
     status, reason = stored["status"], stored["error"] or ""
+    # Whether the last attempt is among them. A timeout, for example, leaves no exception.
     is_listed = bool(raised) and raised[-1]["lease_token"] == stored["lease_token"]
     has_failed = status in {"retrying", "failed"} and stored.get("waiting_for") != "snooze"
     if status in ERRORS or (has_failed and not is_listed):

@@ -77,7 +77,7 @@ class ConnectionSet:
         for connection in taken._connections:
             connection._thread_ident = _thread.get_ident()
             connections[connection.alias] = connection
-            connection.health_check_enabled |= is_check_due
+            connection.health_check_enabled |= is_check_due  # `_make_reusable` resets it.
             connection.close_if_unusable_or_obsolete()
         return taken
 

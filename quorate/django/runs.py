@@ -111,6 +111,7 @@ class DjangoTaskRun:
             raise
 
     def _begin(self) -> None:
+        """Set `_result`, which the methods below need, and send `task_started`."""
         self._thread.take_connections()
         try:
             self._result = self._read()
@@ -119,6 +120,7 @@ class DjangoTaskRun:
         task_started.send_robust(type(self._backend), task_result=self._result)
 
     def _read(self) -> TaskResult[Any]:
+        """The task's state. For a first attempt, the lease has all of it, which saves a request."""
         backend, context = self._backend, self._context
         if context._first_attempt is None and backend.client not in _forbidden_clients:
             try:
@@ -156,7 +158,8 @@ class DjangoTaskRun:
         return self._context.cancelled.reason not in {None, "cancelled"}
 
     def _fail(self, error: BaseException | None) -> None:
-        reason = self._context.cancelled.reason
+        """Send `task_finished` for a run without a result. *error* is None if it lost its task."""
+        reason = self._context.cancelled.reason  # Why the worker has stopped the run, if it has.
         step_failure = adapters.failure(self._context)
         if reason == "suspended":  # The attempt goes on in a later run.
             return
@@ -179,6 +182,7 @@ class DjangoTaskRun:
             self._finish(TaskResultStatus.FAILED, errors=[*self._result.errors, failure])
 
     def _is_final(self, error: BaseException | None) -> bool:
+        """Whether no attempt follows this failure."""
         if error is not None and (isinstance(error, GiveUp) or is_saved(error)):
             return True
         # A step's exception ends the run only while that step has attempts left.

@@ -192,6 +192,8 @@ def submission_of(
 def as_quorate_priority(priority: int) -> int:
     """Convert one of Django's 201 priorities to one of Quorate's ten, preserving their order.
 
+    Quorate has five levels above the default and four below, so each covers 20 or 25 of Django's.
+
     Neighbouring priorities may become equal, but a positive priority always comes before the
     default of 0, and a negative one after it.
     """

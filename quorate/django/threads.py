@@ -99,7 +99,10 @@ class DatabaseThread:
             self._users += 1
 
     def _leave(self, reusable: ConnectionSet | None = None) -> Future[None] | None:
-        """If the caller is the last user, close the thread's connections, and return the future."""
+        """End one use of the thread. After the last one, close its connections and stop it.
+
+        Returns the future of that closing, if it happens. *reusable* is passed on before it.
+        """
         with self._lock:
             self._users -= 1
             thread: Executor | None = SyncToAsync.context_to_thread_executor.get(self._key)

@@ -200,7 +200,7 @@ def string_map(
             # The checks are slower than these conditions, but their errors say what is wrong.
             if not is_text or len(key) > name_characters_max or len(content) > characters_max:
                 check_part("", check_name, key)
-                check_part(f".{key[:64]}", check_text, content)
+                check_part(f".{key[:_QUOTED_CHARACTERS_MAX]}", check_text, content)
         return tuple(pairs)
 
     names = {"propertyNames": check_name.schema, "maxProperties": entries_max}
@@ -220,7 +220,9 @@ def object_of(
         if len(value) > entries_max:
             raise refused(f"must have at most {entries_max:,} members, has {len(value):,}")
         return {
-            check_part("", check_name, name): check_part(f".{name[:64]}", check_value, item)
+            check_part("", check_name, name): check_part(
+                f".{name[:_QUOTED_CHARACTERS_MAX]}", check_value, item
+            )
             for name, item in value.items()
         }
 

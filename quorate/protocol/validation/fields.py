@@ -143,7 +143,7 @@ class Shape:
                 fields.refuse(name[:_NAME_CHARACTERS_MAX], self._misplaced.get(name, UNKNOWN_FIELD))
                 continue
             if item is None and name in self._omitted_if_null:
-                return self.read(self.without_nulls(value))
+                return self.read(self.without_nulls(value))  # Again, as later checks use *value*.
             try:
                 fields.values[name] = field.check.read(item)
             except Invalid as error:

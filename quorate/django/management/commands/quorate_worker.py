@@ -75,6 +75,7 @@ class Command(BaseCommand):
             if not logging.root.handlers:  # The project's `LOGGING` sets no root handler.
                 configure_logging(settings.name, level=process.log_level)
                 follow_log_level()
+            # None means that this process is itself the worker.
             status = start_processes(process, settings, project_modules)
             end_process(_serve(task_backend, settings) if status is None else status)
             if status:
@@ -84,6 +85,7 @@ class Command(BaseCommand):
 
 
 def _serve(backend: QuorateBackend, settings: WorkerSettings) -> int:
+    """Run the worker with the project's resources and middleware. Returns the exit status."""
     handlers = project_handlers(backend)
     _warn_of_unserved(by_type(handlers), settings.queues)
     homes = [
