@@ -48,8 +48,9 @@ def use(url: str) -> None:
     if _in_use:  # A subcommand may name another cluster than its group.
         _in_use.clear()
         os.environ.pop(TOKEN_FILE, None)
-    logins = {} if os.environ.get(TOKEN) or os.environ.get(TOKEN_FILE) else _read_all()
-    for folder, saved in logins.items():
+    if os.environ.get(TOKEN) or os.environ.get(TOKEN_FILE):
+        return
+    for folder, saved in _read_all().items():
         if set(parse_urls(url)) <= set(saved.urls):
             _renew_if_due(folder)
             os.environ[TOKEN_FILE] = str(folder / "token")
@@ -68,7 +69,7 @@ def save(urls: Sequence[str], issuer: str, logged_in: Mapping[str, Any]) -> None
     forget(urls)
     folder = _home() / sha256(",".join(urls).encode()).hexdigest()[:16]
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    _store(folder, _Saved(list(urls), issuer, None, 0), logged_in)
+    _store(folder, _Saved(list(urls), issuer, refresh_token=None, renew_at_ms=0), logged_in)
 
 
 def forget(urls: Sequence[str]) -> bool:
@@ -121,7 +122,7 @@ def claim_lines(claims: Mapping[str, str]) -> list[str]:
     return ["The token has these claims:", *(f"  {name} = {text}" for name, text in claims.items())]
 
 
-@cache
+@cache  # So that only one thread starts.
 def _start_renewing() -> None:
     threading.Thread(target=_keep_renewed, name="login", daemon=True).start()
 
@@ -134,7 +135,7 @@ def _keep_renewed() -> None:
 
 
 def _renew_if_due(folder: Path) -> None:
-    """A refresh token may be valid only once, so one process at a time uses it."""
+    """Renew under a lock, and check again there: a refresh token may be valid only once."""
     if not _is_due(_read(folder)):
         return
     with suppress(OSError), _locked(folder):  # The user may have logged out meanwhile.
@@ -157,7 +158,10 @@ def _renew_if_due(folder: Path) -> None:
 
 
 def _check_same_person(*tokens: str) -> None:
-    """OpenID Connect Core 1.0, §12.2. The node cannot compare the tokens, as it keeps none."""
+    """Refuse a renewed token with another subject (OpenID Connect Core 1.0, §12.2).
+
+    The node cannot compare the tokens, as it keeps none.
+    """
     payloads = (token.split(".")[1] for token in tokens)
     before, now = (json.loads(base64.urlsafe_b64decode(f"{payload}==")) for payload in payloads)
     if before.get("sub") != now.get("sub"):

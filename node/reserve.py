@@ -38,7 +38,7 @@ class Reserve:
         self._replica = replica
         self._file = replica.settings.data / RESERVE_FILE
         self._is_short = False
-        self._log_last = -1  # The log's last index at the previous check.
+        self._log_last = -1  # The log's last index at the previous check; -1 lets the reserve grow.
         self._stored_most = 0  # The most that tasks have taken since space was last freed.
 
     @contextlib.asynccontextmanager
@@ -58,6 +58,7 @@ class Reserve:
             await self._check_space()
 
     async def _check_space(self) -> None:
+        """Free the space of deleted tasks, grow the reserve, and refuse or accept submissions."""
         try:
             usage = self._replica.usage()
             self._stored_most = max(self._stored_most, usage.stored_bytes)
@@ -74,7 +75,8 @@ class Reserve:
         except (OSError, QuorateError) as error:
             _log.debug("cannot keep the reserve of disk space: %s", error)
         else:
-            self._set_short(space, is_short=space < wanted + wanted // 4)
+            margin = wanted // 4  # Submissions stop before the reserve is all that is left.
+            self._set_short(space, is_short=space < wanted + margin)
 
     def _wanted_bytes(self, usage: Usage) -> int:
         """Space for the next snapshot, which also carries the bodies that are only in the log."""
@@ -83,6 +85,7 @@ class Reserve:
         return min(steps * STEP_BYTES, quota // QUOTA_PARTS)
 
     async def _free_deleted(self) -> None:
+        """Give up the reserve, and use its space for a snapshot, which `copy` causes."""
         await asyncio.to_thread(self._file.unlink, missing_ok=True)
         with contextlib.suppress(QuorateError):  # A snapshot that fails has logged why.
             async with self._replica.copy():

@@ -40,6 +40,9 @@ class Rows:
     """Converts CSV rows to the data of one handler's tasks."""
 
     def __init__(self, handler: Handler[..., Any], notation: Notation) -> None:
+        # A handler's first parameter is *open* if it may get either the context or data. In the
+        # widest reading it gets data. That reading applies if a row names that parameter, or if
+        # the handler has no others.
         self._usual = _Columns(handler.name, handler.reading, notation)
         self._widest = _Columns(handler.name, handler.widest, notation)
         self._open = self._widest.parameters[:1] if handler.open_parameter else []

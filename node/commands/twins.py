@@ -140,8 +140,16 @@ class Twins:
             # A key blocks until its period is over or, without one, at most until its task ends.
             still_blocks = left_ms > 0 if period_ms else not task.status.is_final
             if still_blocks:
-                options = among.value, period_ms, in_queue, left_ms
-                yield SavedKey(task.id, spec.queue, digest, "", spec.tenant, *options)
+                yield SavedKey(
+                    task.id,
+                    spec.queue,
+                    digest,
+                    tenant=spec.tenant,
+                    among=among.value,
+                    period_ms=period_ms,
+                    in_queue=in_queue,
+                    left_ms=left_ms,
+                )
 
 
 def _digest_of(key: KeyRecord) -> bytes:

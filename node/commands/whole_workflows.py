@@ -1,4 +1,8 @@
-"""Sends a workflow of a backup to a cluster, for `quorate resubmit --workflows`."""
+"""Sends a workflow of a backup to a cluster, for `quorate resubmit --workflows`.
+
+A workflow is sent in *parts*, each of which is one `Resubmit` command. A large value does not fit
+into a command. So it is uploaded first, and the command has the upload's *ticket* in its place.
+"""
 
 from __future__ import annotations
 
@@ -52,14 +56,19 @@ async def send(client: Client, state: State, root: Task) -> None:
 
 
 async def _with_data(uploads: Uploads, new: NewTask) -> NewTask:
-    return new._replace(payload=await _ticket(uploads, new.payload)) if new.spec.is_large else new
+    """If the task's data is large, upload it and put its ticket in its place."""
+    if not new.spec.is_large:
+        return new
+    return new._replace(payload=await _upload(uploads, new.payload))
 
 
 async def _with_result(uploads: Uploads, saved: Saved) -> Saved:
+    """If the result is large, upload it and put its ticket in its place."""
     if not saved.is_large:
         return saved
-    return saved._replace(result=await _ticket(uploads, saved.result or b""))
+    return saved._replace(result=await _upload(uploads, saved.result or b""))
 
 
-async def _ticket(uploads: Uploads, content: bytes) -> bytes:
+async def _upload(uploads: Uploads, content: bytes) -> bytes:
+    """Upload *content*, and return its ticket in the binary form that commands have."""
     return UPLOAD.check(await uploads.send(content, result_of=None))

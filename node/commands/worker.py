@@ -364,11 +364,14 @@ def serve(
 
 async def _work(task_worker: Worker, settings: WorkerSettings, declarations: Declarations) -> bool:
     """Run the worker, and return whether this process must restart."""
-    status, restarts = 1, False
+    status, restarts = 1, False  # What `finally` uses if the worker raises.
     is_supervised = worker_number() is not None
     # A signal to all processes reaches a child twice, so its parent counts them.
     is_child = is_supervised or has_reloader()
-    stopping = stop_signals()[0] if is_child else stop_signal(end_at_next_signal)
+    if is_child:
+        stopping, _second_signal = stop_signals()
+    else:
+        stopping = stop_signal(end_at_next_signal)
     background = [
         asyncio.create_task(_stop_when(stopping, task_worker, settings.drain_seconds)),
         asyncio.create_task(keep_ticking()),

@@ -157,9 +157,11 @@ async def print_steps(client: Client, task: types.Task, *, wants_json: bool) -> 
     steps = await _steps_of(client, task)
     rows = steps if wants_json else [{**step, "detail": _detail_of(step)} for step in steps]
     print_table(rows, STEP_COLUMNS, drop_first=STEP_DROP_FIRST, wants_json=wants_json)
-    if task["status"] == "blocked" and not wants_json:  # An awaited signal has no step yet.
+    if wants_json:
+        return
+    if task["status"] == "blocked":  # An awaited signal has no step yet.
         echo(f"quorate: {task['waiting_detail']}", err=True)
-    for text in () if wants_json else task.get("warnings", ()):
+    for text in task.get("warnings", ()):
         echo(f"quorate: warning: {text}", err=True)
 
 
@@ -188,7 +190,7 @@ async def _rows_below(client: Client, task: types.Task, depth: int) -> AsyncIter
             fields = ("status", "result", "result_bytes", "error")
             kept: Object = {name: value for name, value in step.items() if name in fields}
             yield {"id": step["task_id"], **(other or kept), "depth": depth, "step": step["name"]}
-            if other is not None and other["parent"] == task["id"]:
+            if other is not None and other["parent"] == task["id"]:  # A child, not a dependency.
                 async for row in _rows_below(client, other, depth + 1):
                     yield row
 

@@ -155,7 +155,7 @@ def quorum(survey: Survey) -> Iterator[Finding]:
 
 
 def _is_cut_off(node: Node, survey: Survey) -> bool:
-    """A node that catches up may know of no quorum until its leader has sent it the data."""
+    """Whether the node sees no quorum. That is normal while it gets its data from a leader."""
     view = node.view
     if view["quorum"] or (view.get("forming") and view["leader"]):
         return False
@@ -181,9 +181,15 @@ def versions(survey: Survey) -> Iterator[Finding]:
 
 
 def _has_newer_rules(node: Node, survey: Survey) -> bool:
-    """A node that has yet to reach the cluster's rules reports them as a pending upgrade."""
+    """Whether the node's release has newer rules than those that the cluster uses.
+
+    A node that has yet to reach the cluster's rules reports them as a pending upgrade. So for such
+    a node, the up-to-date nodes of the same release decide.
+    """
     rules = max(view.get("rules", 0) for view in survey.views)
-    current = [view for view in survey.views if view.get("rules", 0) == rules != FIRST_VERSION]
+    if rules == FIRST_VERSION:
+        return False
+    current = [view for view in survey.views if view.get("rules", 0) == rules]
     if node.view in current:
         return bool(node.view.get("upgrade_pending"))
     version = node.view["version"]

@@ -165,11 +165,13 @@ def tokens(survey: Survey) -> Iterator[Finding]:
     """The access settings work, and no token expires within two weeks."""
     advice = "Replace it if it is still needed, and delete it from the tokens file."
     for node in survey.answering:
-        for name, labels, left, *_ in node.samples:
-            if name == "quorate_token_remaining_seconds" and left < EXPIRY_SECONDS:
-                text = f"a token expires in {duration(left)}" if left > 0 else "a token has expired"
+        for name, labels, value, *_ in node.samples:
+            if name == "quorate_token_remaining_seconds" and value < EXPIRY_SECONDS:
+                text = "a token has expired"
+                if value > 0:
+                    text = f"a token expires in {duration(value)}"
                 yield Finding(Level.WARNING, text, advice, (node.id,), labels["token"])
-            elif name == "quorate_access_faults" and left and labels["kind"] in _ACCESS_FAULTS:
+            elif name == "quorate_access_faults" and value and labels["kind"] in _ACCESS_FAULTS:
                 yield Finding(Level.WARNING, *_ACCESS_FAULTS[labels["kind"]], (node.id,))
 
 
@@ -189,6 +191,7 @@ def _http_findings(node: Node, flags: dict[str, bool | None]) -> Iterator[Findin
     members = node.view["members"]
     bound = next((member["http"] for member in members if member["id"] == node.id), None)
     is_exposed = any(map(_is_exposed, filter(None, (bound, node.url))))
+    # `tokens` is None if it could not be found out, which is no finding.
     if flags["tokens"] is False and not flags.get("client_certificates"):
         who = "who can reach it" if is_exposed else "on its host"
         yield Finding(
@@ -206,7 +209,7 @@ def _raft_findings(node: Node, flags: dict[str, bool | None]) -> Iterator[Findin
     if flags.get("second_secret"):
         advice = "Finish replacing the secret: see docs/operating/rotation.md."
         yield Finding(Level.WARNING, "accepts a second secret", advice)
-    if "secret" not in flags or len(members) == 1:
+    if "secret" not in flags or len(members) == 1:  # An older release, or a node without peers.
         return
     advice = "Stop all nodes, and start them with the same --secret-file."
     if not flags["secret"] and not flags["raft_tls"]:

@@ -145,24 +145,25 @@ class _Surveyor:
         served = dict.fromkeys(url for url in self._routes.values() if url.startswith("https:"))
         await asyncio.gather(*map(self._read_certificate, served))
         with_quorum = [url for id_, url in self._routes.items() if self._nodes[id_].view["quorum"]]
-        if with_quorum and await self._lack_problems(with_quorum):
-            await self._read_work(with_quorum)
+        await self._read_problems(with_quorum)
         return result
 
-    async def _lack_problems(self, urls: list[str]) -> bool:
-        """Read the list of problems. Returns True if all these nodes are too old to have one.
+    async def _read_problems(self, urls: list[str]) -> None:
+        """Read the list of problems. If all these nodes are too old for it, use `_read_work`.
 
         The older checks are no fallback if the request times out: they would miss the cause.
         """
-        are_old = True
+        are_all_old = True
         for url in urls:
             try:
                 self._result.problems = json.loads((await self._get(url, PROBLEMS_PATH)).text)
             except _FAILURES as error:
-                are_old &= isinstance(error, aiohttp.ClientResponseError) and error.status == 404
+                if not (isinstance(error, aiohttp.ClientResponseError) and error.status == 404):
+                    are_all_old = False
             else:
-                return False
-        return are_old
+                return
+        if urls and are_all_old:
+            await self._read_work(urls)
 
     async def _read_work(self, urls: list[str]) -> None:
         result = self._result
@@ -185,6 +186,7 @@ class _Surveyor:
         queues = page["queues"]
         late = (queue for queue in queues if (queue["oldest_seconds"] or 0) > LONG_WAIT_SECONDS)
         slow = [queue for queue in late if not queue["paused"]]
+        # Queues without workers come first, and then those with the longest waits.
         slow.sort(key=lambda queue: (bool(queue.get("workers")), -queue["oldest_seconds"]))
         self._result.has_more_waiting = bool(page.get("next") or slow[QUEUES_MAX:])
         tasks = [task for queue in slow[:QUEUES_MAX] for task in await self._sample(url, queue)]
@@ -228,6 +230,7 @@ class _Surveyor:
                 self._record_view(entry["cluster"])
 
     async def _visit(self, node: Node, prefix: str) -> None:
+        """Read the details from the node itself, if its URL begins with *prefix*."""
         url = self._routes.get(node.id) or node.url
         if url is None or not url.startswith(prefix) or url in self._result.failures:
             return
@@ -316,4 +319,5 @@ def _clock_ahead_seconds(date: str, sent_ms: int) -> float:
         seconds = parsedate_to_datetime(date).timestamp()
     except ValueError:
         return 0.0
+    # `Date` has whole seconds, so the start of the request is rounded down too.
     return seconds - min(max(seconds, sent_ms // 1000), wall_ms() / 1000)

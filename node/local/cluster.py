@@ -2,6 +2,7 @@
 
 `quorate up`, the tests and the chaos experiments use it. It restarts no process by itself and
 prints nothing. Its `OutputListener` gets the output of each process, and learns when one ends.
+The polling helper `wait_until` is here too.
 """
 
 from __future__ import annotations
@@ -315,9 +316,10 @@ class LocalCluster:
         return child.is_running and child.announcements.get("listening") is not None
 
     def _raise_if_dead(self, names: Iterable[str]) -> None:
+        """Raise `ProcessDied` if one has ended, or add a damaged node to `given_up` instead."""
         for name in self._expected(names):
             child = self.children[name]
-            if child.is_running or not child.is_drained:
+            if child.is_running or not child.is_drained:  # Its last output may say why it ended.
                 continue
             reason = child.announcements.get("damaged")
             if reason is None or not self._can_go_on_without(name):

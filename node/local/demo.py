@@ -108,7 +108,8 @@ async def count_kept_results(client: Client, results: Mapping[str, object]) -> i
     count = 0
     for task_id, result in results.items():
         with contextlib.suppress(TaskUnknown):
-            count += (await client.task(task_id))["result"] == result
+            if (await client.task(task_id))["result"] == result:
+                count += 1
     return count
 
 

@@ -51,12 +51,13 @@ def example_task(
 
     Those with limits come last, because they usually call another service.
     """
-    fitting = [
-        ((bool(handler.options.get("limits")), _size(data), handler.name), data)
-        for handler in handlers
-        if handler.name not in scheduled and not handler.options.get("requires")
-        for data in _data_for(handler)
-    ]
+    fitting: list[tuple[tuple[bool, int, str], object]] = []  # Pairs of a rank and the data.
+    for handler in handlers:
+        if handler.name not in scheduled and not handler.options.get("requires"):
+            has_limits = bool(handler.options.get("limits"))
+            fitting += [
+                ((has_limits, _size(data), handler.name), data) for data in _data_for(handler)
+            ]
     if not fitting:
         return None
     (_, _, type_), data = min(fitting, key=itemgetter(0))
@@ -64,7 +65,7 @@ def example_task(
 
 
 def _data_for(handler: Handler[..., Any]) -> Iterator[object]:
-    """Yield data that the handler accepts, if any can be made up."""
+    """Yield one value that the handler accepts, or nothing. None is valid data too."""
     is_single = len(handler.parameters) == 1
     params = handler.parameters
     needed = [param.name for param in params if is_single or param.default is param.empty]
@@ -94,9 +95,10 @@ def _sample(hint: Any, depth: int) -> object:
         raise LookupError(hint)
     if hint is Parameter.empty:
         return _TEXT
+    # *depth* counts down. An optional field gets None, but an optional parameter gets a value.
     if origin in (Union, UnionType) and NoneType in arguments and depth < _DEPTH_MAX:
         return None
-    if origin in (Union, UnionType, Annotated) or hasattr(hint, "__supertype__"):
+    if origin in (Union, UnionType, Annotated) or hasattr(hint, "__supertype__"):  # Or a `NewType`.
         return _sample(arguments[0] if arguments else hint.__supertype__, depth)
     if origin is Literal or (isinstance(hint, type) and issubclass(hint, Enum)):
         first = next(iter(arguments or hint))

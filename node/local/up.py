@@ -214,7 +214,7 @@ async def _reload(
     await cluster.stop_workers()
     reporter.expected.difference_update(workers)
     reporter.dead = [name for name in reporter.dead if name not in workers]
-    changes.take()
+    changes.take()  # The import below covers what has changed while the workers stopped.
     if await application.apply(prints_unchanged=False):
         await cluster.start_workers()
     else:

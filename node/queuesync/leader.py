@@ -91,14 +91,15 @@ class RequestDispatcher:
 
         If two peers believe that they lead, the one that registers last ends the other's session.
         """
+        node = self._replica.node_id
         await self._replica.propose(
-            Register(worker_id, QUEUE, (QUEUE,), (), (), 1, self._replica.node_id)
+            Register(worker_id, name=QUEUE, queues=(QUEUE,), types=(), tags=(), slots=1, node=node)
         )
         page = (await self._replica.read(ListWorkers())).value
         for worker in page.workers:
             if worker.id != worker_id and worker.status is not WorkerStatus.LOST:
                 await self._replica.propose(Leave(worker.id))
-        await self._replica.propose(Offer(worker_id, 1, 1, is_standing=True))
+        await self._replica.propose(Offer(worker_id, slots=1, epoch=1, is_standing=True))
 
     async def _hand_out_all(self, worker_id: str, wakeup: Wakeup) -> None:
         """Pass on each new lease, until this peer loses leadership or its session ends."""

@@ -2,7 +2,7 @@
 
 A program's main thread may end after `coordinator.start()` while other threads continue to serve.
 The standard library's thread pools accept no more work after that, so the Raft log is written on a
-dedicated thread instead.
+dedicated thread instead: see `EnduringHost` and `EnduringThread`.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """Celery's result backend, which keeps results in the cluster's key-value store.
 
-Celery creates one backend for each thread, so a backend shares the process's connection.
+Celery creates one backend for each thread, so a backend shares the process's connection. Importing
+this module also wraps the check for failed parents in Celery's `AsyncResult`.
 """
 
 from __future__ import annotations
@@ -46,6 +47,7 @@ class Backend(KeyValueStoreBackend):
 
     def __init__(self, app: Any, url: str | None = None, **options: Any) -> None:
         super().__init__(app, url=url or app.conf.broker_url, **options)
+        # Waits for results have their own time limit, so they use the link without timeouts.
         self._unlimited = link_to(parse_address(self.url))
         self._link = self._unlimited.with_timeouts(backend_timeouts(app.conf))
         transport_options = app.conf.get("result_backend_transport_options") or {}
@@ -206,7 +208,7 @@ class Backend(KeyValueStoreBackend):
         chord = self._chord(request.group)
         outcome = [request.group_index, request.id, state, self.encode_result(result, state)]
         outcomes = self._write(chord.end_member, str(request.id), self.encode(outcome))
-        if outcomes is None:
+        if outcomes is None:  # It is not this member's turn to submit the body.
             return
         body = maybe_signature(request.chord, app=self.app)
         restore = partial(self.restore_group, request.group, cache=False)
@@ -228,6 +230,7 @@ class Backend(KeyValueStoreBackend):
 
     def _ordered_results(self, outcomes: list[Value | None]) -> list[object]:
         """The results by their index in the header. Raises `ChordError` if a member has failed."""
+        # Each outcome begins with its index. Those without an index go last.
         members = sorted(map(self.decode, outcomes), key=lambda m: (m[0] is None, m[0] or 0))
         for _, task_id, state, result in members:
             if state in states.PROPAGATE_STATES:

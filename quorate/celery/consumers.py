@@ -98,6 +98,7 @@ class Consumers:
         self._leasing.serve(filter(self._gets_tasks, self._by_queue))
 
     def acknowledge(self, delivery: Delivery | None) -> None:
+        """End the lease, unless Celery has made a request, which reports the outcome itself."""
         if delivery is None or delivery.has_request or delivery.envelope is None:
             return
         if not delivery.is_for_worker:
@@ -111,7 +112,7 @@ class Consumers:
             delivery.end(RETURNED if requeue else REJECTED)
 
     def close(self) -> None:
-        if os.getpid() != self._pid:
+        if os.getpid() != self._pid:  # A fork must leave its parent's sessions and tasks alone.
             return
         for queue in list(self.listeners):
             self.stop_listening(queue)

@@ -52,6 +52,7 @@ class Delivery:
     @property
     def may_run(self) -> bool:
         """Whether it is too late to keep the task from starting."""
+        # With Celery's default strategy, `requests.py` can stop a task until it enters the pool.
         is_followed = self.is_for_worker and not self.has_custom_strategy
         return self.is_in_pool if is_followed else self.is_delivered
 

@@ -52,7 +52,7 @@ class Inbox:
     def run_one(self, timeout_seconds: float | None) -> None:
         """Wait for one piece of work, and do it. Raises TimeoutError if there is none."""
         while (work := self._take()) is None:
-            self._reader.settimeout(timeout_seconds and max(timeout_seconds, 0))
+            self._reader.settimeout(None if timeout_seconds is None else max(timeout_seconds, 0))
             try:
                 self._reader.recv(1, socket.MSG_PEEK)
             except BlockingIOError:
@@ -60,12 +60,14 @@ class Inbox:
         work()
 
     def _take(self) -> Work | None:
+        """Return the next work. If there is none, make the socket unreadable, and return None."""
         if waiting := self.urgent or self.tasks:
             return waiting.popleft()
         if self._reader.gettimeout() != 0:
             self._reader.settimeout(0)
         with suppress(BlockingIOError):
             self._reader.recv(1_024)
+        # Clear the flag first and check again afterwards, or a concurrent signal could be lost.
         self._is_signalled = False
         if len(self.urgent) + len(self.tasks):  # Work has arrived meanwhile.
             self.signal()

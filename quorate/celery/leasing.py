@@ -37,7 +37,7 @@ class Leasing:
         self._deliver = deliver
         self._count = 0  # The latest prefetch count.
         self._raised_by = 0  # How much of it a worker has added, other than for an eta.
-        self._queues: dict[str, str] = {}
+        self._queues: dict[str, str] = {}  # Celery's name for each of Quorate's queues.
         self._description: Description | None = None  # With the slots of all sessions together.
         self._active: list[ConsumerSession] = []
         self._retired: list[ConsumerSession] = []
@@ -59,6 +59,7 @@ class Leasing:
             etas = 0
             if added > self._raised_by:
                 etas = sum(delivery.has_eta for delivery in self.deliveries())
+            # Follow a decrease at once, but an increase only as far as etas do not explain it.
             self._raised_by = min(max(self._raised_by, added - etas), added)
 
     def serve(self, names: Iterable[str]) -> None:
@@ -121,6 +122,7 @@ class Leasing:
         name = worker.hostname if worker else f"{socket.gethostname()}-{os.getpid()}"
         return Description(
             name=name[:NAME_CHARACTERS_MAX],
+            # 0 means no limit. The extra slot makes `grow` warn when it reaches the maximum.
             slots=count if count > 0 else PREFETCH_MAX + 1,
             queues=queues,
             types=(),

@@ -97,12 +97,14 @@ class Link:
         task = get_current_worker_task()
         seconds = call_options.get().seconds
         is_in_task = task is not None and not task.request.is_eager
+        # After the task's function has ended, time limits must not interrupt: see `time_limits.py`.
         is_spared = is_in_task and self._timeouts is not None and has_function_ended()
         waits_out_outage = is_spared or (is_in_task and not seconds)
         attempt = partial(work, *args, **kwargs)
         if self._timeouts is not None and not waits_out_outage:
             timeouts = self._timeouts._replace(seconds=seconds) if seconds else self._timeouts
             attempt = partial(self._watchdog.run, attempt, timeouts)
+        # The loop also repeats after `spared` has suppressed the exception of a time limit.
         while True:
             with spared() if is_spared else nullcontext():
                 try:

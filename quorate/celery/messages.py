@@ -55,7 +55,7 @@ class Envelope(NamedTuple):
         return str(self.headers.get("id") or self.properties.get("correlation_id"))
 
     def packed(self) -> Object:
-        """The stored form. It uses kombu's JSON, because headers may have values such as dates."""
+        """The stored form. All but the body is in kombu's JSON, as headers may have dates."""
         return {"body": self.body, "envelope": json.dumps(self[1:], separators=(",", ":"))}
 
     @classmethod
@@ -91,6 +91,7 @@ def submission_of(envelope: Envelope, queue: str, address: Address) -> Object:
     }
     type_ = encodable(headers["task"])[:TYPE_CHARACTERS_MAX]
     defaults = _default_headers(type_, headers["id"], data)
+    # `...` equals no header's value, whereas None would drop unknown headers that are None.
     rest = {name: value for name, value in headers.items() if defaults.get(name, ...) != value}
     data["celery"] = envelope._replace(headers=rest).packed()
     if due := due_at(headers):

@@ -2,6 +2,8 @@
 
 A call waits out an election, unless the caller has set a timeout. If the whole cluster is down, the
 call fails as with other brokers, and the caller's retry policy decides.
+
+Importing this module wraps kombu's `Producer.publish`, to learn the options of each call.
 """
 
 from __future__ import annotations

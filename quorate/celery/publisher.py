@@ -63,8 +63,10 @@ class Publisher:
     def _route(self, envelope: Envelope) -> None:
         link = self._link
         bindings = link.run(Bindings(link).matching, envelope.exchange, envelope.routing_key)
+        # Each queue's copy needs its own id, which must be the same if kombu publishes again.
         for queue in sorted({binding.queue for binding in bindings}):
             self._submit(envelope, queue, str(uuid5(UUID(envelope.properties[SENT]), queue)))
+        # Listeners store no bindings. So they may exist if this is, or might be, a fanout exchange.
         if not bindings or bindings[0].type == "fanout":
             link.run(broadcast, link, envelope)
 
@@ -75,10 +77,11 @@ class Publisher:
         if origin := retried_task_id.get() or (properties or {}).get(RUNS_AS):
             task["origin"] = origin
         link, headers = self._link, envelope.headers
-        # Concurrent requests may change their order when a node fails.
+        # A task with an ordering key is not pipelined: a node's failure may reorder the requests.
         if "key" not in task and (pipeline := open_pipeline()):
             pipeline.add(link, partial(self._store, task, headers, spare_id))
             return
+        # Try the fast path on this thread. If that fails, `_store` continues with the same request.
         task_id = usable_task_id(headers)
         sent = link.submit_directly(task | {"id": task_id}, _EXTRAS) if task_id else None
         if sent is None or not sent.success:

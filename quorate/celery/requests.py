@@ -33,8 +33,10 @@ from quorate.celery.publisher import retried_task_id
 from quorate.conversion.scrubbing import scrubbed
 from quorate.worker.outcomes import Completed, Failed, Outcome
 
-TEXT_CHARACTERS_MAX = 7_000  # Of an error or a traceback. Each may take four bytes.
+TEXT_CHARACTERS_MAX = 7_000  # Of an error or a traceback.
 RESULT_CHARACTERS_MAX = 100_000  # Of the result's text in the task. The backend has all of it.
+
+_UTF8_BYTES_MAX = 4  # Of one character.
 
 Gossip.compatible_transports.add("quorate")
 Mingle.compatible_transports.add("quorate")
@@ -97,6 +99,7 @@ class _Reporting(Request):
                 return super().execute_using_pool(pool, **options)
             case Obstacle.REVOKED:
                 if not self.revoked():
+                    # The arguments are Celery's reason, terminated, signum and expired.
                     self._announce_revoked("revoked", False, None, False)
             case Obstacle.STARTED_BEFORE:
                 self._end_lost_run()
@@ -132,6 +135,7 @@ class _Reporting(Request):
             self.delivery.end(RETURNED)
             raise
         finally:
+            # After a hard time limit, `on_timeout` may still acknowledge the task, and ends it.
             if self.acknowledged or not isinstance(error, TimeLimitExceeded):
                 outcome = _outcome_of(error, exc_info.traceback, is_expected=is_expected)
                 self._end(self._outcome_after_loss or outcome)
@@ -184,6 +188,7 @@ class _Reporting(Request):
             self._end(Failed("the worker has dropped the task; see its log", retry=False))
 
     def _end(self, outcome: Outcome) -> None:
+        """Report *outcome*. As in AMQP, an unacknowledged or requeued task returns to its queue."""
         if not self._is_revoking:
             self.delivery.end(outcome if self.acknowledged and not self._is_requeued else RETURNED)
 
@@ -199,7 +204,7 @@ class _Reporting(Request):
         if stored.get("status") == states.SUCCESS:
             result_text = self._finish_success(stored["result"])
             self.acknowledge()
-            self.on_success((False, result_text, 0.0))
+            self.on_success((False, result_text, 0.0))  # Has failed, the result, the run time.
             return
         self.acknowledge()
         try:
@@ -224,7 +229,7 @@ class _Reporting(Request):
         if self.ignore_result or self.task.ignore_result:
             return Completed(None)
         result = encodable(result_text)[:RESULT_CHARACTERS_MAX]
-        return Completed(result, 4 * len(result))
+        return Completed(result, _UTF8_BYTES_MAX * len(result))
 
 
 def _outcome_of(
@@ -235,7 +240,7 @@ def _outcome_of(
     # A retry or a replacement is another task. And nobody should retry an expected error.
     # The dashboard recognises the first two by the start of this text, so that is frozen.
     if is_expected or isinstance(error, Retry | Ignore):
-        return Completed(text, 4 * len(text))
+        return Completed(text, _UTF8_BYTES_MAX * len(text))
     traceback_text = encodable(scrubbed(traceback or text))
     exception = {"type": name, "traceback": traceback_text[-TEXT_CHARACTERS_MAX:]}
     return Failed(text, retry=False, exception=exception)

@@ -110,7 +110,8 @@ class ConsumerSession(SessionDriver):
 
     def _needs_slots(self) -> bool:
         """Whether the pool could run out of tasks while more outcomes are gathered."""
-        return len(self.deliveries) >= self._slots and len(self._ended) > self._reserve // 3
+        is_full = len(self.deliveries) >= self._slots
+        return is_full and len(self._ended) > self._reserve // 3  # A third of the reserve is used.
 
     def _mark(self) -> None:
         self._will_mark = False
@@ -195,7 +196,7 @@ class ConsumerSession(SessionDriver):
             for (delivery, envelope), is_revoked in zip(opened.items(), revoked, strict=True):
                 if is_revoked:
                     delivery.obstacle = delivery.obstacle or Obstacle.REVOKED
-                if delivery.obstacle is not None:
+                if delivery.obstacle is not None:  # It will not run, so it need not wait.
                     envelope.headers["eta"] = None
                 self._inbox.tasks.append(partial(self._deliver, delivery))
             self._inbox.signal()
@@ -204,6 +205,8 @@ class ConsumerSession(SessionDriver):
         """Find the message of a lease, or else end the lease."""
         task: dict[str, Any] | None = delivery.lease
         try:
+            # This lease is the notification about a cancelled task. Celery gets that task's message
+            # as revoked, so that it records the revocation.
             if delivery.lease["type"] == CANCELLED:
                 delivery.obstacle = Obstacle.REVOKED
                 task = await self._unreported_task(delivery.lease["data"]["id"])

@@ -40,6 +40,7 @@ def has_function_ended() -> bool:
         function = frame.f_globals.get("__name__"), frame.f_code.co_name
         is_ending |= function in _ENDINGS
         if function == ("celery.app.trace", "trace_task"):
+            # Celery sets these locals once the task's function has returned or raised.
             return is_ending or frame.f_locals.get("state") is not None or "exc" in frame.f_locals
         frame = frame.f_back
     return False

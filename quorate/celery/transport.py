@@ -65,7 +65,7 @@ class Channel(base.StdChannel):
             self._publisher.flush()
             if self._bindings.holds_any:
                 self.connection.link.run(self._bindings.release, self._consumed)
-            if "_consumers" in vars(self):
+            if "_consumers" in vars(self):  # Reading the property would create them.
                 self._consumers.close()
 
     # Exchanges and queues.
@@ -166,6 +166,7 @@ class Channel(base.StdChannel):
     def basic_publish(
         self, message: Envelope, exchange: str | None, routing_key: str | None, **_: object
     ) -> None:
+        # The exchange and the routing key are the last two fields, and are known only now.
         self._publisher.publish(Envelope(*message[:5], exchange or "", routing_key or ""))
 
     # Consuming.
@@ -231,7 +232,9 @@ class Transport(base.Transport):
 
     def as_uri(self, uri: str, include_password: bool = False, mask: str = "**") -> str:
         token = self.link.address.token
-        return uri.replace("://", f"://:{token if include_password else mask}@", 1 if token else 0)
+        if not token:
+            return uri
+        return uri.replace("://", f"://:{token if include_password else mask}@", 1)
 
     def driver_version(self) -> str:
         return version("quorate")

@@ -61,5 +61,6 @@ class Values:
         await self.bucket.clear()
 
     async def _delete_parts(self, entry: Entry) -> None:
-        for key in entry.value if isinstance(entry.value, list) else ():
-            await self._parts.delete(key)
+        if isinstance(entry.value, list):
+            for key in entry.value:
+                await self._parts.delete(key)

@@ -20,9 +20,10 @@ class Watch:
     """The keys that one caller waits for. The caller deletes finished keys from `versions`."""
 
     def __init__(self, values: Values, keys: Iterable[str]) -> None:
-        self.versions = dict.fromkeys(keys, 0)
+        self.versions = dict.fromkeys(keys, 0)  # The last version seen; 0 for a missing key.
         self._values = values
-        self._all_at = self._next_at = 0.0
+        self._all_at = 0.0  # When all keys are read again.
+        self._next_at = 0.0  # When the next poll may begin.
         self._polling: asyncio.Task[list[tuple[str, Value | None]]] | None = None
 
     async def changes(self, seconds: float) -> list[tuple[str, Value | None]]:
@@ -49,4 +50,4 @@ class Watch:
             unchanged = min(len(watched) - len(changed), WATCHED_MAX)
             self._next_at = now() + PAUSE_SECONDS_PER_KEY * unchanged
             return changed
-        return []
+        return []  # During an outage. The caller polls again.

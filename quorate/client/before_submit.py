@@ -22,6 +22,7 @@ def before_submit(outgoing: Outgoing) -> None:
         outgoing.tasks = [prepared(submission).body() for submission in outgoing.submissions]
     elif origin := origin_fields():
         for task in outgoing.tasks:
+            # A task that names another origin must not get the other fields of this one.
             if task.setdefault("origin", origin["origin"]) == origin["origin"]:
                 task.update(origin)
 
@@ -40,6 +41,7 @@ def prepared(submission: Submission[R]) -> Submission[R]:
         submission.options.setdefault("origin", origin["origin"])
     if sources.before_submit:
         submission = _apply_functions(submission)
+    # The origin's tenant comes last, because a function may have chosen another origin.
     if "origin_tenant" in origin and submission.options.get("origin") == origin["origin"]:
         submission = _copied(submission)
         submission.options.update(origin)

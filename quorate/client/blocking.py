@@ -227,6 +227,7 @@ class BlockingClient(BlockingSchedules):
         submission, client = submission_of(task, args, kwargs), self._original
         outgoing, callers = one_task(submission), client._callers.current()
         with entered(callers.middleware, outgoing):
+            # Try the fast path on this thread. If that fails, the event loop takes over.
             caller = callers.of_loop(self._portal.loop_elsewhere())
             sent = caller.submit_directly(outgoing.tasks[0], outgoing.headers) if caller else None
             if sent and (reply := sent.success):
