@@ -83,6 +83,7 @@ def saved_question(call: Call | None) -> str | None:
 
 async def decision(signal: str, time_limit: SleepTime | None) -> bool | ToolDenied:
     """Wait for the signal with True or False. A signal with any other data is ignored."""
+    # If earlier code has waited with a timeout, the replay must reach that saved sleep again.
     if time_limit is None and steps_of(running_context()).has_timeout(signal):
         time_limit = SECONDS_MAX  # The saved sleep has its own duration.
     while True:

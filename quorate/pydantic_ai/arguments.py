@@ -46,6 +46,7 @@ class Arguments:
     def saved_form(self) -> dict[str, Any]:
         """The values as JSON, without the parameters that are hidden from the model."""
         values = _plain(self._root)
+        # With aliases, the names do not show which parameters are hidden, so keep them all.
         has_aliases = not self._parameters <= values.keys()
         visible = values.keys() if has_aliases else self._parameters | self._raw.keys()
         return {name: value for name, value in values.items() if name in visible}
@@ -63,6 +64,7 @@ class Arguments:
             return value
         children, saved_children = _children(value), _children(saved)
         if children is not None and saved_children is not None and type(current) is type(saved):
+            # A container is restored part by part, if it still has all the saved parts.
             is_default_dict = raw is _ABSENT and isinstance(value, dict)
             needs_same_length = isinstance(saved, list) or is_default_dict
             keys = {str(key): key for key in children}
@@ -77,7 +79,7 @@ class Arguments:
                     restored[key] = self._restored(children[key], saved_child, raw_child, prefix)
                 return _replaced(value, restored)
             path += str(lost[0]) if lost else ""
-        elif not isinstance(current, list | dict):
+        elif not isinstance(current, list | dict):  # A single value must fit the current type.
             with suppress(ValueError, PydanticUserError):
                 approved = TypeAdapter(type(value)).validate_python(saved)
                 if _plain(approved) == saved:

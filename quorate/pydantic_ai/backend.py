@@ -90,6 +90,7 @@ class _BoundOperation:
     async def __call__(self, params: Any, *, config: object | None = None) -> Any:
         operation, kind = self.operation, self.operation.operation_id
         is_tool = isinstance(kind, durable.ToolsetCallToolId)
+        # Only a request to the model has a `run` here: it begins a turn, and saves its `Facts`.
         run = run_of(params.run_context) if isinstance(kind, durable.ModelRequestId) else None
         if run is not None:
             run.begin_turn(params.run_context.run_step)
@@ -112,6 +113,7 @@ class _BoundOperation:
         return result
 
     async def _call(self, params: Any) -> Saved:
+        """The step of any other operation than a turn's request. A synchronous tool is *plain*."""
         is_tool = isinstance(self.operation.operation_id, durable.ToolsetCallToolId)
         is_plain = is_tool and not getattr(params.tool, "is_async", True)
         try:
@@ -126,6 +128,7 @@ class _BoundOperation:
         return saved
 
     async def _request(self, params: durable.ModelRequestParams, run: DurableAgentRun) -> Saved:
+        """The step of a turn's request. It saves the response together with its `Facts`."""
         text.is_held.set(self.backend.stream and text.may_be_rejected(params))
         try:
             async with asyncio.timeout(run.request_seconds) as limit:

@@ -83,7 +83,7 @@ class Call:
             return "other"
         if saved.kind == "task":
             return "child"
-        return "attempt" if saved.position is None else "failure"
+        return "attempt" if saved.position is None else "failure"  # None: the step has not ended.
 
     async def validate(
         self, tool: ToolDefinition, args: RawToolArgs, handler: WrapToolValidateHandler
@@ -164,6 +164,7 @@ class Call:
         if values := run.calls.approval_arguments.get(self.name, saved):
             validated = arguments.restored(values)
         run.calls.arguments[self.name] = Arguments(raw, validated, tool)
+        # A call that has its outcome or its child task cannot run with other arguments any more.
         if run.is_past(run.turn) or (names and self.kind_of(names[-1]) in ("result", "child")):
             return validated
         run.check_reading(self.part.tool_call_id, with_defaults=bool(questions))
@@ -176,7 +177,9 @@ class Call:
                 " call keeps the value that it had when its approval was asked for, which is"
                 " wrong if the tool now expects another unit"
             )
-        for path in added_fields(arguments.saved_form(), saved) if saved is not None else ():
+        if saved is None:
+            return validated
+        for path in added_fields(arguments.saved_form(), saved):
             run.steps.warn(
                 f"the tool {tool.name!r} has got the parameter {path!r} since its approval was"
                 " asked for, so an approved call runs with a default that the question did not show"
@@ -184,6 +187,7 @@ class Call:
         return validated
 
     def _was_function(self) -> bool:
+        """Whether the saved steps show that the tool was no `task_tool` at this call."""
         facts = self.run.saved_turn(self.run.turn).get("facts")
         was_task = facts is None or self.part.tool_name in facts.get("tasks", ())
         return not (was_task or self.run.steps.saved_note(f"{self.scope}/task"))

@@ -144,7 +144,8 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
         return durable.conversation_id_from_run_id(run_id) if self.in_durable_context else None
 
     def get_run_clock(self) -> clocks.Clock | None:
-        adapters.on_nested_step.get()()  # This is the first hook that each run calls.
+        # This is each run's first hook, so tell an enclosing step that its function makes steps.
+        adapters.on_nested_step.get()()
         context = workflow_context()
         clocks.starting.set(clocks.Clock() if context and steps_of(context).is_durable else None)
         return clocks.starting.get()
@@ -321,6 +322,7 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
     async def handle_deferred_tool_calls(
         self, ctx: RunContext[Deps], *, requests: DeferredToolRequests
     ) -> DeferredToolResults | None:
+        """Ask for all approvals first, and then wait for their answers."""
         if (context := workflow_context()) is None:
             return None
         steps = steps_of(context)
@@ -334,7 +336,7 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
             while call and question and call.next_kind == "result":
                 # The tool of the earlier code has run, and has then asked for the approval.
                 await steps.replay_saved(call.unreached[0])
-            if call and not question and call.has_begun:
+            if call and not question and call.has_begun:  # Earlier code ran it without asking.
                 decisions[part.tool_call_id] = True
             elif question or self._approvals:
                 with context.scope(_scope_of(call)):

@@ -27,21 +27,21 @@ class Clock:
     """An agent run's clock. It stands still between steps, so all replays see the same time."""
 
     has_timeout = False  # Otherwise the run has at most the deadline of an outer one.
-    _has_begun = False
-    _deadline: datetime | None = None
+    _has_begun = False  # Set by `limiting`.
+    _deadline: datetime | None = None  # On this clock, which counts from `start`.
 
     def __init__(self) -> None:
         self._outer = _running.get()
         self.start: datetime = self._outer.start if self._outer else datetime.now(UTC)
         self._created = datetime.now(UTC)
-        self._end: Callable[[], float | None] = lambda: None
+        self._end: Callable[[], float | None] = lambda: None  # The saved sleep's end, in Unix time.
 
     def __call__(self) -> datetime:
-        if not self._has_begun:
+        if not self._has_begun:  # Pydantic AI sets its timer now, and this makes that fire later.
             return self.start - timedelta(seconds=SPARE_SECONDS)
         if workflow_context() is not None or self._deadline is None:
             return self.start
-        return self._deadline - self._time_left()
+        return self._deadline - self._time_left()  # Inside a step, the real time passes.
 
     @contextmanager
     def limiting(self, run: DurableAgentRun, deadline: datetime | None) -> Iterator[None]:

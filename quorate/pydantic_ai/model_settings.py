@@ -24,7 +24,7 @@ def move_timeout(request: ModelRequestContext, run: DurableAgentRun) -> None:
     seconds = settings.get("request_timeout", (request.model.settings or {}).get("request_timeout"))
     if seconds is not None:
         request.model_settings = settings | {"request_timeout": None}
-    if seconds is not None or request.attempt == 1:
+    if seconds is not None or request.attempt == 1:  # A later attempt keeps the first one's limit.
         run.request_seconds = seconds
 
 
@@ -45,5 +45,6 @@ def _models_in(model: Model) -> Iterator[Model]:
     yield model
     if isinstance(model, WrapperModel):
         yield from _models_in(model.wrapped)
-    for fallback in model.models if isinstance(model, FallbackModel) else ():
-        yield from _models_in(fallback)
+    if isinstance(model, FallbackModel):
+        for fallback in model.models:
+            yield from _models_in(fallback)

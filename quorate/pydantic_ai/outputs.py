@@ -58,6 +58,7 @@ class OutputProcessor:
         return result
 
     async def _validate(self, handler: WrapOutputProcessHandler) -> Any:
+        """Run the validators. If an earlier replay took the output unchanged, that holds."""
         run, output = self._run, self._output
         if run.has_ended_verbatim:
             if self._output_context.has_function:
@@ -74,17 +75,18 @@ class OutputProcessor:
         return result
 
     async def _call_function(self, handler: WrapOutputProcessHandler, *, was_rejected: bool) -> Any:
+        """Call the output function as a step, or directly if no step can save its result."""
         run, function = self._run, self._output_context.function_name or "function"
         place = run.steps.count_use(f"output {run.turn}")
         name = f"output {run.turn}.{place}"
-        results = []
+        results = []  # Has the function's result if the step has called it in this replay.
         if run.is_legacy(run.turn):
             self._warn(
                 f"Quorate 0.5.0 has not saved the result of the output function {function!r}"
             )
             return await handler(self._output)
         if was_rejected and not run.steps.in_scope(run.steps.scoped(name)):
-            return None
+            return None  # The caller repeats the saved rejection.
 
         async def call() -> Saved:
             try:
@@ -93,7 +95,7 @@ class OutputProcessor:
                 return {"value": {"retry": _message_of(error)}}
             return {"value": self._saved_form(results[0])}
 
-        saved = None
+        saved = None  # It stays None if the function makes steps of its own.
         with suppress(HasOwnSteps):
             saved = await run_step(
                 name,
@@ -107,21 +109,25 @@ class OutputProcessor:
             case {"retry": message}:
                 raise ModelRetry(message)
             case {"type": kind, "result": result, **others}:
-                dropped_before: Any = others.get("dropped", ())
-                with suppress(KeyError, ValidationError):
-                    hint = dict(self._types())[kind]
-                    read = JSON_CODEC.load(hint, result)
-                    for field in set(_dropped(hint, result)) - set(dropped_before):
-                        how = f"has the field {field}, which this code would drop"
-                        run.stop(run.steps.scoped(name), how)
-                    return read
-                run.stop(run.steps.scoped(name), f"has a result that {function!r} cannot return")
+                return self._read_saved(name, kind, result, others.get("dropped", ()))
             case {}:
                 self._warn(
                     f"the result of the output function {function!r} is neither JSON nor of a type"
                     " that pydantic can read back by an annotation in the agent's own output_type"
                 )
         return results[0] if results else await handler(self._output)
+
+    def _read_saved(self, name: str, kind: str, result: Any, dropped_before: Any) -> Any:
+        """Read the *result* of the step *name*. Stop the replay if this code cannot do that."""
+        run, function = self._run, self._output_context.function_name or "function"
+        with suppress(KeyError, ValidationError):
+            hint = dict(self._types())[kind]
+            read = JSON_CODEC.load(hint, result)
+            for field in set(_dropped(hint, result)) - set(dropped_before):
+                how = f"has the field {field}, which this code would drop"
+                run.stop(run.steps.scoped(name), how)
+            return read
+        return run.stop(run.steps.scoped(name), f"has a result that {function!r} cannot return")
 
     def _types(self) -> Iterator[tuple[str, Any]]:
         """The types by which a replay may be able to read the function's result."""
@@ -133,6 +139,7 @@ class OutputProcessor:
         yield "argument", type(self._output)
 
     def _saved_form(self, result: Any) -> dict[str, Any]:
+        """*result* with the first of `_types` that reads it back equal. Empty if none does."""
         for kind, hint in self._types():
             with suppress(Exception):  # The user's class may raise any error.
                 serialized = JSON_CODEC.dump(Any, result)

@@ -86,7 +86,8 @@ class DurableAgentRun:
     def __init__(self, steps: Steps, run_id: str | None) -> None:
         self.steps = steps
         self.id = run_id
-        self.scope = steps.scoped("/").removesuffix("//")  # The prefix of its steps' names.
+        # The prefix of its steps' names. `scoped` joins the scope and a name with another slash.
+        self.scope = steps.scoped("/").removesuffix("//")
         self.end_name = f"{self.scope}/end"  # The note that saves how it has ended.
 
         # The whole agent run, in this replay.
@@ -274,7 +275,7 @@ class DurableAgentRun:
             self.stop(name, f"is saved, but the agent {how}")
 
     def check_error(self, error: BaseException) -> None:
-        """Stop the replay if an earlier replay got past the point where *error* is raised."""
+        """Record that the run has failed. Stop the replay if an earlier one got past this point."""
         if isinstance(error, GiveUp | Retry) or not isinstance(error, Exception):
             return
         self._has_failed = True
@@ -299,7 +300,7 @@ class DurableAgentRun:
             self.steps.note_failure(self.end_name, error, text)
 
     def _objection(self, name: str) -> Objection | None:
-        """Why the unsaved step *name* must not start."""
+        """The guard for each unsaved step: notes it in `new_steps`, and may object to its start."""
         if not self._is_call(name):
             return None
         self.calls.new_steps.add(name)

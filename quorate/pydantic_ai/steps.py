@@ -55,6 +55,8 @@ class Saved(_Usage):
 
     value: Any
     facts: NotRequired[Any]
+    # Present if the function must be called directly instead. `value` then says why: None if it
+    # makes steps, and True if it raises an exception that cannot be saved.
     has_steps: NotRequired[bool]
 
 
@@ -114,6 +116,7 @@ async def run_step(
     if usage is not None:
         steps = steps_of(context)
         call.spending = Spending(steps, step.name, usage)
+        # A step that has not ended may run again, and must see what its earlier attempts have used.
         if step.name not in steps.saved or steps.saved[step.name].position is None:
             call.spending.recall()
     try:
@@ -141,14 +144,14 @@ class _Call:
 
     name = ""
     has_run = _has_steps = False
-    spending: Spending | None = None
+    spending: Spending | None = None  # Only for a tool or an output function.
 
     def __init__(
         self, function: Callable[[], Awaitable[Saved]], *, encrypt: bool, is_trial: bool
     ) -> None:
         self._function = function
         self._encrypt = encrypt
-        self._is_trial = is_trial
+        self._is_trial = is_trial  # Whether the function may turn out to make steps itself.
 
     async def clear(self, *_inputs: object) -> Saved:
         self.has_run = True
@@ -174,7 +177,7 @@ class _Call:
         return await self.clear(*inputs)
 
     async def _attempt(self) -> Saved:
-        keys: list[str] = []
+        keys: list[str] = []  # Not empty once the function has read its `step_key`.
         try:
             with adapters.watching_key(keys.append):
                 return await self._function()

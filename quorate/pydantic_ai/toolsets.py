@@ -93,7 +93,7 @@ class _Own(_Relaying):
         step = f"{name} call"
         if run is None or tool.tool_def.durable is False or _was_direct(run, call, step):
             return await direct()
-        if call is not None and call.next_kind == "result":
+        if call is not None and call.next_kind == "result":  # The saved step's name may differ.
             step = call.local_name(call.unreached[0])
         try:
             with suppress(HasOwnError):
@@ -153,6 +153,7 @@ class _Whole(_Relaying):
         # A call that runs again, as after its approval, has its whole time again.
         call = executing.get()
         step_count = run.count_steps_in(call.scope) if call else 0
+        # Only a timeout leaves this block without a return or an exception.
         with suppress(_TimedOut), run.steps.deadline(seconds, _TimedOut, retries=step_count):
             if call is None:
                 return await self.wrapped.call_tool(name, tool_args, ctx, tool)

@@ -29,7 +29,7 @@ class Spending:
     def __init__(self, steps: Steps, step: str, usage: RunUsage) -> None:
         self._steps, self._usage = steps, usage
         self._name = f"{step.replace('#', ' ')}/usage"
-        self._count = 0
+        self._count = 0  # How many of the step's numbered notes are included in the usage.
 
     def recall(self) -> None:
         """Add what is saved, and has not been counted in this run."""
@@ -72,7 +72,7 @@ class _Watched(RunUsage):
     def incr(self, incr_usage: RunUsage | RequestUsage) -> None:
         super().incr(incr_usage)
         if (share := self._share()) is not None:
-            counts = share.requests, share.tool_calls
+            counts = share.requests, share.tool_calls  # `__setattr__` has already added these.
             share.incr(incr_usage)
             share.requests, share.tool_calls = counts
 

@@ -1,4 +1,4 @@
-"""Process runtime: the event loop (uvloop if installed) and garbage collection.
+"""Process runtime: running and cancelling work on the event loop, and garbage collection.
 
 A full garbage collection visits every object. With a million tasks, it blocks the event loop for
 more than a second. Task records have no reference cycles, so reference counting frees them. A node

@@ -65,7 +65,7 @@ class SourceChanges:
             for _, path in changes:
                 _forget_bytecode(path)
                 self._changed.add(path)
-            if changes or is_first:
+            if changes or is_first:  # `watched` waits for the first report, even an empty one.
                 self._wakeup.set()
             is_first = False
 

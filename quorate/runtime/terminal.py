@@ -102,7 +102,7 @@ def prepare_log_output() -> None:
         sys.stdout = outputs.open_null(1)
     if sys.stderr is None:
         sys.stderr = outputs.open_null(2)
-    for stream in () if IS_POSIX else (sys.stdout, sys.stderr):
-        if isinstance(stream, io.TextIOWrapper):
+    for stream in (sys.stdout, sys.stderr):
+        if not IS_POSIX and isinstance(stream, io.TextIOWrapper):
             stream.reconfigure(encoding="utf-8", errors="backslashreplace")
     _escape_unencodable()

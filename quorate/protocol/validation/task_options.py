@@ -59,7 +59,7 @@ LIMIT_UNITS_MAX = 1_000
 LIMITS_OF_TASK_MAX = 8
 VERSION_MAX = (1 << 63) - 1
 
-ENDINGS = Notify("").on
+ENDINGS = Notify("").on  # The default of `on` has all statuses in which a task ends.
 PRIORITIES: Mapping[str, int] = {"low": 1, "normal": PRIORITY_NORMAL, "high": 7, "critical": 9}
 
 # The records that store options, by their paths in a task.
@@ -109,13 +109,16 @@ class Option(Field[T]):
         self.is_hint = is_hint
         self.needs = needs
         self.show = show
+        # Where the value is stored: the record's class, the field's index there, and its default.
+        # An option without a *path* has None, -1 and None.
         owner, _, self.attribute = (path or "").rpartition(".")
         self.record = None if path is None else _RECORDS[owner]
         self.place = -1 if self.record is None else self.record._fields.index(self.attribute)
         self.unset = None if self.record is None else self.record._field_defaults[self.attribute]
         self.is_shared = is_shared and self.record in (TaskSpec, Policy)
         self.is_returned = is_returned and self.record is not None
-        self.bit = LEFT_OUT_BITS.get(self.attribute, 0)  # 0 if a task type cannot set the option.
+        # Marks the option as omitted in a submission. 0 if a task type cannot set the option.
+        self.bit = LEFT_OUT_BITS.get(self.attribute, 0)
 
     @property
     def schema(self) -> field_types.Schema:

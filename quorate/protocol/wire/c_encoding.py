@@ -62,6 +62,7 @@ def from_json(body: bytes, levels: int, stored: str | None = None) -> object:
     if len(body) > 2 * VALUES_MAX and pieces.separators(body) > VALUES_MAX:
         raise Unusual
     try:
+        # Encoding the value again gives a compact text, in which byte searches can do the checks.
         value, payload = _decode_json(body), None
         if type(value) is dict and stored in value:
             payload = _encode_json(value[stored])
@@ -148,6 +149,7 @@ def _unpack_any(body: bytes, levels: int) -> object:
 
 
 def _check_depth(value: object, levels: int) -> None:
+    """Raise `Unusual` if *value* may be nested too deeply. It walks as `_flattened` does."""
     level = [value]
     for _ in range(levels):
         if not (level := gc.get_referents(*level)):
@@ -170,7 +172,7 @@ def _flattened(value: object, levels: int) -> list[object]:
 
 
 def _of_type(kind: type, values: list[object]) -> filter[Any]:
-    return filter(kind.__instancecheck__, values)
+    return filter(kind.__instancecheck__, values)  # Unlike a lambda, this runs no Python code.
 
 
 def _may_have_bytes(compact: bytes) -> bool:

@@ -109,6 +109,7 @@ class Copier(ABC):
         self._work += size
 
     def _may_divert(self, levels: int, members_before: int) -> bool:
+        """Whether the next member may be the diverted one, so it must not be part of a run."""
         return self._diversion is not None and levels == DEPTH_MAX and members_before < MEMBERS_MAX
 
     async def _member_value(self, from_name: bytes, levels: int) -> None:
@@ -117,7 +118,9 @@ class Copier(ABC):
         if diversion is None or not from_name.startswith(encode(diversion.member, self.format)):
             await self._value(levels - 1)
             return
-        write, self._write, self._diversion = self._write, diversion.write, None
+        # Redirect the output for this one value, and then write its replacement.
+        write, self._write = self._write, diversion.write
+        self._diversion = None
         await self._value(levels - 1)
         self._write = write
         await write(await diversion.end())
@@ -167,6 +170,7 @@ class JsonCopier(Copier):
             raise self._invalid("not JSON: expected a value")
 
     async def _container(self, signs: bytes, levels: int) -> None:
+        """Copy an array or an object. *signs* are its opening and its closing bracket."""
         if not levels:
             raise self._too_deep()
         await self._sign(signs[:1])
@@ -178,7 +182,7 @@ class JsonCopier(Copier):
             self._work += len(window)
             steps += 1
             if run is not None:
-                await self._run(signs, run[0][:-1], levels)
+                await self._run(signs, run[0][:-1], levels)  # Without its last comma.
             elif signs == b"[]":
                 await self._value(levels - 1)
             else:
@@ -228,7 +232,7 @@ class MsgpackCopier(Copier):
     async def _value(self, levels: int) -> None:
         window = await self._window()
         kind, width = _header_of(window)
-        if kind is None or len(window) <= width:
+        if kind is None or len(window) <= width:  # A small scalar, or a header that is cut off.
             if not await self._run(list, window, 1, levels + 1):
                 raise self._invalid("not msgpack: expected a value")
             return
@@ -253,7 +257,7 @@ class MsgpackCopier(Copier):
             self._work += len(window)
             most = 0 if self._may_divert(levels, done) else length - done
             count = await self._run(kind, window, most, levels)
-            if not count:
+            if not count:  # Walk through the next item, which is large or may be diverted.
                 await (self._member(window, levels) if kind is dict else self._value(levels - 1))
             done += count or 1
         await self._put(b"", b"}" if kind is dict else b"]")

@@ -123,6 +123,7 @@ async def serialize(value: object, format_: Format) -> bytes:
         return pack(value) if format_ is _MSGPACK else _json_response(value)
     except _OtherFormat:
         pass
+    # Encode twice: first only to collect the payloads, then with the converted ones in their order.
     write = msgspec.msgpack.encode if format_ is _MSGPACK else msgspec.json.encode
     stored: list[Stored] = []
     write(value, enc_hook=stored.append)
@@ -148,6 +149,7 @@ def json_bytes_min(body: bytes) -> int:
 
     The body is not decoded.
     """
+    # An escape counts as one byte, and the six bytes of a `\u` escape count as none.
     escapes = body.count(b"\\") + 5 * body.count(b"\\u")
     return len(body.translate(None, b" \t\r\n")) - escapes
 
@@ -219,7 +221,7 @@ def _from_msgpack_pieces(body: bytes, levels: int) -> object:
                 opened.append([])
             elif isinstance(part, pieces.Closed):
                 items = opened.pop()
-                pairs = zip(*[iter(items)] * 2, strict=True)
+                pairs = zip(*[iter(items)] * 2, strict=True)  # A map's keys and values alternate.
                 opened[-1].append(_unique_fields(pairs) if part.is_map else items)
             else:
                 depth = len(opened) - 1

@@ -197,7 +197,7 @@ def call_number(frame: bytes) -> int:
         raise _not_msgpack(error) from None
     if head[:1] == ["cancel"]:
         raise _unknown_kind("cancel")
-    return _client_frame([*head, {}]).number
+    return _client_frame([*head, {}]).number  # An empty body stands in for the unread one.
 
 
 def read_server_frames(message: bytes) -> Iterator[ReplyFrame | PushFrame]:

@@ -67,7 +67,7 @@ def _items(body: bytes, start: int, count: int, levels: int) -> Generator[Part, 
         try:
             window = header + body[start : start + PIECE_BYTES_MAX]
             size = _size_of_value(window, 0)
-        except msgpack.OutOfData:
+        except msgpack.OutOfData:  # So many items do not fit into one piece.
             if batch == 1:
                 start = yield from _large_item(body, start, levels)
                 count -= 1
@@ -95,7 +95,8 @@ def _large_item(body: bytes, start: int, levels: int) -> Generator[Part, None, i
     reader.feed(body[start : start + _HEADER_BYTES_MAX])
     length = reader.read_map_header() if is_map else reader.read_array_header()
     yield Opened(is_map, length)
-    end = yield from _items(body, start + reader.tell(), length * (1 + is_map), levels - 1)
+    count = 2 * length if is_map else length
+    end = yield from _items(body, start + reader.tell(), count, levels - 1)
     yield Closed(is_map)
     return end
 

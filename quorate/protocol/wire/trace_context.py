@@ -34,7 +34,7 @@ def read(headers: Mapping[str, str], rules: int) -> str | None:
     A malformed header is ignored, as the standard demands (§3.2, §3.3).
     """
     parent = headers.get("traceparent", "")
-    # A regular expression takes twice as long.
+    # Check the format by turning each hex digit into 0. A regular expression takes twice as long.
     if not parent.isascii() or parent.encode().translate(_DIGITS_TO_ZERO) != _SHAPE:
         return None
     # The version ff is invalid, and so is a trace id or a span id of only zeros.
