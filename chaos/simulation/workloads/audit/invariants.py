@@ -48,7 +48,7 @@ class AuditPromises:
             if isinstance(command, Audited)
             if not (isinstance(command.command, Send) and isinstance(reply, Refused))
             for target, _ in command.subjects
-            if self._apply_setting(command.command, target)
+            if self._changes(command.command, target)
         ]
         before, self._kept = self._kept, dict(self._machine.state.of(Trail).by_number)
         new = [record for number, record in self._kept.items() if number not in before]
@@ -61,7 +61,7 @@ class AuditPromises:
         is_new = self._machine.version >= MESSAGE_TARGETS_FROM
         return reply.task_id if is_new and isinstance(reply, Sent) else target
 
-    def _apply_setting(self, command: Command[Any], target: str | None) -> bool:
+    def _changes(self, command: Command[Any], target: str | None) -> bool:
         """Apply *command* to the model's settings, and return whether it changes anything.
 
         Call this once for each target, in the log's order. Other commands always count as changes.

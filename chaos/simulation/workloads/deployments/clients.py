@@ -58,7 +58,8 @@ class Repeater(Client):
             return
         second = await self.write_until_known(partial(send, change))
         is_refused = isinstance(second.value, Refused)
-        if second.outcome is Outcome.OK and is_refused == (change == "timeout"):
+        must_be_refused = change != "timeout"  # Only the timeout is an implicit option.
+        if second.outcome is Outcome.OK and is_refused != must_be_refused:
             rule = IGNORED if is_refused else COMPARED
             self.judge.broken(rule, f"{task_id} with another {change} got {second.value}")
 

@@ -40,7 +40,8 @@ skip_bug(deleting, "needs_search", "archived-children-stay", "archived children 
 
 @bug_in(deleting, "defer", "children-cut-off", "a child may compensate before it is deleted")
 def _children_cut_off(original: Any, state: Any, task: Any, deletion: Any) -> None:
-    (original if task.status is PROCESSING else deleting.delete)(state, task, deletion)
+    handle = original if task.status is PROCESSING else deleting.delete
+    handle(state, task, deletion)
 
 
 @bug_in(deleting, "matches", "tokens-delete-anywhere", "a token deletes only in its queues")

@@ -110,7 +110,10 @@ class DescendantPromises:
             yield from self._check_retentions()
 
     def _check_hidden(self, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
-        """Judge a deletion by id, if nothing else in its entry may have cancelled a child."""
+        """Judge a deletion by id, if nothing else in its entry may have cancelled a child.
+
+        Call this for every entry, before its commands are noted: it also updates `_was_quiet`.
+        """
         state, was_quiet = self._machine.state, self._was_quiet
         self._was_quiet = not (state.of(Workflows).cancellations or state.of(Operations).open)
         commands = [command for command, _ in replies]
@@ -123,10 +126,8 @@ class DescendantPromises:
             return
         (deletion,) = deletions
         record = self._tasks.get(deletion.task_id) if isinstance(deletion, DeleteTask) else None
-        if (
-            record is None
-            or [getattr(other, "task_id", "") for other in commands].count(record.id) > 1
-        ):
+        named_ids = [getattr(other, "task_id", "") for other in commands]
+        if record is None or named_ids.count(record.id) > 1:
             return
         queues = cast("DeleteTask", deletion).descendants_in
         stopped = {e.task_id for e in events if e.kind in ("cancel_requested", "cancelled")}
@@ -174,13 +175,14 @@ class DescendantPromises:
         return None if task is None else steps_of(task)
 
     def _check_stop(self, record: _TaskRecord, event: Event) -> Iterator[Finding]:
+        """Check that a bulk action was allowed to cancel or remove this unfinished child."""
         is_stop = event.kind in ("cancel_requested", "cancelled", "removed")
         if not is_stop or record.ended_ms is not None or record.is_cancelling or self._has_erasures:
             return
         deletions = [bulk for bulk, _ in self._actions.values() if bulk.action == "delete"]
         if event.kind == "removed" and any(bulk.descendants_in is None for bulk in deletions):
             return  # Such a deletion is like one that began before the upgrade.
-        line = list(record.lineage())
+        line = list(record.lineage())  # From the task up to its root, which is the last item.
         if len(line) == 1 or any(task.is_exposed for task in line[:-1]):
             return
         parent = line[1]
@@ -193,7 +195,8 @@ class DescendantPromises:
         ]
         if len(cancels) == 1 and event.kind != "removed" and not parent.is_cancelling:
             chosen, began = cancels[0]
-            is_selected = chosen == type(chosen)(queue=chosen.queue) and parent.submitted < began
+            is_by_queue_only = chosen == type(chosen)(queue=chosen.queue)
+            is_selected = is_by_queue_only and parent.submitted < began
             if is_selected and chosen.queue in (None, parent.queue):
                 yield ANCESTORS_FIRST, f"{record.id} is {event.kind} before its parent"
 
@@ -207,6 +210,7 @@ class DescendantPromises:
             record.has_ended_as_tree = self._machine.version >= TREES_FROM
             _expose(record.children)
         elif event.status not in FINAL and record.ended_ms is not None:
+            # The task was retried.
             task = self._machine.state.task(record.id)
             record.ended_ms = None
             record.is_cancelling = task is None or bool(task.run and task.run.cancel_requested)
@@ -222,6 +226,11 @@ class DescendantPromises:
                 record.may_follow += command.descendants_in or ()
 
     def _remove(self, record: _TaskRecord, event: Event) -> None:
+        """Forget a task, and record in its children whether they may or must follow it.
+
+        Each deletion that may have removed the task is a *reason*, given as the queues in which it
+        removes descendants. Children must follow only if there is exactly one explanation.
+        """
         del self._tasks[record.id]
         record.is_gone = True
         _expose(record.children)
@@ -275,7 +284,7 @@ class SparedPromises:
     def after(self, _replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
         state, before = self._machine.state, self._must_warn
-        has_space = quota.left_for_details(state) > 1 << 20
+        has_space = quota.left_for_details(state) > 1 << 20  # Far more than warnings need.
         self._must_warn = has_space and state.machine_version >= SPARED_FROM
         if not (before and has_space):
             return
@@ -299,6 +308,7 @@ def _expose(tasks: list[_TaskRecord], *, has_descendants: bool = False) -> None:
 
 
 def _kept_until(parent: Task, child: Task) -> float:
+    """Until when *parent* keeps *child* from being removed, or 0 if it does not."""
     steps = steps_of(parent)
     assert steps is not None, "a parent has steps"
     ids = [step.task_id for step in steps.by_name.values()] + steps.resumable_children()
@@ -309,4 +319,5 @@ def _kept_until(parent: Task, child: Task) -> float:
 
 
 def _removal(task: Task) -> float:
+    """When the task's retention ends. Infinity if it is unfinished or has no such time."""
     return (removal_ms(task) or math.inf) if task.status in FINAL else math.inf

@@ -62,6 +62,7 @@ class _Scan:
     def __init__(self, state: State) -> None:
         self.tasks = {task.id: _usage_of(task) for task in state.all_tasks()}
         self.ended = {key: task for key, task in self.tasks.items() if task.has_ended}
+        # What is in memory counts twice, because the disk has it in two snapshots.
         self.used = 2 * state.bytes_used + sum(task.size for task in self.tasks.values())
         self.uploaded = sum(map(uploads.disk_bytes, state.of(Uploads)))
         self.used += self.uploaded
@@ -75,7 +76,7 @@ class _Scan:
             self.used += size
             self.other_history += size if item.is_evictable else 0
         history = self.other_history + sum(task.size for task in self.ended.values())
-        self.unended = self.used - history + state.of(Archive).key_bytes
+        self.unended = self.used - history + state.of(Archive).key_bytes  # Cannot be evicted.
         self.used += state.of(Archive).task_bytes + state.of(Archive).key_bytes
         # How many characters a task may get from the options of its type.
         self.options = max((len(repr(options)) for options in state.of(OptionsByType)), default=0)
@@ -116,7 +117,8 @@ class DiskPromises:
         self._capacity = disk_use.capacity_of(min(filter(None, self._quotas.values()), default=0))
         after = self._scan = _Scan(state) if self._capacity else None
         yield from self._check_archive_evictions(replies)
-        if after is not None and after.used > self._capacity // 8 * 7:
+        nearly_full = self._capacity // 8 * 7  # Above this, history must be evicted.
+        if after is not None and after.used > nearly_full:
             self._full_scans.append(after)
         if before is None or after is None:
             return
@@ -126,7 +128,7 @@ class DiskPromises:
         is_idle = due_ms is None or due_ms > state.now.cluster_ms
         is_idle &= not state.of(Archive).tasks  # `Judge.unsettled` waits for the leader to evict.
         is_idle &= state.of(Maintenance).mode is None
-        if after.ended and after.used > self._capacity // 8 * 7 and is_idle:
+        if after.ended and after.used > nearly_full and is_idle:
             yield "history makes room on the disk", f"{after.used} of {self._capacity} are used"
         # If a task ends within the entry, neither scan shows the state that the rules have seen.
         if not any(event.kind in FINAL for event in events):
@@ -137,20 +139,22 @@ class DiskPromises:
                 yield from _check_notifying_starts(before, after, max(capacity, self._capacity))
 
     def _check_archive_evictions(self, replies: Replies) -> Iterator[Finding]:
+        """Check each eviction against `_full_scans`, and empty that list."""
         for command, reply in replies:
             if not (isinstance(command, RemoveArchived) and command.why and reply.is_news):
                 continue
-            short, self._full_scans = self._full_scans, []
+            scans, self._full_scans = self._full_scans, []
             gone = [task_class(*of[0]) for change in command.changes for of in change.removed or ()]
-            if not short:
+            if not scans:
                 yield "archived tasks are evicted only from a full disk", f"{gone}"
-            elif any(of.is_dead for of in gone) and not any(scan.has_only_dead for scan in short):
+            elif any(of.is_dead for of in gone) and not any(scan.has_only_dead for scan in scans):
                 yield "dead letters are evicted last", f"{gone}"
 
 
 def _check_admission(
     before: _Scan, after: _Scan, capacity: int, command: Any, reply: Any
 ) -> Iterator[Finding]:
+    """Check that an entry's only command was refused only if needed, and took only free space."""
     if type(command) not in _EIGHTHS:
         return
     may_undo = isinstance(command, AddSteps) and command.task_id in before.undoing
@@ -226,12 +230,12 @@ def _by_queue(scan: _Scan, like: _TaskUsage) -> Counter[str]:
 def _usage_of(task: Task) -> _TaskUsage:
     streams = (task.run.output, task.run.logs) if task.run else (None, None)
     return _TaskUsage(
-        task.spec.queue,
-        disk_use.task_bytes(task),
-        task_bytes(task),
-        task.status.is_final,
-        is_dead_letter(task),
-        tuple((0, 0) if log is None else (log.lease_token, log.size) for log in streams),
+        queue=task.spec.queue,
+        size=disk_use.task_bytes(task),
+        memory=task_bytes(task),
+        has_ended=task.status.is_final,
+        is_dead=is_dead_letter(task),
+        streams=tuple((0, 0) if log is None else (log.lease_token, log.size) for log in streams),
     )
 
 

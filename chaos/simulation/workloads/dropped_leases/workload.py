@@ -73,6 +73,7 @@ class DropPromises:
         for event in events:
             task, error = event.task_id or "", event.error or ""
             is_blamed = event.kind == "failed" and error.startswith("workers dropped")
+            # The tenth drop is this failure itself. A `Staller`'s task has the client's name.
             if is_blamed and (self._drops[task] < 9 or task.startswith("staller")):
                 yield RULE, f"{task} failed after {self._drops[task] + 1} leases"
             if event.kind == "released" and error == "not delivered":

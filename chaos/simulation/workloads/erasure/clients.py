@@ -44,6 +44,7 @@ class Customer(Client):
         self.is_done = True
 
     async def _round(self, name: str) -> None:
+        """Run a tenant's tasks, erase it while one still runs, and then search the disks."""
         await self.write_until_known(lambda tag: Submit(self._tasks(name, 0, tag)))
         node = self.pick().name
         await self.write_until_known(lambda tag: Register(name, tag, (name,), (), (), TASKS, node))
@@ -63,7 +64,10 @@ class Customer(Client):
         for lease in leases[:1]:
             await self._end(lease)
         await self._send(Leave(name))
-        while not ((view := (await self.read(GetErasure(name))).value) and view.erase_before):
+        while True:
+            view = (await self.read(GetErasure(name))).value
+            if view and view.erase_before:
+                break
             await self.rest(0.2)
         await self._search_disks(marker_of(tenant_in(name)).encode(), view.erase_before)
 
@@ -78,7 +82,8 @@ class Customer(Client):
                 options = {"origin": f"{name}/{number - 1}"}
             if number % TASKS == TASKS - 1 and self.has_version(ORIGIN_TENANTS_FROM):
                 options = {"origin": f"{name}/gone"}
-            options["policy"] = Policy(1, retention_ms=1 if number % 4 == 2 else 3_600_000)
+            retention_ms = 1 if number % 4 == 2 else 3_600_000  # Some are gone before the erasure.
+            options["policy"] = Policy(max_attempts=1, retention_ms=retention_ms)
             data = self.body(marker_of(tenant) + task_id)
             new = NewTask.of(
                 task_id, "own", data, "text/plain", queue=name, submitted_by=tag, **options

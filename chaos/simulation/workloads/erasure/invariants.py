@@ -54,6 +54,7 @@ class ErasurePromises:
 
     def after(self, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
+        # A `tenant_erased` event carries the erasure's id in `error`.
         ended = {tenant_in(event.error or "") for event in events if event.kind == "tenant_erased"}
         self._open -= ended
         for command, reply in replies:

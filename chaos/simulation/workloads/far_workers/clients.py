@@ -99,7 +99,7 @@ class FarWorker(Client):
             with suppress(NotServed, ConnectionBroken, TimeoutError, QuorateError):
                 for _ in range(BEATS):
                     await asyncio.sleep(self._interval_seconds)
-                    if home.starts == starts:
+                    if home.starts == starts:  # A restart of the node has ended the link.
                         await self.ask(home, partial(self._beat, link))
         link.is_closed = True
         await self.propose(Leave(worker_id))

@@ -125,6 +125,7 @@ class FlowPromises:
         self._starts.clear()
 
     def _check_event(self, event: Event, *, is_certain: bool) -> Iterator[Finding]:
+        """Check an event, then record it. Limits are checked only if their settings are certain."""
         if event.kind == "submitted":
             task = self._machine.state.task(event.task_id or "")
             if task is None:
@@ -175,12 +176,15 @@ class FlowPromises:
         if task.key is not None:
             line = self._lines[task.spec.queue, task.key]
             is_held = event.kind == "failed" and task.spec.holds_key
-            waits_again = event.kind == "blocked" and event.worker_id is None  # For dependencies.
-            has_claim = event.status == "pending" or (waits_again and self._awaits_retry(task))
-            waits_again |= event.kind == "scheduled"  # It is debounced.
+            awaits_dependencies = event.kind == "blocked" and event.worker_id is None
+            has_claim = event.status == "pending" or (
+                awaits_dependencies and self._awaits_retry(task)
+            )
+            is_debounced = event.kind == "scheduled"
+            leaves_line = has_ended or ((awaits_dependencies or is_debounced) and not has_claim)
             if has_claim and task.id not in line:
                 line.append(task.id)
-            elif (has_ended or (waits_again and not has_claim)) and not is_held and task.id in line:
+            elif leaves_line and not is_held and task.id in line:
                 line.remove(task.id)
         if event.kind == "removed":
             del self._tasks[task.id]
@@ -192,7 +196,7 @@ class FlowPromises:
         return steps is not None and any(step.fate == RETRIED for step in steps.open_steps())
 
     def _check_unique(self, new: _Submitted) -> Iterator[Finding]:
-        """If the task *new* must be unique, check that no duplicate existed at its submission."""
+        """If *new* must be unique, check that it had no duplicate, and begin its period if any."""
         unique = new.unique
         if unique is None:
             return
@@ -206,6 +210,7 @@ class FlowPromises:
             yield "a unique task is submitted once", f"{new.id} is equal to {others}"
         if unique.among is UniqueAmong.RECENT:
             now_ms = self._machine.wall_time_ms
+            # Without an earlier task, the default makes the period count as over.
             since_ms = now_ms - self._recent.get(key, ("", -unique.period_ms))[1]
             if since_ms < unique.period_ms and self._recent[key][0] not in cancelling:
                 yield (
@@ -225,6 +230,7 @@ class FlowPromises:
         if not self._pending[task.id] or self._queues.get(spec.queue, NO_SETTINGS) != NO_SETTINGS:
             return
         taken = {share.limit: share.units for share in self._shares(task)}
+        # The pending tasks that arrived before this one.
         for task_id in takewhile(task.id.__ne__, self._pending):
             other = self._tasks[task_id]
             is_earlier = self._pending[task_id] and other.spec.priority >= spec.priority
@@ -251,6 +257,7 @@ class FlowPromises:
             yield "a task whose key is awaited is not prefetched", f"{behind} wait for {task.id}"
 
     def _check_start(self, task: _Submitted, *, is_certain: bool) -> Iterator[Finding]:
+        """Check the key, the limits and the rates of a starting task, then count it as running."""
         now_ms = self._machine.cluster_time_ms
         if task.key is not None:
             first = self._lines[task.spec.queue, task.key][0]

@@ -48,7 +48,7 @@ class TenantTurns:
         # The state shows only the queues' newest settings. A task that started before the settings
         # changed may have started under other settings, such as weights, so it is not checked.
         offsets = (event.offset for event in events if event.kind == "queue_changed")
-        changed = max(offsets, default=-1)
+        changed = max(offsets, default=-1)  # The offset of the last such event, or -1 for none.
         if changed >= 0:
             self._passed_by.clear()
         for event in events:
@@ -103,6 +103,7 @@ class TenantTurns:
         return queue is not None and queue.settings == NO_SETTINGS and name != tagged_fleet.QUEUE
 
     def _check_start(self, task: _Task) -> Iterator[Finding]:
+        """Record the start as passing each waiting tenant, and report a second pass."""
         if not self._could_any_start(task.queue):
             self._passed_by.clear()
             return
@@ -125,7 +126,7 @@ class QueueTurns(TenantTurns):
 
     def _note_submission(self, event: Event) -> None:
         if event.task_id and event.queue in tagged_fleet.ROUND_ROBIN_QUEUES:
-            self._tasks[event.task_id] = _Task("", event.queue, is_free=True)
+            self._tasks[event.task_id] = _Task(queue="", tenant=event.queue, is_free=True)
 
     def _check_start(self, task: _Task) -> Iterator[Finding]:
         for (name, tenant), waiting in self._waiting.items():

@@ -38,6 +38,7 @@ class IncidentPromises:
         while True:
             page = self._machine.answer(query)
             for share in page.shares:
+                # Only responders' errors name HTTP. A group has "…" in place of the status code.
                 if "HTTP" in share.cause.group:
                     counts[share.cause.group.replace("…", share.cause.variant)] += len(share.times)
             if page.next is None:
