@@ -144,8 +144,8 @@ class _Comparison:
             if is_handler_step(name) and name not in run.made and not name.startswith(TIMER_PREFIX)
         ]
         self._new = [start for start in run.starts if start.step.name not in self._steps]
-        # Whether the earlier code had run as far as the saved steps allow.
         may_go_further = self._waits_for_dependencies() or self._has_timed_out()
+        # Whether the earlier code had run as far as the saved steps allow.
         self._was_at_rest = self._task["status"] in ("blocked", "completed") and not may_go_further
 
     def findings(self) -> Iterator[Finding]:
