@@ -236,7 +236,6 @@ def _workflows(
     lists = [
         _step_list(read.request.task_id, read.index, read.value)
         for read in history.attempts
-        # Only a page that is both the first and the last has all steps.
         if isinstance(read.value, StepPage) and read.value.after is None and not read.value.more
     ]
     parents, notify, deliveries = {}, {}, {}

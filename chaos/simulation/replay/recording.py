@@ -158,15 +158,7 @@ class Recording:
             self._under_way[stream.receiver].append(len(self.messages))
             term, text = _summarize(content)
             self.messages.append(
-                Sent(
-                    stream.source,
-                    stream.target,
-                    term,
-                    text,
-                    is_election,
-                    now,
-                    since=len(self.steps),
-                )
+                Sent(stream.source, stream.target, term, text, is_election, now, len(self.steps))
             )
         original(connection, frame)
 
