@@ -172,9 +172,7 @@ class BodyPromises:
         unwritten, _ = self._in_memory(node)
         if unwritten >= self._plan.pack_bytes:
             yield BOUNDED, f"{node.name} has not written {unwritten} bytes"
-        self._holdings.pop(
-            node.name, None
-        )  # Search the disk anew: a fault may have changed a file.
+        self._holdings.pop(node.name, None)  # Search anew: a fault may have changed a file.
         for stored in self._lacking(node.name, node.host.disk):
             yield REPAIRED, f"{node.name} still lacks {stored}"
         for stored in reversed(dead):
