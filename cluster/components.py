@@ -117,7 +117,7 @@ class Components:
         return Driver(
             handshake=Handshake(
                 wire_version=WIRE_VERSION,
-                cluster_id="",
+                cluster_id="",  # The mesh fills in this and the nonce.
                 node_id=memory.node_id,
                 incarnation=memory.incarnation,
                 http=settings.http,
@@ -143,7 +143,7 @@ class Components:
 
     def _open_writers(self, host: Host) -> None:
         settings, driver, machine = self.settings, self.driver, self.machine
-        self.backlog = self._open_backlog()
+        self.backlog = self._open_backlog()  # For `Proposals`. The sequencer has a separate one.
         self.sequencer = sequencer = Sequencer(
             driver,
             machine,

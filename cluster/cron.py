@@ -67,7 +67,9 @@ class Cron:
     def __init__(self, expression: str) -> None:
         """Raises ValueError, with a message that says what to write, if *expression* is invalid."""
         texts = _split(without_wrapping(expression).lower())
-        second, minute, hour, day, month, weekday = ["0", *texts][-len(_FIELDS) :]
+        if len(texts) < len(_FIELDS):
+            texts = ["0", *texts]  # The second may be left out.
+        second, minute, hour, day, month, weekday = texts
         self.seconds = _numbers(_SECOND, second.split(","))
         self.minutes = _numbers(_MINUTE, minute.split(","))
         self.hours = _numbers(_HOUR, hour.split(","))
@@ -86,7 +88,8 @@ class Cron:
         """The days of a month that match the fields for the day and the weekday."""
         shape = monthrange(year, month)  # Months have only 28 shapes: first weekday and length.
         if shape not in self._days_by_shape:
-            self._days_by_shape[shape] = self._days_in((shape[0] + 1) % 7, shape[1])
+            first_weekday, length = shape  # Python's week begins on Monday, and cron's on Sunday.
+            self._days_by_shape[shape] = self._days_in((first_weekday + 1) % 7, length)
         return self._days_by_shape[shape]
 
     def _days_in(self, first_weekday: int, length: int) -> list[int]:
@@ -143,28 +146,30 @@ def _split(expression: str) -> list[str]:
 
 
 def _unwrapped(field: _Field, term: str) -> str:
+    """Return *term*, split in two if it is a range that passes the end of its field."""
     match = _RANGE.fullmatch(term)
     if match is None:
         return term
-    first, last = field.number(match[1]), _end(field, match[2])
-    if first == 0 and match[2].lower() == "sun":
-        field.step(match[3])
-        return match[1]
+    start_text, end_text, step_text = match.groups()
+    first, last = field.number(start_text), _end(field, end_text)
+    if first == 0 and end_text.lower() == "sun":  # `sun-sun` is one day, and not 0 to 7.
+        field.step(step_text)  # Only to reject an invalid step.
+        return start_text
     if first <= last:
         return term
-    step = field.step(match[3])
+    step = field.step(step_text)
     if field is _DAY and step > 1:
         raise ValueError(
             f"months differ in length, so the steps of {term!r:.32} cannot pass the end of one:"
             f" write two ranges, such as {first}-31/{step},1-{last}/{step}"
         )
-    most = _SUNDAY - 1 if field is _WEEKDAY else field.most
+    most = _SUNDAY - 1 if field is _WEEKDAY else field.most  # Count Sunday only once, as 0.
     period = most - field.least + 1
     values = range(first, last + period + 1, step)
     before_wrap = [value for value in values if value <= most]
     after_wrap = [value - period for value in values if value > most]
     parts = (before_wrap, after_wrap)
-    names = () if _is_number(match[1]) else field.names
+    names = () if _is_number(start_text) else field.names
     return ",".join(_format_range(part, step, names, field.least) for part in parts if part)
 
 

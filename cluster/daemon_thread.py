@@ -29,12 +29,12 @@ class DaemonThread:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._calls.put(None)
+        self._calls.put(None)  # Ends the thread.
 
     def call(self, function: Callable[..., T], *arguments: object) -> asyncio.Future[T]:
         """Call *function* after all earlier calls have ended, even those that were cancelled."""
         outcome: Future[T] = Future()
-        outcome.set_running_or_notify_cancel()
+        outcome.set_running_or_notify_cancel()  # Now it cannot be cancelled, and takes a result.
         self._calls.put((outcome, partial(function, *arguments)))
         return asyncio.wrap_future(outcome)
 

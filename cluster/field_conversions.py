@@ -52,19 +52,21 @@ def _conversions(
     command: Any, special: Mapping[Any, Convert], for_class: Callable[[Any], Convert | None]
 ) -> Conversions:
     def find(annotation: Any) -> Convert | None:
+        """The conversion for one annotation; None if its values need none."""
         origin, inner = get_origin(annotation), get_args(annotation)
         if convert := special.get(annotation) or special.get(origin):
             return convert
         if origin is None:
             return for_class(annotation)
-        if origin is tuple and inner[1:] == (...,):
+        if origin is tuple and inner[1:] == (...,):  # `tuple[X, ...]`
             convert_item = find(inner[0])
             return None if convert_item is None else lambda items: tuple(map(convert_item, items))
-        if inner[1:] == (NoneType,):
+        if inner[1:] == (NoneType,):  # `X | None`
             convert_value = find(inner[0])
             if convert_value is None:
                 return None
             return lambda value: None if value is None else convert_value(value)
+        # What remains must be a tuple of fixed length, whose items need no conversion.
         if origin is not tuple or any(map(find, inner)):
             raise TypeError(f"a command cannot contain {annotation}")
         return None

@@ -32,9 +32,9 @@ class Hooks:
         self.out_listeners: list[Callable[[], None]] = []  # Called when `is_out` becomes true.
         # The term, the leader and the connection to it, as `engine_moved` last saw them.
         self._leadership: tuple[int, str | None, PeerConnection | None] = (-1, None, None)
-        self._was_serving = False
+        self._was_serving = False  # `Engine.is_serving`, as `engine_moved` last saw it.
         self._applied_term = 0
-        self._planned_index = 0
+        self._planned_index = 0  # The applied index for which `plan` was last scheduled.
         self.parts = Components(
             settings,
             host,
@@ -66,12 +66,12 @@ class Hooks:
         reach("replica.before_answers")
         # Events go first, so that a worker gets its task before the client gets its reply.
         parts.watches.push(applied.events)
-        start = 0
+        start = 0  # The replies are in the order of the commands of all groups.
         for group in entry.groups:
             stop = start + len(group.commands)
             if group.origin.startswith(parts.proposals.origin):
                 parts.proposals.committed(group.request, applied.replies[start:stop], index, term)
-            elif group.origin == NOBODY:
+            elif group.origin == NOBODY:  # A leader has generated these commands itself.
                 parts.sequencer.duty_applied(group.request)
             start = stop
 

@@ -147,7 +147,7 @@ class Replica:
 
         The garbage collector cannot do this, because it does not see compiled tasks.
         """
-        for _ in self.machine.become(StateMachine()):
+        for _ in self.machine.become(StateMachine()):  # A generator that frees in steps.
             pass
 
     async def read(

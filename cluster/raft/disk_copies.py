@@ -92,13 +92,16 @@ class DiskComparison(MemberTracking):
 
     def _holders(self) -> tuple[str, ...]:
         """The members that may have the entries that this disk has lost."""
-        lost = self.memory.former_end
+        lost = self.memory.former_end  # A member that has not reported may have them.
         return tuple(peer for peer in self._others() if self._peer_ends.get(peer, lost) >= lost)
 
     # These methods record what this node knows of other members' disks.
 
     def update_records(self) -> None:
-        """Record how much of the log each member's disk is known to hold, and what is committed."""
+        """Record how much of the log each member's disk is known to hold, and what is committed.
+
+        This also ends the recovery of this disk, once its lost entries are durable again.
+        """
         committed = self._held(self.commit_index, self.term)
         if committed is not None:
             self.memory.note_committed(committed)
@@ -144,6 +147,7 @@ class DiskComparison(MemberTracking):
         *end* is the end of the sender's log. *committed* is the newest entry that the sender knows
         to be committed. *records* is what the sender knows about each node's disk.
         """
+        # Once this disk is known to be an older copy, only each peer's first report counts below.
         is_new_report = sender not in self._peer_ends or not self._is_older_copy
         self._peer_ends[sender] = end
         for record in records:
@@ -189,8 +193,12 @@ class DiskComparison(MemberTracking):
             self.memory.mark(is_unverified=False)
 
     def _compare(self, sender: str, record: DiskRecord) -> None:
-        """Compare this disk with *record*, which is what the peer *sender* knows about it."""
+        """Compare this disk with *record*, which is what the peer *sender* knows about it.
+
+        If the disk lacks a startup, a term or an entry, mark it as an older copy.
+        """
         is_continued = self.memory.is_continued(record)
+        # The triple has the order of `Held`: the term, then the position of the last entry.
         is_complete = self.term >= record.term and (self.term, *self.end) >= record.held
         if is_continued and is_complete:
             if record.term == self._first_term:

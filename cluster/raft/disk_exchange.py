@@ -173,7 +173,7 @@ class DiskExchange:
             )  # fmt: skip
 
     def _wait_for(self, seconds: float) -> None:
-        """Limit the wait for missing reports to *seconds* from now."""
+        """Limit the wait for missing reports to *seconds* from now. An earlier deadline stays."""
         until = self._loop.time() + seconds
         if self._awaited and (self._deadline is None or until < self._deadline.when()):
             if self._deadline is not None:
@@ -189,7 +189,7 @@ class DiskExchange:
                 "older copy, that may go undetected",
                 ", ".join(sorted(self._awaited)),
             )
-            if self._is_joint_start:
+            if self._is_joint_start:  # Otherwise a running peer has reported the recent terms.
                 self._engine.skip_terms()
         self._awaited.clear()
         self._start_when_ready()
@@ -199,7 +199,7 @@ class DiskExchange:
         if not self.is_waiting or self._awaited:
             return
         self._save_if_changed()
-        if self._writing is None:
+        if self._writing is None:  # Otherwise `_on_saved` calls this again.
             reach("driver.before_taking_part")
             self.is_waiting = False
             self._broadcast_report()  # This shortens the wait of nodes that are still starting.

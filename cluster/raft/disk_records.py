@@ -108,7 +108,7 @@ class Memory:
 
     def follow(self, record: DiskRecord) -> None:
         """Continue the startup count from *record*, whose startup is missing from this disk."""
-        token = self.tokens[-1]
+        token = self.tokens[-1]  # The current startup now follows that of *record*.
         self.tokens = [record.token]
         self._continue(record.start, token)
 
@@ -152,7 +152,7 @@ class Memory:
     # These methods convert the records to the content of the file and back.
 
     def pack(self) -> bytes:
-        """Return the content of the file."""
+        """Return the content of the file, and reset `is_changed`."""
         self.is_changed = False
         fields = [self.incarnation, self.start, self.tokens, self.former_end, self.committed]
         if self.is_unverified:

@@ -53,7 +53,7 @@ class DiskSpeed:
         self._began_at: float | None = None  # When the current write began.
         self._ended_at = 0.0
         self._latest = (0.0, 0.0)  # The durations of the last two writes.
-        self._fast_writes = 0
+        self._fast_writes = 0  # In a row, up to the last write. So 0 means that it was slow.
         # Durations within `_term`: of this node's writes, and of each follower's acknowledgements.
         self._term = 0
         self._writes: deque[float] = deque(maxlen=_WRITES_MAX)
@@ -124,6 +124,7 @@ class DiskSpeed:
         self.is_too_slow = is_too_slow
 
     def _compare(self) -> Outpaced | None:
+        """Whether a majority is much faster. It also trims `_writes` to `PATIENCE_SECONDS`."""
         writes = self._writes
         if len(writes) < 2 or sum(writes) < PATIENCE_SECONDS:
             return None

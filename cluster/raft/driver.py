@@ -257,7 +257,7 @@ class Driver:
         self._hooks.peer_disconnected(connection.peer)
         if connection.peer == self.engine.leader and self._timer and not self.is_stopped:
             self._timer.cancel()
-            self._set_timer()
+            self._set_timer()  # Without a leader, the timer fires more often.
         self.wake()
 
     def successor_met(self, cluster_id: str) -> None:
@@ -392,8 +392,10 @@ class Driver:
             reach("driver.before_tick")
             self.engine.tick()
             reach("driver.after_tick")
-            # Flush first, so that the disk and the peers work while this node applies entries.
+            # A follower may apply entries after a write that begins in this turn, instead of now
+            # (see `_has_no_clients`), but never twice in a row.
             may_defer = not (self._is_writing or self._has_deferred_apply or self.engine.is_leader)
+            # Flush first, so that the disk and the peers work while this node applies entries.
             self._flush()
             self._has_deferred_apply = may_defer and self._is_writing and self._has_no_clients()
             if not self._has_deferred_apply and self.engine.apply_committed(self._hooks.apply):
@@ -417,6 +419,7 @@ class Driver:
         return not self.engine.is_watched and self._loop.time() > clients_until
 
     def _plan_batch(self) -> None:
+        """Set the timer for the leader's next delayed batch, or cancel it if there is none."""
         due_at = self.engine.next_batch_at
         if self._batch_timer is None and due_at < math.inf:
             at = due_at + _TIMER_RESOLUTION_SECONDS

@@ -3,6 +3,8 @@
 Because of pre-votes, a node whose event loop stalled, or whose network was down, cannot replace a
 healthy leader (Raft dissertation, §9.6). A node that still hears from its leader refuses to vote
 (§4.2.3). Leadership transfer is described in §3.10. Builds on `disk_copies.py`.
+
+Each `_rule_…` method handles one type of message, and returns whether pysyncobj gets it too.
 """
 
 from __future__ import annotations
@@ -146,11 +148,12 @@ class Elector(DiskComparison):
             return
         self._prevote_term = self.term + 1
         self._grants.clear()
+        last_term, last_index = self.end
         request = {
             "type": "pre_vote",
             "term": self._prevote_term,
-            "last_log_index": self.end[1],
-            "last_log_term": self.end[0],
+            "last_log_index": last_index,
+            "last_log_term": last_term,
         }
         for peer in self._roster.active():
             self.dispatch(peer, dict(request))
@@ -219,6 +222,8 @@ class Elector(DiskComparison):
         # §4.2.3), unless that leader asked for the election.
         if self._hears_a_leader() and not message["forced"]:
             return False
+        # pysyncobj compares only the present log. This disk may have lost entries, so also refuse
+        # a candidate that lacks those.
         if _log_end_of(message) < self.former_end:
             if message["term"] > self.term:
                 self.step_down(message["term"])
@@ -241,7 +246,7 @@ class Elector(DiskComparison):
         """Start an election at once, because the leader is transferring leadership to this node."""
         may_lead = self.is_member and not self.is_recovering and not self.is_out
         if message["term"] == self.term and peer == self.leader and may_lead:
-            self._is_forced = True
+            self._is_forced = True  # `Engine.dispatch` copies this into the vote requests.
             self._campaign()
             self._is_forced = False
         return False

@@ -76,7 +76,7 @@ class Engine(Replicator):
         """Seconds since this node heard from the leader, or from a majority if it is the leader."""
         if not self.is_leader:
             return self.clock() - self._leader_heard_at
-        needed = len(self.configuration.members) // 2
+        needed = len(self.configuration.members) // 2  # Other members, besides this node.
         return max(0.0, self.clock() - self.reply_times()[needed - 1]) if needed else 0.0
 
     def on_follow(self) -> None:
@@ -151,7 +151,7 @@ class Engine(Replicator):
         for command, index, term in log[applied + 1 - first : until + 1 - first]:
             reach("engine.before_apply")
             apply(index, term, command[1:] if command[:1] == REGULAR else None)
-            if index >= self.stop_index:
+            if index >= self.stop_index:  # This entry has failed.
                 break
             self.applied(index)
             if self.clock() > deadline or index + 1 >= self.stop_index:
@@ -227,6 +227,7 @@ class Engine(Replicator):
             raise WireError(f"{peer} sent term {highest}, far above the current term {self.term}")
 
 
+# The handler of each type of message. It returns whether pysyncobj must process the message too.
 _RULES: dict[str, Callable[[Engine, str, Message], bool]] = {
     "append_entries": Engine._rule_append,
     "next_node_idx": Engine._rule_ack,

@@ -66,6 +66,7 @@ class Follower(Elector):
     # Incoming messages.
 
     def _rule_append(self, peer: str, message: Message) -> bool:
+        """Check and rewrite an append. Like each `_rule_…`, return whether pysyncobj gets it."""
         if message["term"] < self.term:
             self._reject_stale(peer)
             return False
@@ -93,7 +94,10 @@ class Follower(Elector):
         # If two logs have the same entry, they also have the same entries before it.
         count = min(len(entries), self.commit_index - message["prevLogIdx"])
         index = message["prevLogIdx"] + count
-        term = entries[count - 1][2] if count else message["prevLogTerm"]
+        if count:
+            _, _, term = entries[count - 1]
+        else:
+            term = message["prevLogTerm"]
         if index < log.first_index:
             # The entry is only in the snapshot, so its term is at most that of the first entry.
             _, _, first_term = log[0]
@@ -128,7 +132,7 @@ class Follower(Elector):
         node's log, although only the entries up to the last one in the message are known to match
         the leader's log (Raft, figure 2).
         """
-        self._keep_tail = False
+        self._keep_tail = False  # This method also updates `_matched` and `_conflict_term`.
         log, entries = self.log, message["entries"]
         # The entries before `first_index` were compacted into a snapshot.
         if message["prevLogIdx"] < log.first_index:

@@ -75,7 +75,7 @@ class Log:
         self._generation = replayed.generation
         self._segment_name = replayed.segment_name
         self._segment_size = replayed.segment_size
-        self._segment_ends = replayed.segment_ends
+        self._segment_ends = replayed.segment_ends  # The highest index written to each segment.
         # What has been written to each segment. `snapshots/scrubber.py` compares the files with it.
         self.checksums = replayed.checksums
         self._file: AppendFile | None = None
@@ -192,8 +192,11 @@ class Log:
     def evict(self, applied_index: int) -> None:
         """Free the memory of older commands that are applied and durable."""
         until = min(applied_index - 1, self.durable_index)  # `restate` needs the applied entry.
-        while self._evictable_bytes > self._kept_bytes and self._evictable[0][2] <= until:
-            place, first, last = self._evictable.popleft()
+        while self._evictable_bytes > self._kept_bytes:
+            place, first, last = self._evictable[0]
+            if last > until:
+                break
+            self._evictable.popleft()
             self._evictable_bytes -= place.size
             for index in range(max(first, self.first_index), last + 1):
                 command, _, term = self._entries[index - self.first_index]
@@ -249,7 +252,7 @@ class Log:
         self._records.append((TRUNCATE, applied_index))
         self._records += [(ENTRY, index, term, command) for command, index, term in entries]
         self._pin_from(applied_index)
-        self._segment_size = self._segment_bytes
+        self._segment_size = self._segment_bytes  # Seeming full makes `seal` begin a new segment.
         return name_of(self._generation + 1)
 
     def supersede(self, segment: str, index: int) -> None:
@@ -288,6 +291,7 @@ class Log:
         starts_segment = self._segment_name is None or self._segment_size >= self._segment_bytes
         records = self._records
         self._records = []
+        # The record of an entry is (ENTRY, index, term, command).
         is_plain = all(record[0] == ENTRY and record[3][:1] == REGULAR for record in records)
         indexes: list[int] = [record[1] for record in records if record[0] == ENTRY]
         if starts_segment:
@@ -302,7 +306,7 @@ class Log:
             self._evictable.append((place, indexes[0], indexes[-1]))
             self._evictable_bytes += len(frame)
         self._segment_size += len(frame)
-        indexes.append(self._segment_ends.get(self._segment_name, 0))
+        indexes.append(self._segment_ends.get(self._segment_name, 0))  # An end never moves back.
         self._segment_ends[self._segment_name] = max(indexes)
         self._sealed_index = self.last_index
         return Generation(self._generation, self._segment_name, frame, is_plain)

@@ -123,7 +123,8 @@ class Replicator(Follower):
     def start_for_followers(self, index: int, *, oldest: int) -> int:
         """Where the log must start instead of *index*, so that followers can catch up from it.
 
-        A follower that needs entries from before *oldest* is not considered.
+        A follower that needs entries from before *oldest* is not considered. This also resets the
+        `snapshot_index` of followers that have caught up.
         """
         start = index
         for peer in self._roster.active():
@@ -156,6 +157,8 @@ class Replicator(Follower):
             if not (lacks_entries or lacks_commit):
                 continue
             due_at = self._batch_due_at(progress)
+            # A follower without clients waits for its batch, unless the commit needs it. `sent_at`
+            # then stays as it is, because it times the batches.
             if progress.has_clients_until < now < due_at:
                 self.next_batch_at = min(self.next_batch_at, due_at)
                 if lacks_entries and self._is_needed(progress):
@@ -175,7 +178,9 @@ class Replicator(Follower):
         held_index = min(progress.sent_commit, progress.next_index)
         if not progress.may_lag or last_index - held_index >= LAG_ENTRIES:
             return due_at
-        if self.commit_index == last_index:
+        if (
+            self.commit_index == last_index
+        ):  # No commit waits, so the next heartbeat is soon enough.
             return math.inf
         stalled_at = self._awaited_since + BATCH_SECONDS  # The fastest followers are late by then.
         return max(due_at, min(stalled_at, progress.sent_at + RACE_SECONDS))

@@ -72,7 +72,7 @@ class LogThread(Executor):
         thread, self._thread = self._thread, None
         if thread is None:
             return
-        self._jobs.put(None)
+        self._jobs.put(None)  # Ends the thread.
         thread.join()
         self._loop.remove_reader(self._wake_ups.fileno())
         self._wake_ups.close()

@@ -88,6 +88,7 @@ def read_commands(storage: Storage, place: FramePlace) -> dict[int, bytes]:
     body = frame[_FRAME_BYTES:]
     if len(frame) != place.size or zlib.crc32(body) != _HEADER.unpack_from(frame)[-1]:
         raise _damaged(storage.path(place.segment), place.offset, "wrong checksum of the body")
+    # The record of an entry is (ENTRY, index, term, command).
     return {record[1]: record[3] for record in _records(body) if record[0] == ENTRY}
 
 
@@ -166,7 +167,7 @@ class Replay:
         return complete_frames
 
     def _frame_body(self, name: str, content: bytes, offset: int, *, is_last: bool) -> bytes | None:
-        """The body of the frame at *offset*, or None if the frame is torn."""
+        """The body of the frame at *offset*, or None if it is torn. Advances `generation`."""
         body_start = offset + _FRAME_BYTES
         header = content[offset : offset + _HEADER.size]
         is_only_zeros = not any(header) and not any(content[offset:])
@@ -175,6 +176,7 @@ class Replay:
         magic, body_bytes, generation, body_crc = _HEADER.unpack(header)
         (header_crc,) = _CRC.unpack(content[offset + _HEADER.size : body_start])
         if zlib.crc32(header) != header_crc:
+            # It is torn only if the file has nothing but zeros from the header's last byte on.
             if any(content[body_start - 1 :]):
                 raise self._damaged(name, offset, "wrong checksum of the header")
             return self._torn(name, offset, is_last=is_last)
@@ -183,7 +185,7 @@ class Replay:
         body = content[body_start : body_start + body_bytes]
         is_short = len(body) < body_bytes
         if is_short or zlib.crc32(body) != body_crc:
-            if any(content[body_start + body_bytes - 1 :]):
+            if any(content[body_start + body_bytes - 1 :]):  # Likewise, from the place of `_END`.
                 raise self._damaged(name, offset, "wrong checksum of the body")
             return self._torn(name, offset, is_last=is_last)
         if self.segment_name is not None and generation != self.generation + 1:

@@ -155,7 +155,7 @@ class ReadOnlyDirectory(_RealFiles):
                 raise StorageError(
                     f"data directory {self._path} is in use by a node. Stop that node first"
                 ) from None
-            self._stack = stack.pop_all()
+            self._stack = stack.pop_all()  # Keep the lock until `__exit__`.
         return self
 
     def __exit__(self, *_exception: object) -> None:
@@ -218,6 +218,7 @@ class Directory(_RealFiles):
 class _Draft:
     def __init__(self, directory: Path, prefix: str = "tmp") -> None:
         self._directory = directory
+        # The descriptor becomes -1 once it is closed, and the name empty once no draft is left.
         self._descriptor, self._name = tempfile.mkstemp(".tmp", prefix, directory)
         self._unsynced = 0
 

@@ -152,8 +152,8 @@ class MemberTracking(SyncObjAdapter):
             {progress.node for _, progress in self._roster.items() if progress.is_linked},
         )
         formed = (index for command, index, _ in entries if unpack(command).stage is Stage.FORMED)
-        is_old = self._base.stage is Stage.FORMED
-        self._formed_index = 0 if is_old else next(formed, 0)
+        is_formed_in_snapshot = self._base.stage is Stage.FORMED
+        self._formed_index = 0 if is_formed_in_snapshot else next(formed, 0)
         changed = configuration != self.configuration
         self.configuration = configuration
         self._push_matches()

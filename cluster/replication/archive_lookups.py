@@ -71,13 +71,14 @@ class ArchiveLookups:
                 self._propose(Proposal(packed, proposal.future, proposal.deadline))
 
     async def _with_rows(self, proposal: Proposal, needs: NotLookedUp) -> WithRows[Any] | Refused:
+        """The command with the rows that it *needs* added; a refusal if they are too large."""
         (command,) = codec.unpack_commands([proposal.packed])
         outer = command if isinstance(command, WithRows) else WithRows(command, ())
         found = {item.name: item for item in outer.found}
         size = 0
         for start in range(0, len(needs.names), NAMES_PER_QUERY):
             query = ReadRows(needs.names[start : start + NAMES_PER_QUERY], needs.needs_whole_rows)
-            timeout_seconds = (proposal.deadline - self._loop.time()) / 2
+            timeout_seconds = (proposal.deadline - self._loop.time()) / 2  # Of the time left.
             for item in await self._reads.answer(query, timeout_seconds):
                 found[item.name] = item
                 size += sum([len(row) for _, _, row in item.rows])
@@ -87,5 +88,5 @@ class ArchiveLookups:
                     f"{ROWS_BYTES_MAX:,} bytes, which is the limit: send fewer tasks at a time"
                 )
                 return Refused(Refusal.TOO_LARGE, detail)
-            await asyncio.sleep(0)
+            await asyncio.sleep(0)  # A query that needs no load does not yield to other requests.
         return WithRows(outer.command, tuple(found.values()))

@@ -59,8 +59,8 @@ class BodyReads:
             return self._machine.answer(query)
         except BodiesMissing as error:
             missing = error
-        unread: set[Stored] = set()
-        skipped: dict[Stored, bytes] = {}
+        unread: set[Stored] = set()  # The bodies that a load has failed to get.
+        skipped: dict[Stored, bytes] = {}  # Unread bodies that the query gets as empty instead.
         cache = self._machine.state.search_cache
         loads = 0
         while loads < LOADS_MAX:

@@ -78,9 +78,7 @@ class Watch:
         self._on_close = on_close
         self._reached = after  # Events up to this position were yielded or are in `_events`.
         self._events: deque[Event] = deque()  # Events ready to be yielded.
-        # The number of the next group of events to load from `history`. The initial value is a
-        # placeholder, which is replaced below.
-        self._next = history.first - 1
+        self._next: int  # The number of the next group of events to load from `history`.
         self._arrived = asyncio.Event()
         self.is_closed = False
         self._opened_at = history.newest
@@ -148,12 +146,13 @@ class Watch:
                 continue
             events = self._history[self._next]
             self._next += 1
-            if events[0].position <= self._opened_at:
+            if events[0].position <= self._opened_at:  # Show past events as the state keeps them.
                 events = tuple([as_kept(self._machine.state, event) for event in events])
             self._extend(events)
         return bool(self._events)
 
     def _catch_up(self) -> None:
+        """Load all further events from the state machine, and continue at the history's end."""
         page = self._machine.answer(EventsAfter(self._reached))
         if isinstance(page, EventsGone):
             raise EventsLost(
@@ -220,7 +219,7 @@ class Watches:
 
         The result may also contain events of entries outside this range.
         """
-        start = Position(first, -1)
+        start = Position(first, -1)  # Just before the entry's first event.
         group_number = self._history.find(start)
         if group_number is not None:
             return EventRange(first, self._history.groups(group_number, last))

@@ -119,7 +119,14 @@ def raw_page(
     start = max(first, newest - limit + 1) if from_index is None else from_index
     end = min(start + limit, newest + 1)
     entries = log[start - log.first_index : end - log.first_index] if start < end else []
-    return RawPage(log, entries, from_index is None, first, last, calendar_offset_ms)
+    return RawPage(
+        log,
+        entries,
+        is_tail=from_index is None,
+        first=first,
+        last=last,
+        calendar_offset_ms=calendar_offset_ms,
+    )
 
 
 def _span(log: Log, applied_index: int) -> tuple[int, int]:
@@ -127,7 +134,8 @@ def _span(log: Log, applied_index: int) -> tuple[int, int]:
     if not len(log):
         return 1, 0
     # Skip the first entry if it is only a placeholder, because it has no content to show.
-    first = log.first_index + (log[0][0] == PLACEHOLDER)
+    content, _, _ = log[0]
+    first = log.first_index + 1 if content == PLACEHOLDER else log.first_index
     return first, max(first - 1, min(log.last_index, applied_index))
 
 

@@ -178,6 +178,7 @@ class MembershipChanges:
         try:
             await self._until_caught_up(node_id, address)
         except (ChangeRefused, asyncio.CancelledError):
+            # Let it go on copying for a while, because the request may be repeated.
             self.newcomer.dismiss_after(CATCH_UP_SECONDS if engine.is_leader else 0)
             raise
         self.newcomer.dismiss()
@@ -220,7 +221,7 @@ class MembershipChanges:
         await self._until_committed()
         if node_id == self.newcomer.id and engine.configuration.member(node_id) is None:
             self.newcomer.dismiss()
-            self._recheck.set()
+            self._recheck.set()  # Ends the request that waits for the new node.
             return
         if engine.configuration.member(node_id) is None:
             raise MemberUnknown(f"{node_id} is not a member")
@@ -257,7 +258,7 @@ class MembershipChanges:
     async def _exclusively(self, change: Coroutine[Any, Any, None]) -> None:
         """Run *change*, or refuse it if another one is in progress (see D3 in `raft.md`)."""
         if self._is_busy:
-            change.close()
+            change.close()  # Avoids the warning about a coroutine that was never awaited.
             raise ChangeRefused("another membership change is in progress; wait until it is done")
         self._is_busy = True
         try:

@@ -133,6 +133,7 @@ class Priorities:
         return float(STEADY_SECONDS * SETBACK_FACTOR**exponent)
 
     def _note_leader(self, node_id: str) -> None:
+        """Record the leader, or a transfer's target. Another one before it has had a setback."""
         if self._last_leader not in (None, node_id):
             now = self._loop.time()
             recent = [(peer, at) for peer, at in self._setbacks if at > now - SETBACK_SECONDS]

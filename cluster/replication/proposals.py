@@ -213,6 +213,7 @@ class Proposals:
         elif self._engine.is_serving:
             for batch in self._take_batches():
                 self._sequencer.add(self.origin, batch.number, batch.commands)
+            # During a write of the log, the driver calls this again when that has ended.
             if not self._driver.postpones(self._dispatch):
                 self._sequencer.append_entries()
                 self._driver.turn()
@@ -286,9 +287,9 @@ class Proposals:
                 self.lingering.submitted()  # Frequent batches are mostly submissions.
             case ["refuse", str(origin), int(), bool()] if not origin.startswith(self.origin):
                 pass  # The refused commands were sent before this node restarted.
-            case ["refuse", str(), int(number), True]:
+            case ["refuse", str(), int(number), True]:  # The leader is overloaded.
                 self._shed(number)
-            case ["refuse", str(), int(number), False]:
+            case ["refuse", str(), int(number), False]:  # That node cannot take it now, so retry.
                 self.refused(number)
                 if self._pause is None:
                     self._pause = self._loop.call_later(_REFUSED_SECONDS, self._resume)
@@ -305,7 +306,7 @@ class Proposals:
     def term_applied(self, term: int) -> None:
         """Requeue the pending batches of terms before *term*, which can no longer be committed."""
         overtaken = [batch.number for batch in self._sent.values() if batch.term < term]
-        for number in reversed(overtaken):
+        for number in reversed(overtaken):  # Each goes to the front, so this keeps their order.
             self.refused(number)
 
     def skipped(self) -> None:
@@ -372,6 +373,7 @@ class Proposals:
             proposal.fail(Overloaded(reason))
 
     def _ended(self, proposals: list[Proposal]) -> None:
+        """Remove *proposals* from the backlog. This must happen once for each time it is added."""
         self._backlog.remove(len(proposals), sum([len(proposal.packed) for proposal in proposals]))
 
 

@@ -109,7 +109,7 @@ class ReadingPlanner:
         self._work = all_work(reads.lost, lambda block: failures.is_paused(_block_work_name(block)))
         self._loop = asyncio.get_running_loop()
         self._steps: dict[Duty, asyncio.Task[None]] = {}
-        self._polled_index = -1  # The applied index at the last check.
+        self._polled_index = -1  # The applied index at the last check; -1 forces a check.
         self._next_poll_at = 0.0  # When to check again even if no entry is applied.
         self._idle_until = 0.0
 
@@ -153,11 +153,12 @@ class ReadingPlanner:
         try:
             command = await self._reads.answer(work.query(), PROPOSE_TIMEOUT_SECONDS)
         except BodyUnavailable as error:  # `poll` starts the step again.
+            # Without `bodies`, the state has only changed too often, so no pause is needed.
             await asyncio.sleep(PAUSE_SECONDS if error.bodies else 0)
             return
         if command is not None:
             self._sequencer.decide(work.duty, command)
-        elif work.is_due(self._machine.state):
+        elif work.is_due(self._machine.state):  # Nothing can be done yet, so do not spin.
             await asyncio.sleep(PAUSE_SECONDS)
 
     def _ended(self, step: asyncio.Task[None]) -> None:

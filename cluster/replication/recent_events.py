@@ -98,6 +98,7 @@ class History:
             self._dropped = _end_of(gone)
 
     def _compact_oldest(self) -> None:
+        """Convert the oldest plain group to columns, unless it is small or was already dropped."""
         from_end = len(self._plain)
         events = self._plain.popleft()
         self._plain_events -= len(events)
