@@ -178,6 +178,7 @@ def _path_pattern(path: str) -> str:
     prefix, _, rest = path.partition("{")
     name, _, suffix = rest.partition("}")
     suffix = suffix.replace("}", ":[^/]+}")  # By default, a name could not contain braces.
+    # The fixed words that other routes have in the parameter's place, such as `batch`.
     ends = dict.fromkeys(route.path.removeprefix(prefix) for route in ROUTES)
     words = "|".join(end for end in ends if re.fullmatch(r"[\w-]+", end))
     pattern = f":(?!(?:{words})$)[^{{}}/]+" if words else ""
@@ -197,7 +198,7 @@ def _route_handler(route: Route) -> HttpHandler:
             with acting_with(permit):
                 response = await exchange(request, route.handler, service)
         if route is GROUPED_ROUTE and state.submissions is not None:
-            state.submissions.invite(request, permit)
+            state.submissions.invite(request, permit)  # Later ones may bypass this handler.
         return response
 
     return handle
@@ -234,7 +235,8 @@ async def _measure_duration(request: web.Request, handler: HttpHandler) -> web.S
     response = await handler(request)
     resource = request.match_info.route.resource
     route = NO_ROUTE if resource is None else resource.canonical
-    if response.status != 101 and response.content_type != EVENT_STREAM:
+    is_websocket = response.status == 101
+    if not is_websocket and response.content_type != EVENT_STREAM:
         seconds = loop.time() - started
         request.app[_STATE].measures.request(request.method, route, response.status, seconds)
     return response

@@ -36,8 +36,10 @@ class SharedSettings(NamedTuple):
         is_reader = Role.READ in caller.roles
         patterns = tuple(pattern for pattern in self.audit_reads_by if is_reader or pattern != "*")
         has_content = caller.sees_content or any(map(caller.may_read, listed))
-        if not has_content or not caller.plain_name:
-            return has_content and matches(patterns, caller.name)
+        if not has_content:
+            return False
+        if not caller.plain_name:  # Only a token from an OpenID Connect issuer has one.
+            return matches(patterns, caller.name)
         # An operator does not know how the provider capitalizes an address.
         folded = tuple(pattern.casefold() for pattern in patterns)
         return any(matches(folded, name.casefold()) for name in (caller.name, caller.plain_name))

@@ -34,6 +34,7 @@ def signed(command: Command[R], caller: Caller, *, rules: int) -> Command[R]:
         return command
     declared = COMMANDS[type(command)]
     if declared.scope is new_tasks or (isinstance(command, AddSteps) and command.tasks):
+        # A submission carries the name in each task, and the queues that its sender may see.
         sender = submitter(caller, command) if caller.grants else caller
         visible = sender.queues if rules >= DUPLICATE_SCOPES_FROM else None
         return _signed_tasks(command, caller.name, visible)

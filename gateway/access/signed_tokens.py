@@ -98,6 +98,9 @@ class SignedTokens:
     def check(self, token: str, *, may_have_expired: bool = False) -> Caller | None:
         """The caller with this token; None if it is no signed token, or there are no issuers.
 
+        A valid token is added to `accepted`. *may_have_expired* also allows an expired one, for a
+        download that began while it was valid.
+
         Raises:
             Problem: 401 if it is not valid, 403 if no rule matches, or `KeyUnknown`.
         """
@@ -251,9 +254,12 @@ def _check_signature(token: str, header: Object, provider: Provider) -> None:
             "is not signed" if is_unsigned else "is not signed with a public key",
             f"its alg is {format_claim(algorithm)}; let the provider use one such as RS256",
         )
+    # A token that names no key may be signed with any of them.
     keys = [key for key in provider.keys if key_id in (None, key.get("kid"))]
     reason = "is signed with an algorithm that does not fit its key"
-    for key in (key for key in keys if key.get("alg", algorithm) == algorithm):
+    for key in keys:
+        if key.get("alg", algorithm) != algorithm:
+            continue
         try:
             jwt.PyJWS().decode(token, jwt.PyJWK(key, algorithm), [algorithm])
         except jwt.InvalidSignatureError:
@@ -262,7 +268,8 @@ def _check_signature(token: str, header: Object, provider: Provider) -> None:
             continue
         else:
             return
-    # Some providers give their keys no ids, or give a new key the id of the old one.
+    # Even a wrong signature is `KeyUnknown`, so that the keys are fetched again: some providers
+    # give their keys no ids, or give a new key the id of the old one.
     if not provider.is_reachable and (not keys or key_id is None):
         raise KeyUnknown(provider, provider.unavailable("the token's key is not known"))
     if keys:

@@ -150,7 +150,7 @@ def _parse_entry(entry: str) -> Token:
             "write it as TOKEN or as NAME:ROLE+ROLE:TOKEN. A name has up to 23 characters, and a"
             " token has only letters, digits and . _ ~ + / = -"
         )
-    name, joined_roles, token = parts.groups(default="admin")
+    name, joined_roles, token = parts.groups(default="admin")  # A bare token's name and role.
     roles = joined_roles.split("+")
     if len(token) < _CHARACTERS_MIN:
         raise ConfigurationError(
@@ -220,6 +220,7 @@ def _read_grants(name: str, table: Mapping[str, Any]) -> tuple[Grant, ...]:
         with within(f"grant {place}"):
             check_fields(entry, GRANT_FIELDS)
             further.append(grant_of(name, entry))
+    # Without `grants`, the token's own fields are read even if they are missing, to report that.
     has_main_grant = not further or any(field in table for field in GRANT_FIELDS)
     return (grant_of(name, table), *further) if has_main_grant else tuple(further)
 

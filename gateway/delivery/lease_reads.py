@@ -60,7 +60,7 @@ def _leases_needing(
     for lease in machine.answer(HeldLeases(query.worker_id, query.above)):
         if query.skips is not None and query.skips(lease.token):
             continue
-        try:  # Read only this lease, to learn which bodies it lacks.
+        try:  # Read only this lease (skip every other token), to learn which bodies it lacks.
             machine.answer(replace(query, above=lease.token - 1, skips=lease.token.__ne__))
         except BodiesMissing as missing:
             if not bodies.isdisjoint(missing.bodies):

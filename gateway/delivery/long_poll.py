@@ -123,12 +123,13 @@ class Polls:
             OutcomeUnknown: tasks may have been leased. This node releases them as soon as it can.
         """
         until = asyncio.get_running_loop().time() + request.wait_seconds
+        # A repeated request wakes its earlier poll, and awaits that poll's leases without a limit.
         is_repeat = self._end_repeated(worker_id, request.request_id)
         turn = self._turns.setdefault(worker_id, asyncio.Lock())
         try:
             async with asyncio.timeout_at(None if is_repeat else until):
                 await turn.acquire()
-        except TimeoutError:
+        except TimeoutError:  # Another poll of the worker has used up the whole wait.
             status = self._replica.status()
             return Committed((), status.applied_index, status.term)
         try:
@@ -241,6 +242,7 @@ class Polls:
             raise Problem(
                 "worker_lost", f"the session of worker {worker_id} has ended: register again"
             )
+        # The last shift makes it even, which leaves the next number for the withdrawal.
         epoch = (result.index << _RANDOM_BITS | random_bits(_RANDOM_BITS)) << 1
         held = self._replica.machine.answer(HeldLeases(worker_id))
         held_token = held[-1].token if held else 0
@@ -260,7 +262,7 @@ class Polls:
     async def _unlisted(
         self, worker_id: str, request: PollRequest, seconds: float
     ) -> Granted | None:
-        """Return the leases that the worker has but did not list in its request, or None."""
+        """Renew the leases that the request lists, and return the worker's others, or None."""
         if request.lease_tokens is None:
             return None
         listed = frozenset(request.lease_tokens)
@@ -275,7 +277,7 @@ class Polls:
             return None
         # End the poll that made these leases. It may still be open, and its node would release
         # them when it closes the poll.
-        poll = await self._next_poll(worker_id, 0, seconds)
+        poll = await self._next_poll(worker_id, slots=0, seconds=seconds)
         ended = await self._offer(poll.withdrawal(), seconds)
         leases = unseen()
         return replace(ended, reply=leases) if leases else None

@@ -47,11 +47,12 @@ class Abilities(NamedTuple):
     replay: int = FIRST_REPLAY
 
     def are_set_on(self, worker: WorkerView | Register) -> bool:
-        """Whether *worker* has all of them."""
+        """Whether *worker* has all of them. `>=` fits the flags too, since True > False."""
         return all(getattr(worker, name) >= value for name, value in self._asdict().items())
 
 
 NO_ABILITIES = Abilities()
+# The versions that bring new abilities. At each, a worker gets those that the version allows.
 _ABILITIES_FROM = (STEPS_FROM, REPLAY_FROM, THIRD_REPLAY_FROM)
 # The options of types that need a later version than the others, the newest first.
 _LATER_OPTIONS = {"batch": BATCH_HANDLERS_FROM, "notify": STEPS_FROM}
@@ -123,7 +124,10 @@ class Registrations:
             await asyncio.gather(self._task, return_exceptions=True)
 
     def _without_later_options(self, command: SetTypeOptions) -> SetTypeOptions:
-        """Return *command* as the cluster's version allows it, and keep the rest for later."""
+        """Return *command* as the cluster's version allows it, and defer the options it lacks.
+
+        *command* also replaces the options that were deferred earlier for the same types.
+        """
         for name, waiting in self._later.items():
             for type_ in (*command.types, *(entry.type for entry in command.options)):
                 waiting.commands.pop(type_, None)
@@ -154,7 +158,7 @@ class Registrations:
 
     def _defer(self, waiting: _Waiting, key: Hashable, make: _MakeCommand) -> None:
         commands = waiting.commands
-        commands.pop(key, None)
+        commands.pop(key, None)  # So that the new command becomes the newest.
         commands[key] = make
         if len(commands) > WAITING_MAX:
             del commands[next(iter(commands))]
@@ -162,6 +166,7 @@ class Registrations:
             self._task = asyncio.create_task(self._store_later())
 
     async def _store_later(self) -> None:
+        # Oldest version first: `_options_command` expects that the earlier options are stored.
         kinds = (self._options, *reversed(self._later.values()), *self._abilities)
         while any(kind.commands for kind in kinds):
             await asyncio.sleep(POLL_SECONDS)
@@ -177,5 +182,5 @@ class Registrations:
             key, make = next(iter(waiting.commands.items()))
             if (command := make()) is not None:
                 await self._replica.propose(command)
-            if waiting.commands.get(key) is make:
+            if waiting.commands.get(key) is make:  # A newer one may have replaced it meanwhile.
                 del waiting.commands[key]

@@ -49,6 +49,8 @@ LEASED_BYTES_AIMED = 1 << 20  # Target size of a frame with leases; a larger lea
 # behind much data, and a lease that ends meanwhile is never sent.
 UNSENT_BYTES_MAX = 256 << 10
 
+# Kinds of events that end a lease. Without an error, those of the first set come from the worker's
+# own report. After the others, the worker is told that the lease is lost.
 _ENDED_BY_WORKER = frozenset({"completed", "blocked", "restarted"})
 _ENDS_BY_ITSELF = frozenset({"retrying", "snoozed", "failed", "cancelled", "blocked"})
 _GONE = {"worker_left": Refusal.WORKER_UNKNOWN, "worker_lost": Refusal.WORKER_LOST}
@@ -261,7 +263,7 @@ class Sessions:
             Problem: the worker is unknown or lost, or has made an offer with a higher epoch.
             QuorateError: see `Replica.propose`; repeating the offer with the same epoch is safe.
         """
-        former = self._by_worker.get(worker_id)
+        former = self._by_worker.get(worker_id)  # Read it first: `_session` may replace it.
         session = self._session(worker_id, offering.epoch, buffer)
         tokens = offering.lease_tokens
         if tokens is None and session.pusher is None:
@@ -275,7 +277,7 @@ class Sessions:
             ended = "the offer of the previous connection has ended"
             raise OutcomeUnknown(f"{ended}, but then: {error}") from error
         except Problem:
-            if session.epoch == offering.epoch:
+            if session.epoch == offering.epoch:  # Otherwise a newer offer uses the session now.
                 self._forget(session)
             raise
         except asyncio.CancelledError:  # The offer may still be committed.
@@ -314,7 +316,7 @@ class Sessions:
         self, worker_id: str, offering: Offering, tokens: tuple[int, ...] | None, seconds: float
     ) -> int:
         """Assign the worker to this node and commit its offer, in one batch."""
-        epoch = offering.epoch << 1
+        epoch = offering.epoch << 1  # The odd numbers are for withdrawals.
         prefetch = offering.ahead if self._replica.machine.version >= PREFETCH_FROM else ()
         offer = Offer(
             worker_id,
@@ -355,6 +357,7 @@ class Sessions:
         return session.pusher
 
     def _end(self, session: Session) -> None:
+        """Forget *session*, and withdraw its offer in the background."""
         self._forget(session)
         worker_id = session.worker_id
         if worker_id not in self._withdrawing:
@@ -372,7 +375,7 @@ class Sessions:
 
         async def attempt() -> int:
             epoch = self._withdrawing[worker_id]
-            await self._replica.propose(Offer(worker_id, epoch << 1 | 1, 0, is_standing=True))
+            await self._replica.propose(Offer(worker_id, epoch << 1 | 1, slots=0, is_standing=True))
             return epoch
 
         what = f"withdrawing the offer of worker {worker_id}"

@@ -54,7 +54,7 @@ def add_reports(app: web.Application, folder: Path | None, authenticator: Authen
     async def list_reports(request: web.Request) -> web.Response:
         await authenticator.admit(request, READ)
         reports = [] if folder is None else await run_on_thread(lambda: list(_reports(folder)))
-        if not authenticator.is_open:
+        if not authenticator.is_open:  # A link sends no token, so each one needs a key.
             reports = [
                 {**report, "key": authenticator.peers.link_key(str(report["file"]))}
                 for report in reports

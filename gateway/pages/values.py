@@ -64,6 +64,7 @@ async def _respond(request: web.Request, service: Service, shape: Shape) -> web.
     task_id = TASK_ID.read(request.match_info["id"])
     reading = queries.reading_of(fields)
     is_result = shape is _RESULT_QUERY
+    # The first chunk gives the headers. It is loaded at once unless the value is large.
     query = GetChunk(task_id, 0, is_result, fields.get(STEP, None))
     result = await read_unless_large(service, query, reading)
     sends_large = result.value.is_skipped and request.method != "HEAD"

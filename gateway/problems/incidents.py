@@ -43,7 +43,8 @@ class Incident(Tally):
         self.error = error
         self.failed = self.children = 0  # Dead letters, and failed children.
         self.queues: set[str] = set()
-        self._unusual = self._polling = 0  # The sums of these fields of `Retrying`.
+        self._unusual = 0  # The failed attempts that exceed the usual noise.
+        self._polling = 0  # The tasks that have asked for their retry, and have most attempts left.
         self._last_ms = 0  # When the last task failed.
         self._failed_causes: dict[Cause, int] = {}  # With the time of the first failure.
         self._retrying_causes: dict[Cause, None] = {}
@@ -113,7 +114,7 @@ class Incidents:
     """All incidents, by the cause of their error."""
 
     def __init__(self) -> None:
-        self.by_cause: dict[Cause | None, Incident] = {}
+        self.by_cause: dict[Cause | None, Incident] = {}  # None: all beyond `INCIDENTS_MAX`.
         # How many failed tasks they have, by the kind of symptom, the queue and the type.
         self.failed: Counter[tuple[str, str, str]] = Counter()
 

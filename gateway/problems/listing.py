@@ -112,6 +112,7 @@ def _rate_problems(counts: Counts) -> Iterator[_RatedProblem]:
     for group, count in counts.symptoms.counts.items():
         kind = cast("types.WorkProblemKind", group.kind)
         tally = Tally()
+        # Failed tasks that belong to an incident are listed there, and must not count twice.
         tally.count = count - counts.incidents.failed[group.kind, group.queue, group.type]
         if tally.count > 0:
             yield _RatedProblem(kind, KINDS[kind].level, Subject(*group), tally)
@@ -211,5 +212,6 @@ def _filter_of(kind: types.WorkProblemKind, subject: Subject) -> types.WorkFilte
         "worker": subject.worker_id,
         KINDS[kind].name_filter: subject.name,
     }
+    # A kind without a `name_filter` has added the key None.
     present = {name: value for name, value in fields.items() if name and value}
     return cast("types.WorkFilter", present)

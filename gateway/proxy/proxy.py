@@ -215,14 +215,16 @@ class Proxy:
                         break
                     continue
                 reason = f"{upstream} does not know the outcome"
+            # The node may have executed the request. Try the next only if a repetition is safe.
             if forwarded.method in _READS:
                 continue
             forwarded.unknown = _outcome_unknown(reason)
             route = route_of(forwarded.method, request.rel_url.raw_path)
-            if forwarded.rest or not is_request_repeatable(
-                route, request.headers, forwarded.content
-            ):
+            if forwarded.rest:  # A large body is not kept, so it cannot be sent again.
                 raise forwarded.unreadable or forwarded.unknown
+            if not is_request_repeatable(route, request.headers, forwarded.content):
+                raise forwarded.unknown
+        # A later 503 would say that the request was not executed, which is no longer certain.
         if forwarded.unknown is not None and last is not None:
             raise forwarded.unknown
         return last
@@ -238,7 +240,7 @@ class Proxy:
             ConnectionError: the client of a stream has disconnected or stopped reading.
         """
         assert self._session is not None
-        response: web.StreamResponse | None = None
+        response: web.StreamResponse | None = None  # Set once a stream to the client begins.
         try:
             async with (
                 upstream.track_request() as tracked,

@@ -236,6 +236,7 @@ def _failure_of(body: Body) -> _Failure:
         lease_token=fields[LEASE_TOKEN],
         error=fields.get(ERROR, diagnostics.NO_MESSAGE),
         retry=fields[RETRY],
+        # Under older rules, a task that could not start is reported as an ordinary failure.
         started=fields[STARTED] or rules < UNSTARTED_RETRIED_FROM,
         exception=fields[EXCEPTION] if is_kept else None,
         retry_after_ms=fields.get(RETRY_AFTER, None),
@@ -273,7 +274,7 @@ async def complete(call: Call, task_id: str, completion: _Completion) -> Reply[t
     command = Complete(task_id, *result, uploaded_by=owner() if is_uploaded else None, read=read)
     committed = await call.service.propose(command, may_linger=_may_linger(call, [task_id]))
     reply = settled_reply(committed)
-    if committed.reply.is_duplicate:
+    if committed.reply.is_duplicate:  # The first result stays, so tell the worker what that is.
         view = await call.service.task_after(committed.index, task_id)
         reply.value["result"] = view and stored(
             view.result, view.result_content_type, view.result_bytes

@@ -73,6 +73,7 @@ def _fits_64_bits(digits: str) -> bool:
 def _make_decodable(value: object) -> object:
     """*value*, or its JSON as text if it is nested too deeply."""
     try:
+        # `around` leaves two levels of nesting for the objects that will contain the value.
         return decode(_encode_json(value), Format.JSON, around=-2)
     except Undecodable:
         return _encode_json(value).decode()
@@ -104,7 +105,7 @@ def _read_exception(value: object) -> bytes:
 
 def _normalize(value: object) -> dict[str, Any]:
     """The stored form. A text or a list is the traceback, and unknown fields are attributes."""
-    if not isinstance(value, dict):
+    if not isinstance(value, dict):  # Some languages send `[]` for an empty object.
         value = {} if value == [] else {"traceback": value}
     others: dict[str, Any] = {name: inner for name, inner in value.items() if inner is not None}
     exception: dict[str, Any] = {}

@@ -43,12 +43,13 @@ from quorate.protocol.wire.ids import wall_ms
 resource = Resource("/tasks")
 
 CAUSES_MAX = 20_000  # The tasks with further causes count as `others`.
-INTERVALS = 60  # The number of intervals in a group's histogram, which responses call `histogram`.
+INTERVALS = 60  # The number of intervals in a group's histogram, which responses call `steps`.
 _STEP_MINUTES = (1, 2, 5, 10, 15, 30, 60, 180, 360, 720, 1_440, 10_080)
 # How many variants, types and tenants a group lists. A response's only group lists more.
 LISTED, LISTED_ALONE = 5, 50
 _DETAILED_MAX = 100  # Later groups list one of each, which keeps the response small.
 
+# Each choice maps to the attribute of `_Group` and `_Variant` by which they are sorted.
 SORT = Field(
     "sort",
     field_types.one_of({"count": "count", "first": "began_ms", "last": "last"}),
@@ -102,6 +103,7 @@ class _Group:
         self.last = (0, "", "")
 
     def add(self, name: str, variant: _Variant) -> None:
+        """Add a finished *variant*, and sort its times in place."""
         variant.times.sort()
         self.variants[name] = variant
         self.first_ms = min(self.first_ms, variant.times[0]) if self.count else variant.times[0]
@@ -125,7 +127,8 @@ class _Sums:
         for share in shares:
             step = share.step if self._names_steps else None
             name = task_filters.format_variant(step, share.cause.variant)
-            key = Cause(share.cause.group, name), bool(readable) and matches(readable, share.queue)
+            is_readable = bool(readable) and matches(readable, share.queue)
+            key = Cause(share.cause.group, name), is_readable
             if (variant := variants.get(key)) is None:
                 if len(variants) >= CAUSES_MAX:
                     continue
@@ -175,6 +178,7 @@ async def list_error_groups(call: Call, fields: FieldValues) -> Reply[types.Erro
     request = query, fields.get(SORT, "count"), queries.limit_of(fields)
     compute = partial(_group_errors, service, end_of_search(), *request)
     start = await service.read(GetEventSpan(), reading)
+    # Equal requests share one search, but only if their callers see the same queues.
     key = request, None if caller is None else caller.queues, readable_queues()
     response = await service.shared_reads.get(key, start.index, compute)
     return Reply(response, headers=read_headers(start, reading))

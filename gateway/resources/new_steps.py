@@ -178,14 +178,15 @@ def _read_step(value: object) -> FieldValues:
     step = _STEP.read(value)
     step.end()
     values = step.values
-    begins = ATTEMPT.name in values and ERROR.name not in values
-    if len(values.keys() & _OUTCOMES) + begins != 1:
+    begins_attempt = ATTEMPT.name in values and ERROR.name not in values
+    if len(values.keys() & _OUTCOMES) != (0 if begins_attempt else 1):
         names = ", ".join(_OUTCOMES)
         raise field_types.refused(f"must have exactly one of {names}, or only {ATTEMPT.name}")
     for name, needed in ((EXCEPTION.name, ERROR.name), (TASK_ID.name, TASK.name)):
         if name in values and needed not in values:
             raise Invalid((f".{name}", f"can only be given together with {needed}"))
-    if UPLOAD.name in values and values.get(RESULT.name, True) is not None:
+    has_null_result = RESULT.name in values and values[RESULT.name] is None
+    if UPLOAD.name in values and not has_null_result:
         raise Invalid((f".{RESULT.name}", f"must be null if {UPLOAD.name} is given"))
     return step
 
@@ -264,7 +265,7 @@ def _adding_of(body: Body) -> AddStepsFactory:
     fields = problems.parse(_NEW_STEPS, body.value)
     steps: list[NewStep] = []
     children: list[tuple[int, _Child]] = []
-    proposed_ids: list[str] = []
+    proposed_ids: list[str] = []  # One for each child; "" if the worker proposes none.
     for place, step in enumerate(fields[STEPS]):
         if step[COMPENSATES] == CLEANUP and fields[REPLAY] < THIRD_REPLAY:
             message = f"{CLEANUP!r} needs replay {THIRD_REPLAY}, not {fields[REPLAY]}"

@@ -85,7 +85,7 @@ async def delete_tree(call: Call, command: DeleteTask | RemoveDead) -> Reply[typ
     """Delete a task with its descendants, and say how many those are."""
     queues = await call.service.deletable_queues()
     response: types.Deleted = {"success": True}
-    if queues is not None:
+    if queues is not None:  # Under older rules, no descendants are deleted.
         with suppress(Problem, QuorateError):  # A damaged or busy archive must not prevent it.
             query = CountReach(OperationKind.DELETE, ids=(command.task_id,))
             if reach := (await preview(call.service, query)).get("reach"):
@@ -106,12 +106,14 @@ async def preview(service: Service, query: CountReach, matching: int = 0) -> typ
         result = await next_step(service, query, result.index, end_of_search())
         figures.update(result.value.figures)
         spared |= dict.fromkeys(result.value.spared)
-    # The two counts may have seen different states.
+    # Add the tasks named by id, and subtract the matches that are descendants or are skipped. The
+    # two counts may have seen different states, so there are at least as many tasks as workflows.
     tasks = max(matching + figures["named"] - figures["not_own"], figures["workflows"])
     is_complete = result.value.next is None
     deleted_children = figures["children"] if query.action is OperationKind.DELETE else 0
     response: types.Matching = {"matching": tasks + deleted_children}
     others = figures["skipped"] + figures["of_hidden"] + figures["failed"] + figures["half_undone"]
+    # For plain tasks, `matching` says it all.
     if figures["workflows"] or others or spared or not is_complete:
         summary = _summary(tasks, figures, query.action)
         response["reach"] = {

@@ -351,7 +351,8 @@ def _serialize_settings(settings: QueueSettings) -> types.QueueSettings:
 
 
 def _empty_queue(name: str) -> QueueView:
-    return QueueView(name, False, tuple((status, 0) for status in TaskStatus), None)
+    by_status = tuple((status, 0) for status in TaskStatus)
+    return QueueView(name, is_paused=False, by_status=by_status, pending_since_ms=None)
 
 
 def _bytes_max(queue: QueueView) -> int:

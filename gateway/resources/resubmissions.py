@@ -108,6 +108,7 @@ def _require(is_valid: object, what: str) -> None:
 def _check_part(part: Resubmit) -> None:
     lists = part.tasks, part.runs, part.steps, part.discarded, part.whole
     _require(sum(map(len, lists)) <= RECORDS_MAX, "number of records")
+    # The codec checks no types. This round trip raises if a field has a wrong one.
     _TYPES.decode(msgspec.msgpack.encode((part.task_id, part.source, part.error, *lists)))
     _require(part.source > 0, "source")
     _check_sizes(lists)
@@ -168,13 +169,14 @@ def _check_step(step: SavedStep) -> None:
     if step.result is not None or step.is_large:
         _check_value(step.result, step.content_type, is_large=step.is_large)
     if step.exception is not None:
-        described_exception(step.exception)
+        described_exception(step.exception)  # It raises if a response could not show it.
 
 
 def _check_value(content: bytes | None, content_type: str | None, *, is_large: bool) -> None:
-    _require((content is None) == (content_type is None) and (content or not is_large), "value")
+    _require((content is None) == (content_type is None), "value")
+    _require(content or not is_large, "value")
     if content is not None and not is_large:
-        decode_stored(content, content_type or "")
+        decode_stored(content, content_type or "")  # It raises if the value is malformed.
 
 
 ID = Field("id", field_types.uuid, "The workflow's id.", is_required=True)

@@ -125,6 +125,7 @@ class Survey:
 
     def add(self, task: Candidate) -> None:
         """Count *task*, unless the resume of one of its ancestors takes care of it."""
+        # `left_out` is the reason why the task is not resumed, or None if it is.
         if task.left_out != "compensated" and self.has_ancestor_of(task):
             if self.excluded.keys().isdisjoint(task.ancestors):
                 self._revived.add(task.id)
@@ -192,6 +193,7 @@ class Survey:
         }
 
     def _must_wait(self, run: resumes.ExclusiveRun) -> bool:
+        """Whether *run* would overlap. The first run seen of each schedule becomes its oldest."""
         oldest = self._oldest_runs.setdefault(run.schedule, run.task_id)
         return run.is_busy or oldest != run.task_id
 
@@ -201,6 +203,7 @@ class Survey:
         if task.has_children:
             self.parents[task.id] = None
         self._overrides_cancel |= task.overrides_cancel
+        # Only one warning is shown. The first two replace an earlier one, the others do not.
         if task.is_from_backup:
             self._warning = _OVERDUE
         elif task.steps.unfinished and self._retry.goes_forward:
@@ -258,7 +261,8 @@ async def survey_matches(service: Service, command: ActOnTasks) -> Survey:
         Problem: 403 if it would reach a hidden child, and cannot leave that workflow out.
     """
     query = ListResumable(command)
-    survey, until = Survey(resumes.retry_of(command, "")), end_of_search()
+    survey = Survey(resumes.retry_of(command, ""))  # It needs only the options, not a task's id.
+    until = end_of_search()
     result = await service.read(query, queries.FRESH)
     survey.arrival = result.value.arrival
     while True:
@@ -275,6 +279,7 @@ async def survey_matches(service: Service, command: ActOnTasks) -> Survey:
 async def _add_or_exclude(
     service: Service, survey: Survey, command: ActOnTasks, task: Candidate
 ) -> None:
+    """Add *task*, or exclude it if its resume would reach a queue that the caller may not use."""
     is_parent = task.left_out is None and task.has_children and not survey.has_ancestor_of(task)
     if is_parent and (caller := renewed_caller()) is not None and caller.is_limited:
         retry = resumes.retry_of(command, task.id)
@@ -283,7 +288,7 @@ async def _add_or_exclude(
             if preview is not None:
                 retry_previews.check(retry, preview)
         except Problem as problem:
-            if service.rules < OWN_QUEUES_FROM:
+            if service.rules < OWN_QUEUES_FROM:  # These rules cannot leave a workflow out.
                 raise
             if len(survey.excluded) == EXCLUDED_MAX:
                 detail = f"over {EXCLUDED_MAX:,} workflows {_REACHES_HIDDEN}: use more filters"

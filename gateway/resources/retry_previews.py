@@ -60,7 +60,8 @@ async def read(
     children: list[Child] = []
     discarded, place = first.discarded, first.next
     end = end_of_search()
-    while place is not None and (query.retry.visible or service.now() < until):
+    must_be_complete = bool(query.retry.visible)
+    while place is not None and (must_be_complete or service.now() < until):
         query = replace(query, place=place)
         result = await next_step(service, query, result.index, end)
         if result.value is None:  # The token has lost the queue.
@@ -100,15 +101,19 @@ async def restrict(service: Service, command: Bulk) -> Bulk:
     first = result = await service.read(query, queries.FRESH)
     checked = set[str]()
     while True:
-        for retry in [Retry(id_) for id_ in result.value.unguarded if id_ not in checked]:
-            checked.add(retry.task_id)
+        # The state machine may not stop these retries at a hidden child, so check them here.
+        for task_id in result.value.unguarded:
+            if task_id in checked:
+                continue
+            checked.add(task_id)
+            retry = Retry(task_id)
             if preview := await read(service, retry, queries.STALE):
                 check(retry, preview)
         if result.value.next is None:
             break
         query = replace(query, place=result.value.next)
         result = await next_step(service, query, result.index, until)
-    if visible is None:  # Earlier rules have neither field.
+    if visible is None:  # The caller is limited, so this means older rules, without these fields.
         return command
     return replace(command, visible=visible, ended_by=first.value.arrival)
 

@@ -96,7 +96,8 @@ async def list_tasks(call: Call, listing: tuple[ListTasks, Reading]) -> Reply[ty
     cursor = result.value.next
     next_page = PAGING.format_cursor(cursor)
     response: types.TaskPage = {"tasks": tasks, "count": len(tasks), "next": next_page}
-    if cursor is not None and len(tasks) < query.limit and query.order == "newest":
+    is_cut_short = len(tasks) < query.limit  # By the time limit or the size of the response.
+    if cursor is not None and is_cut_short and query.order == "newest":
         response["searched_percent"] = (await call.service.read(GetSearched(cursor), STALE)).value
     return Reply(response, headers=read_headers(result, reading))
 
@@ -155,7 +156,7 @@ def _serialize_group(view: FailureGroup) -> types.FailureGroup:
 async def read_page(
     service: Service, query_for: Callable[[int], Query[P]], limit: int, reading: Reading
 ) -> QueryResult[P]:
-    """Run the query `ask(limit)`. Return fewer tasks if the response would be too large."""
+    """Read `query_for(limit)`. Return fewer tasks if the response would be too large."""
     if limit <= LIMIT_SMALL:
         return await _read_fitting(service, query_for, limit, reading)
     # Wait until this node's state is fresh enough before taking the lock.

@@ -52,6 +52,8 @@ class _Request(NamedTuple):
 
 
 def _parser(table: str, name: Field[str] | None = None, limit: int = 100) -> QueryParser[_Request]:
+    """The query for a *table*. *name* is the filter for one row, and *limit* the default."""
+
     def convert(fields: FieldValues) -> _Request:
         value = None if name is None else fields.get(name, None)
         query = GetStatistics(table, fields[RANGE], fields.get(QUEUE, None), value)
@@ -79,7 +81,7 @@ async def get_tenant_statistics(call: Call, request: _Request) -> Reply[types.Te
     return await _respond(call, request, breakdowns.by_tenant)
 
 
-@_get("/queues", query=_parser("types", TYPE))
+@_get("/queues", query=_parser("types", TYPE))  # The durations are in the table of types.
 async def get_queue_statistics(call: Call, request: _Request) -> Reply[types.QueueStatistics]:
     """Get the failures and durations of the busiest queues."""
     return await _respond(call, request, breakdowns.by_queue)

@@ -67,7 +67,9 @@ def fits(call: CallFrame) -> bool:
     step = steps[0]
     if type(step) is not dict:
         return False
-    return ("attempt" not in step) if "result" in step else (step.get("attempt") == {})
+    if "result" in step:
+        return "attempt" not in step
+    return step.get("attempt") == {}  # The beginning of a first attempt, without options.
 
 
 async def save(service: Service, calls: Sequence[CallFrame], roles: Roles) -> list[Outcome]:
@@ -79,6 +81,7 @@ async def save(service: Service, calls: Sequence[CallFrame], roles: Roles) -> li
         if service.rules < STEPS_FROM or (caller is not None and caller.is_limited):
             return [None] * len(calls)
         commands = {call.number: valid for call in calls if (valid := _command(call)) is not None}
+        # The newest rules allow every command, so the usual case skips `rules_for`.
         if service.rules < NEWEST_VERSION and any(
             service.rules < rules_for(command) for command in commands.values()
         ):
@@ -104,10 +107,9 @@ def _command(call: CallFrame) -> AddSteps | None:
             TASK_ID.read(saving.id),
             LEASE_TOKEN.check.read(saving.lease_token),
             (NewStep(NAME.check.read(step.name), result, inputs=inputs, attempt=attempt),),
-            (),
-            _MSGPACK,
-            cursor_of(KNOWN_CURSOR.check.read(saving.cursor)),
-            saving.continues,
+            content_type=_MSGPACK,
+            cursor=cursor_of(KNOWN_CURSOR.check.read(saving.cursor)),
+            continues=saving.continues,
             replay=REPLAY.check.read(saving.replay),
         )
     except (msgspec.ValidationError, Invalid, Problem):
@@ -117,6 +119,7 @@ def _command(call: CallFrame) -> AddSteps | None:
 def _outcome(
     service: Service, number: int, command: AddSteps, result: Committed[Any] | Exception
 ) -> Outcome:
+    """The problem or the packed reply of a call, or else a handler that reads its larger reply."""
     if isinstance(result, Exception):
         return _problem(result)
     if isinstance(result.reply, Refused):
@@ -124,7 +127,7 @@ def _outcome(
     machine = service.replica.machine
     cursor = cast("StepCursor | None", command.cursor)
     try:
-        page = machine.answer(GetSteps(command.task_id, cursor, 1))
+        page = machine.answer(GetSteps(command.task_id, cursor, limit=1))
     except BodiesMissing:
         page = None
     if page is None or not _is_small(page, command.steps[0]):

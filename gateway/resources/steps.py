@@ -90,12 +90,12 @@ async def get_steps(call: Call, task_id: str, poll: Poll) -> Reply[types.StepPag
     """
     await call.service.check_rules(FEATURE.first_version, FEATURE.name)
     query = GetSteps(task_id, cursor_of(poll.cursor))
-    first: StepPage | None = None
+    first: StepPage | None = None  # The page of the first read, to which later ones are compared.
 
     def is_changed(page: StepPage) -> bool:
         nonlocal first
         first = first or page
-        is_reset = page.after != query.after
+        is_reset = page.after != query.after  # The cursor is outdated: steps were discarded.
         return bool(page.steps) or is_reset or page.status in FINAL or page != first
 
     result = await polls.read_change(call.service, task_id, query, poll, is_changed)
@@ -128,6 +128,7 @@ async def add_steps(call: Call, task_id: str, factory: AddStepsFactory) -> Reply
         if step.attempt is not None and step.attempt.limits:
             await call.service.check_rules(STEP_LIMITS_FROM, "the limits of a step")
     await call.service.check_rules(rules_for(command), _NEWER_FIELDS)
+    # Under older rules, the ids are dropped instead of refused: the children get random ones.
     if command.proposed_ids and call.service.rules < CHILD_IDS_FROM:
         await call.service.learn_rules()
         if call.service.rules < CHILD_IDS_FROM:

@@ -167,6 +167,7 @@ async def put_key(call: Call, bucket: str, key: str, put: _Put) -> Reply[types.K
     headers = write_headers(committed)
     if version != MISSING:
         return Reply({"stored": True, "version": version, "count": count}, 200, headers)
+    # The value was not stored, so respond with the current one.
     page = (await call.service.read_after(ReadKeys(bucket, ((key, None),)), committed.index)).value
     (view,) = page.views
     value = stored(view.payload, view.content_type)
@@ -253,13 +254,14 @@ KNOWN_VERSION = Field(
 async def get_key(call: Call, bucket: str, key: str, query: FieldValues) -> Reply[types.StoreEntry]:
     """Get a value, or wait for it."""
     service, reading = call.service, queries.reading_of(query)
+    # `ReadKeys` leaves out a key that still has the given version. With None, it never does.
     changed = ReadKeys(bucket, ((key, query[KNOWN_VERSION] if query[WAIT] else None),))
     result = await _read_changes(service, changed, query[WAIT], reading)
-    if not result.value.views:
+    if not result.value.views:  # The wait has ended without a change.
         result = await service.read_after(ReadKeys(bucket, ((key, None),)), result.index)
     (view,) = result.value.views
     headers = read_headers(result, reading)
-    entry = or_404(view if view.version else None, "key", f"{key} in {bucket}", headers)
+    entry = or_404(None if view.version == MISSING else view, "key", f"{key} in {bucket}", headers)
     return Reply(_serialize_entry(entry), headers=headers)
 
 

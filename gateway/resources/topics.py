@@ -122,9 +122,10 @@ async def _read_page(service: Service, subscriber: _Subscriber) -> types.Message
     buffer = service.replica.topics.buffer
     prefix, cursor, seconds = subscriber
     cursor_prefix = f"m{service.start_id}-"
-    position, is_gap = buffer.end, cursor is not None
     if cursor is not None and cursor.startswith(cursor_prefix):
         position, is_gap = int(cursor.removeprefix(cursor_prefix), 16), False
+    else:
+        position, is_gap = buffer.end, cursor is not None
     until = service.now() + seconds
     while True:
         await time_slices.next_step()

@@ -305,6 +305,7 @@ def registration_of(
     by_type = fields.get(OPTIONS, None)
     if by_type is None:
         return Registration(session, None, _abilities(fields))
+    # See `OPTIONS`: a type keeps its stored options only if it is given as null.
     non_null = {type_: values for type_, values in by_type.items() if values is not None}
     options = tuple(type_options_of(type_, values, defaults) for type_, values in non_null.items())
     replaced = tuple(type_ for type_ in types if type_ in non_null or type_ not in by_type)
@@ -335,14 +336,14 @@ def _offering_of(body: Body) -> Offering:
     batches = fields.get(BATCHES, None) or {}
     batching = tuple((type_, *options) for type_, options in batches.items())
     return Offering(
-        fields[EPOCH],
-        fields[OFFERED_SLOTS],
-        _held_tokens(fields),
-        prefetch,
-        _abilities(fields),
-        batching,
-        fields.get(ARRIVING_AFTER, None),
-        fields[PREFETCH_TIMEOUTS],
+        epoch=fields[EPOCH],
+        slots=fields[OFFERED_SLOTS],
+        lease_tokens=_held_tokens(fields),
+        ahead=prefetch,
+        abilities=_abilities(fields),
+        batching=batching,
+        arriving_after=fields.get(ARRIVING_AFTER, None),
+        ahead_timeouts=fields[PREFETCH_TIMEOUTS],
     )
 
 
@@ -533,7 +534,7 @@ async def offer(call: Call, worker_id: str, offering: Offering) -> Reply[types.O
         offering = offering._replace(ahead_timeouts=False)
     index = await service.sessions.offer(worker_id, offering, call.buffer, service.timeout_seconds)
     service.registrations.enable(worker_id, offering.abilities)
-    offered: types.Offer = {
+    offered: types.Offer = {  # It tells the worker which features it may use.
         "success": True,
         "complete_batch": service.rules >= COMPLETE_BATCH_FROM,
         "arriving_after": True,

@@ -16,6 +16,7 @@ def serialize_event(event: Event, cluster_prefix: str, date_ms: int | None) -> t
 
     `time` is cluster time, in milliseconds.
     """
+    # These kinds have the name of the step or the key in `Event.error`.
     is_step, is_key = event.kind in ("step", "woken"), event.kind in KEY_EVENT_KINDS
     return {
         "position": positions.format_position(event.position, cluster_prefix),

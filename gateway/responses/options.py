@@ -38,14 +38,14 @@ def _returned_of_spec(spec: TaskSpec) -> dict[str, object]:
 def given_options(task: StoredOptions) -> dict[str, object]:
     """The options of a task as a submission gives them, without those that it omitted."""
     spec, extras = task.spec, task.extras or NO_EXTRAS
-    values = ((option, option.stored_in(spec, extras)) for option in STORED)
-    options = {
-        option.name: option.show(value)
-        for option, value in values
-        # A record from before an option existed has no bit to say that the option was omitted.
-        if value is not None
-        and (not spec.left_out & option.bit if option.bit else value != option.unset)
-    }
+    options = {}
+    for option in STORED:
+        value = option.stored_in(spec, extras)
+        # A bit in `left_out` marks an omitted option. An option without a bit is `unset` instead.
+        is_omitted = spec.left_out & option.bit if option.bit else value == option.unset
+        # A record from before an option existed has None, and no bit to say that it was omitted.
+        if value is not None and not is_omitted:
+            options[option.name] = option.show(value)
     if "notify" in options and spec.notify is not None:
         options["notify"] = _visible_notify(spec.notify)
     return options

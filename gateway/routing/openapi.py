@@ -136,7 +136,7 @@ def _stream(stream: Stream) -> dict[str, Any]:
         task_id = {"name": "id", "in": "path", "required": True, "schema": uuid.schema}
         details["parameters"].insert(0, task_id)
         details |= {
-            "operationId": page["operationId"].replace("s_{id}", ""),
+            "operationId": page["operationId"].replace("s_{id}", ""),  # Such as `task_data`.
             "tags": [stream.path.split("/")[1]],
         }
     return page | details

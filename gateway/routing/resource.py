@@ -161,8 +161,9 @@ class Route:
     def __post_init__(self) -> None:
         hints = get_type_hints(self.function, include_extras=True)
         _, *arguments = (hints[name] for name in inspect.signature(self.function).parameters)
-        count = len(self.path_names) + self._passes_query + self._passes_body
-        if len(arguments) != count or (arguments[:1] == [str]) != bool(self.path_names):
+        count = len(self.path_names) + int(self._passes_query) + int(self._passes_body)
+        takes_path = arguments[:1] == [str]
+        if len(arguments) != count or takes_path != bool(self.path_names):
             raise TypeError(f"the parameters of {self.name} do not match {self.method} {self.path}")
         if get_origin(hints["return"]) is not Reply:
             raise TypeError(f"{self.name} must return Reply[the type of its response]")
@@ -195,6 +196,7 @@ class Route:
     @cached_property
     def handler(self) -> Handler:
         """Checks a call's scope, query, path, body and version, in this order, and runs it."""
+        # `handle` runs for every request, so all that is constant is looked up here, once.
         function = self._audited_function if self.is_audited else self.function
         query = self.query
         body = _with_fields(self.body) if self.is_audited and self.body else self.body
@@ -212,11 +214,12 @@ class Route:
             if passes_query:
                 arguments = (query.parse(call.query),)
             elif query is NO_QUERY and call.query:
-                query.parse(call.query)
+                query.parse(call.query)  # This refuses the parameters.
             for name, key in last_to_first:
                 arguments = (key.read(call.path[name]), *arguments)
             if body is not None:
                 service = call.service
+                # While earlier requests wait for the rules, this one must not overtake them.
                 if body.uses_rules and (not service.knows_rules or service.first_writes.waiting):
                     await service.wait_for_rules()
                 parsed = await call.parse(body)
@@ -226,7 +229,7 @@ class Route:
                 await call.service.check_rules(first_version, feature)
             try:
                 return await function(call, *arguments)
-            except Problem as problem:
+            except Problem as problem:  # The id may be an alias: see `PathParameter.resolve`.
                 actual = resolve and await resolve(call.service, str(arguments[0]), problem, method)
                 if not actual:
                     await self._check_unlisted(call, problem, arguments)
@@ -237,7 +240,8 @@ class Route:
         return handle if wrapper is None else wrapper(handle)
 
     async def _check_unlisted(self, call: Call, problem: Problem, args: Sequence[object]) -> None:
-        if self.path_names and self.roles != WORK:  # A worker acts on the 404.
+        """Raise 403 instead of a 404 if another grant shows the record. Workers need the 404."""
+        if self.path_names and self.roles != WORK:
             await check_unlisted(call.service.replica, problem, str(args[0]))
 
     def _redacting(self, handler: Handler) -> Handler:
@@ -260,6 +264,7 @@ class Route:
             if not (was_hidden or is_hidden()):  # The token may have changed meanwhile.
                 return reply
             check_parameters(self.query.shape, call.query, call.service.shared)
+            # Keep the content of these queues only if the rights were the same before and after.
             readable = readable if is_hidden() and readable == readable_queues() else ()
             redact = redactor(response, call.service.shared, readable)
             return Reply(await run_on_thread(redact, reply.value), reply.status, reply.headers)
@@ -285,7 +290,7 @@ class Route:
     async def _audited_function(self, call: Call, *arguments: Any) -> Reply[Any]:
         fields = call.query
         if self._passes_body:
-            *others, (parsed, fields) = arguments
+            *others, (parsed, fields) = arguments  # `_with_fields` has made this pair.
             arguments = (*others, parsed)
         with performing(Action(self.name, arguments[0] if self.path_names else None, fields)):
             return await self.function(call, *arguments)

@@ -56,6 +56,7 @@ def refuse_too_many_packed(content: bytes) -> None:
     values = 0
 
     def count(items: Iterable[object]) -> int:
+        """Count a list or map and its items. The decoder keeps the count in its place."""
         nonlocal values
         size = 1 + len(list(items))
         values += size
@@ -88,6 +89,7 @@ def _json_batch(content: bytes, field: str) -> object:
         # The whole may be too large to decode in C. Errors must name places in the whole.
         with suppress(c_encoding.Unusual, Undecodable):
             items = c_encoding.json_items(content, field)
+            # Each item is two levels deep, inside the object and its list.
             return {field: [decode(item, Format.JSON, around=-2) for item in items]}
     return decode(content, Format.JSON)
 
@@ -104,6 +106,8 @@ def _refuse_too_many_in_json(content: bytes) -> None:
     """Refuse JSON with too many values. Their number is estimated from commas and brackets."""
     if len(content) <= VALUES_MAX or pieces.separators(content) <= VALUES_MAX:
         return
+    # Commas and brackets inside strings do not count. Once the escapes are gone, every second
+    # piece between quotes is outside the strings.
     plain = content.replace(rb"\\", b"").replace(rb"\"", b"")
     if (
         plain.count(b'"') > _QUOTES_MAX

@@ -15,7 +15,7 @@ from collections.abc import Iterable
 RESPONSE_BYTES_MAX = 7 << 20
 # An upper bound on each record's overhead: field names, ids, numbers and timestamps.
 OVERHEAD_BYTES_MAX = 2 << 10
-HEADER_BYTES_MAX = 9
+HEADER_BYTES_MAX = 9  # The most that msgpack needs for a number, or before a text or a list.
 
 
 def fitting_count(sizes: Iterable[int], bytes_max: int = RESPONSE_BYTES_MAX) -> int:

@@ -96,7 +96,7 @@ def mentions_of(target: str) -> tuple[str, ...]:
 
 def _subjects(action: Action, command: Command[Any]) -> tuple[Subject, ...]:
     fields = action.fields
-    if isinstance(command, SetTypeOptions):
+    if isinstance(command, SetTypeOptions):  # Each type gets a record of its own.
         options = fields.get("options") or {}
         types = dict.fromkeys([*command.types, *(entry.type for entry in command.options)])
         return tuple((type_, _json(_kept_fields(options.get(type_) or {}))) for type_ in types)

@@ -53,10 +53,11 @@ async def check(command: Command[Any], rules: Mapping[str, EncryptionRule]) -> N
 
 def _check_all(checked: _Checked) -> None:
     for rule, spec, payload in checked:
+        # `place` is None if all is encrypted, and "" if the data as a whole is not.
         if not spec.is_large:
             arguments = _by_name(rule, decode_stored(payload, spec.content_type), spec.argument)
             place = _first_in_clear(arguments, "", *_places_of(rule))
-        else:  # It is not read. Clients that know the annotations send the arguments by name.
+        else:  # Large data is not read. It is trusted if it has the form that typed clients send.
             place = None if spec.argument == _BY_NAME else ""
         if place is not None:
             name = place.removeprefix(".")[:_PLACE_CHARACTERS_MAX] or "the data"
@@ -69,7 +70,7 @@ def _check_all(checked: _Checked) -> None:
 
 def _by_name(rule: EncryptionRule, data: Any, argument: str | None) -> Any:
     """The handler's arguments by name, or else the data as it is."""
-    if is_marked(data):
+    if is_marked(data):  # Encrypted data may carry the task's `argument` in a key of its own.
         data = dict(data)
         argument = data.pop(ARGUMENT)
         if list(data) != [argument]:
@@ -103,5 +104,5 @@ def _first_in_clear(value: Any, place: str, clear: Set[str], parents: Set[str]) 
         parts = ((f"{place}.{key}", item) for key, item in value.items())
     results = (_first_in_clear(item, path, clear, parents) for path, item in parts)
     found = next(filter(None, results), None)
-    # Inside a place that has nothing in clear, the keys may be secret too.
+    # Inside a place that has nothing in clear, the keys may be secret too, so name only the place.
     return found if found is None or place in parents else place

@@ -53,12 +53,13 @@ class Gathering(Generic[T]):
         """Add a request of *size* bytes to the group of *token*. A lone caller never waits."""
         group = self._growing.get(token)
         if group is None:
-            group = self._growing[token] = Group(token, respond, self._loop.time(), [])
+            group = self._growing[token] = Group(token, respond, self._loop.time(), requests=[])
             if group.started > self._expected_until:
                 self._expected = 0
         group.requests.append(request)
         group.size += size
         self._expected -= 1
+        # A full group starts at once, and so does one with nothing to wait for. Others get a timer.
         if len(group.requests) >= STARTS_MAX or group.size > GROUP_BYTES_MAX:
             self.start(self._growing.pop(token))
         elif self._expected <= 0 and not self._closed:
@@ -71,6 +72,7 @@ class Gathering(Generic[T]):
         """End the wait of *group*. Requests still join it until it is closed."""
         if not group.has_task:
             group.has_task = True
+            # The task serves many requests, so it must not inherit the context of one.
             self.running[group] = asyncio.Task(
                 self._run(group), loop=self._loop, name="group", context=Context()
             )

@@ -160,7 +160,8 @@ class Recorder:
             await asyncio.sleep(SAMPLE_SECONDS)
             await self.sample()
             if tries > 0:
-                tries = 0 if self._adopt(await views.read("/cluster/history")) else tries - 1
+                is_adopted = self._adopt(await views.read("/cluster/history"))
+                tries = 0 if is_adopted else tries - 1
 
     def rate(self, queue: str, kind: str) -> float | None:
         """How many tasks of *queue* were "submitted" or "completed" per second, if known."""
@@ -196,7 +197,7 @@ class Recorder:
         return True
 
     def _changes(self, status: ClusterStatus) -> Iterable[tuple[str, str]]:
-        """Yield `(kind, node)` for each cluster event since the last call, as `Mark` needs them."""
+        """Yield `(kind, node)` for each cluster event since the last call; remember *status*."""
         elections = self._notifier.event_counts["leader_changed"]
         if elections != self._elections and status.leader:
             self._elections = elections
@@ -213,6 +214,7 @@ class Recorder:
                 self._reachable[member.id] = member.is_reachable
 
     async def _step(self, now_ms: int) -> Step:
+        """End the step in progress: restart the counts, and record each queue's waiting tasks."""
         before, self._counted = self._counted, self._counts()
         submitted, completed, failed, retrying = map(sub, self._counted, before)
         result = await self._replica.read(ListQueues(LIST_LIMIT_MAX), consistency=STALE.consistency)
