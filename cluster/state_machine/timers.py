@@ -30,7 +30,7 @@ def run_timers(state: State) -> int:
     else:
         _apply(state, tuple([timer.run_due for timer in state.parts.in_maintenance]), before)
         scheduler.match(state)
-    if state.flow.postponed:
+    if state.flow.postponed:  # Suspects have had the first chance at these limiters' units.
         usage.reopen_postponed(state)
         scheduler.match(state)
     if not state.units_left:
@@ -75,7 +75,10 @@ def _earlier(one: int | None, other: int) -> int:
 
 
 def _run_all(state: State) -> None:
-    """Share the work budget among the timers, by their urgency."""
+    """Share the work budget among the timers, by their urgency.
+
+    Background timers get half of what the urgent ones leave, and then what the ordinary ones leave.
+    """
     parts = state.parts
     _apply(state, parts.urgent, state.units_left)
     left = state.units_left
@@ -88,14 +91,14 @@ def _run_all(state: State) -> None:
 
 def _apply(state: State, rules: tuple[_Rule, ...], units_max: int) -> None:
     """Call each of *rules* until it returns False. Stop after *units_max* units of work."""
-    left = state.units_left - units_max
+    stop_at = state.units_left - units_max
     for rule in rules:
-        while state.units_left > left and rule(state):
+        while state.units_left > stop_at and rule(state):
             state.units_left -= 1
 
 
 def _continue_isolation(state: State) -> None:
-    """Unfinished work in `fresh` makes the leader propose another entry."""
+    """Leave the suspects to the next entry. Work in `fresh` makes the leader propose one."""
     is_due = state.machine_version >= ONE_ORDER_FROM and state.of(Maintenance).mode is None
     if is_due and (state.ready.suspects or state.groups.reserved):
         state.groups.mark_groups(state.groups.by_profile.values())

@@ -65,6 +65,7 @@ def submit_each(state: State, command: SubmitEach) -> tuple[SubmittedTask | Refu
         return _submit_each(state, command.tasks, command.visible)
     refusals = [_restriction(state, (new,)) for new in command.tasks]
     others = [new for new, refused in zip(command.tasks, refusals, strict=True) if not refused]
+    # Each task that was not refused here takes the next reply, so the order is kept.
     replies = iter(_submit_each(state, tuple(others), command.visible) if others else ())
     return tuple([refused or next(replies) for refused in refusals])
 
@@ -112,7 +113,8 @@ def _submit(state: State, tasks: tuple[NewTask, ...], visible: Patterns) -> Subm
     if refused := triage.claim(tasks):
         return refused
 
-    if False not in triage.are_new and (len(tasks) == 1 or _have_one_spec(tasks)):
+    are_all_new = False not in triage.are_new
+    if are_all_new and (len(tasks) == 1 or _have_one_spec(tasks)):
         return _new(Submitted, (tuple(adding.add_all(state, tasks)),))
     return _new(Submitted, (tuple(adding.add_or_join(state, tasks, triage.are_new, visible)),))
 

@@ -88,15 +88,16 @@ class Triage:
         return None
 
     def claim(self, new_tasks: tuple[NewTask, ...]) -> Refused | None:
-        """Check what the new tasks need, and claim their memory and disk space."""
+        """Check what the new tasks need, and claim their space. Call this after the last `take`."""
         state, added, debounced = self._state, list(self._added.values()), self._debounced
-        keys = len(self._bodies)
+        keys = len(self._bodies)  # The new idempotency keys.
         if keys and (refused := idempotency_keys.refuse_more(state, keys)):
             return refused
-        later = dependencies.bytes_needed(added)
+        later = dependencies.bytes_needed(added)  # Not 0 exactly if a new task has dependencies.
         if later and (refused := dependencies.check(state, new_tasks, self.are_new, self._visible)):
             return refused
-        if refused := uploads.check(state, added + debounced.replacing if debounced else added):
+        with_data = (added + debounced.replacing) if debounced else added
+        if refused := uploads.check(state, with_data):
             return refused
         if state.tables.queues.with_settings and (refused := _over_length(state, added)):
             return refused
@@ -110,7 +111,10 @@ class Triage:
         return quota.claim(state, added, keys=keys, later=later, stored=stored)
 
     def _earlier_body(self, key: Idempotency) -> bytes | None:
-        """The body for which a key is stored, or was used earlier in this command."""
+        """The body for which a key is stored, or was used earlier in this command.
+
+        If there is none, this notes the key as new, so that the later tasks find it.
+        """
         remembered = idempotency_keys.find_key(self._state, key, self._visible)
         body = self._bodies.get(key.key) if remembered is None else remembered.body
         if body is None:
@@ -125,7 +129,11 @@ class Triage:
         return None if known is None else same_id.conflict(new, known, self._visible)
 
     def _joins(self, new: NewTask, extras: Extras) -> bool:
-        """Whether a task with another id stands for *new*, which is debounced or unique."""
+        """Whether a task with another id stands for *new*, which is debounced or unique.
+
+        If not, *new* is noted, so that the later tasks of the command can join it. Call `_refusal`
+        first, which sets `_debounced`.
+        """
         if extras.debounce is not None and self._debounced is not None:
             return not self._debounced.adds_task(new)
         if extras.unique is None:

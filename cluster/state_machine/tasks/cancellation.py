@@ -131,6 +131,7 @@ def request(state: State, task: Task) -> None:
 def add_cancel_step(state: State, task: Task, run: TaskRun) -> None:
     """Store the request as a step, whose position makes each replay stop at the same wait."""
     task_steps = steps.of(state, task)
+    # The lease that may not know of the request yet; 0 if the task is not running.
     task_steps.cancel_token = (run.lease_token or 0) if task.status is PROCESSING else 0
     step = Step(CANCEL, StepKind.CANCEL, state.now.wall_ms)
     steps.add_ended(state, task, step, StepStatus.COMPLETED, None)
@@ -180,7 +181,8 @@ def cancel_open_steps(state: State, task: Task, *, is_end: bool) -> None:
     still_open = [step for step in task_steps.open_steps() if is_end or not step.compensates]
     abandon(state, task, still_open)
     for step in still_open:
-        if step.owner is not None or (is_end and step.needs_worker):
+        waits_for_timer_or_dependency = step.owner is not None  # See `Workflows.watch`.
+        if waits_for_timer_or_dependency or (is_end and step.needs_worker):
             steps.end(state, task, step, StepStatus.CANCELLED)
 
 
@@ -205,7 +207,8 @@ def within(state: State, queues: Patterns, act: Callable[[State, Task], None], t
     pending = state.of(Workflows).cancellations
     earlier = len(pending)
     act(state, task)
-    if queues not in (None, ("*",)) and state.machine_version >= OWN_QUEUES_FROM:
+    is_limited = queues not in (None, ("*",))  # Both stand for all queues.
+    if is_limited and state.machine_version >= OWN_QUEUES_FROM:
         for at in range(earlier, len(pending)):
             pending[at] = pending[at]._replace(queues=queues)
 

@@ -115,7 +115,7 @@ def plan(
     state: State, relatives: Relatives, child: Task, visible: Patterns, *, may_be_alone: bool
 ) -> Path | Obstacle:
     """Decide about a child that has ended without completing."""
-    chain = [child]
+    chain = [child]  # Grows upwards to the first ancestor that is unfinished, or counts as a root.
     while chain[-1].spec.is_child and chain[-1].status.is_final and not is_alone(chain[-1]):
         parent = relatives.parent_of(chain[-1])
         if parent is None:
@@ -154,17 +154,17 @@ def _lack_of_step(parent: Task, child: Task) -> Obstacle | None:
 
 
 def _reaction(state: State, relatives: Relatives, parent: Task, child: Task) -> Obstacle | None:
-    """Why *parent* cannot wait for *child* again."""
+    """Why *parent* cannot wait for *child* again; None if it can. The first reason counts."""
     steps, step = steps_of(parent) or _NO_STEPS, family.step_of(parent, child)
     assert step is not None, "the caller must have found the step"
     cancel = steps.by_name.get(CANCEL)
     has_ended = parent.status.is_final
-    instead = parent.id if has_ended else None
+    instead = parent.id if has_ended else None  # The task to retry instead, if that would help.
     if parent.status is COMPLETED:
         what, instead = "has completed", None
     elif step.status is StepStatus.COMPLETED:
         return None  # That child is the obstacle.
-    elif step.position <= steps.horizon:
+    elif step.position <= steps.horizon:  # The handler has added a step since this one ended.
         what, instead = _after_further_step(state, parent), None
     elif state.of(DebounceKeys).may_be_outdated(parent) and has_ended:
         what, instead = "is debounced, and its key may have newer data", None
@@ -201,7 +201,7 @@ def _cancelled_in(steps: Steps) -> Cancelled:
         elif step.is_dependency or step.status is StepStatus.COMPLETED or step.stake == ERASED:
             continue
         elif step.fate in (ABANDONED, NO_FATE):  # Earlier rules did not note who has cancelled it.
-            last = max(last, step.position or steps.ended)
+            last = max(last, step.position or steps.ended)  # An open step has the position 0.
     return Cancelled(last, sorted(others, key=attrgetter("position")))
 
 

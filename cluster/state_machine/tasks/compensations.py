@@ -104,6 +104,7 @@ def forward_step(task: Task) -> Step | None:
 def causes_of(task: Task) -> list[str]:
     """In words: the failures, timeouts and cancellations that the handler of *task* has met."""
     triggers = _triggers(steps_of(task) or Steps(0))
+    # Without the number after "#", the steps of a loop give one cause.
     ends = {(step.name.rpartition("#")[0] or step.name, _verb(step)): None for step in triggers}
     causes = {f"{step_label(name)} {verb}": None for name, verb in ends}
     raised = _EXCEPTION.match(task.run.error or "") if task.run else None
@@ -123,7 +124,7 @@ def list_begun(steps: Steps) -> Iterator[tuple[str, bool]]:
         name = step.name.removeprefix(BEGUN_PREFIX)
         if name == step.name:
             yield name, step.status is StepStatus.COMPLETED
-        elif name not in steps.by_name:
+        elif name not in steps.by_name:  # Only its trace is left: see `step_retries.py`.
             yield name, False
 
 

@@ -45,7 +45,8 @@ def check(
         return too_early(state.machine_version, "depends_on", STEPS_FROM)
     earlier: dict[str, None] = {}
     for new, is_new in zip(new_tasks, are_new, strict=True):
-        for task_id in (new.extras or NO_EXTRAS).depends_on if is_new else ():
+        to_check = (new.extras or NO_EXTRAS).depends_on if is_new else ()  # Not for duplicates.
+        for task_id in to_check:
             task = lookups.known_task(state, task_id)
             if task_id not in earlier and (task is None or not matches(visible, task.spec.queue)):
                 detail = FieldDetail(
@@ -91,7 +92,7 @@ def begin(state: State, task: Task, replaced: Mapping[str, str]) -> None:
     if any(_is_undecided(state, step) for step in added):
         # Only after a retry: a dependency may be archived, so all are left to `check_again`.
         ended = []
-        for may_fail in (False, True):
+        for may_fail in (False, True):  # The first round copies results, the second failures too.
             for step in added:
                 state.of(Archive).awaited[task.id, step.name, may_fail] = step.task_id or ""
     # The results are copied before a failure cancels the task, so that a retry still has them.
@@ -123,11 +124,11 @@ def ending_of(state: State, task: Task) -> Ending:
         # Each exception has its attempt, its lease token and its description: see `KeptException`.
         raised = [kept[2] for kept in run.exceptions if kept[1] == run.lease_token]
         error = (run.error or "")[:ERROR_CHARACTERS_MAX]
-        outcome = StepOutcome(None, None, error, raised[0] if raised else None)
+        outcome = StepOutcome(error=error, exception=raised[0] if raised else None)
     else:
-        outcome = StepOutcome(None, None, f"task {task.id} {_verb(task.status)}")
+        outcome = StepOutcome(error=f"task {task.id} {_verb(task.status)}")
     newest = state.of(Workflows).newest
-    return Ending(task.id, task.status, outcome, task.sort_key, newest)
+    return Ending(task.id, task.status, outcome, key=task.sort_key, order_max=newest)
 
 
 def copy_ending(state: State, task: Task, step: Step, ending: Ending) -> None:
@@ -135,17 +136,17 @@ def copy_ending(state: State, task: Task, step: Step, ending: Ending) -> None:
     outcome, status = ending.outcome, _step_status(ending.status)
     excess = _excess(state, task, outcome)
     error = excess or _lack_of_space(state, step, ending)
-    if error is not None and status is StepStatus.COMPLETED:
-        steps.end(state, task, step, StepStatus.FAILED, StepOutcome(None, None, error))
+    if error is not None and status is StepStatus.COMPLETED:  # The result does not fit.
+        steps.end(state, task, step, StepStatus.FAILED, StepOutcome(error=error))
         goes_on = excess is None and step_space.survives_full_cluster(state, task)
         if not (goes_on or task.status.is_final):
             cancellation.abort(state, task, FAILED, error)
         return
-    if error is not None:
-        outcome = StepOutcome(None, None, f"task {ending.task_id} {_verb(ending.status)}")
+    if error is not None:  # The error does not fit, so a short text replaces it.
+        outcome = StepOutcome(error=f"task {ending.task_id} {_verb(ending.status)}")
 
     is_shared = step.is_dependency and outcome_size(outcome) >= SHARED_BYTES_MIN
-    steps.end(state, task, step, status, outcome, ending.key if is_shared else 0)
+    steps.end(state, task, step, status, outcome, shared=ending.key if is_shared else 0)
     is_needed = step.is_dependency and not (task.extras or NO_EXTRAS).runs_anyway
     if is_needed and status is not StepStatus.COMPLETED:
         error = BY_DEPENDENCY.message(f"{ending.task_id} {_verb(ending.status)}")
@@ -194,8 +195,8 @@ def _is_undecided(state: State, step: Step) -> bool:
 
 
 def _deletion(state: State, task_id: str) -> Ending:
-    outcome = StepOutcome(None, None, f"task {task_id} was deleted")
-    return Ending(task_id, DELETED, outcome, 0, state.of(Workflows).newest)
+    outcome = StepOutcome(error=f"task {task_id} was deleted")
+    return Ending(task_id, DELETED, outcome, key=0, order_max=state.of(Workflows).newest)
 
 
 def _step_status(status: str) -> StepStatus:

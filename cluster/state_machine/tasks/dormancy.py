@@ -39,6 +39,7 @@ def objection(state: State, task: Task, from_step: str | None = None) -> str | N
     """Why a task from a backup cannot be retried in this way yet."""
     lineage = family.lineage(state, task)
     root = lineage[-1]
+    # `Steps.source` is set while a task is still being imported.
     if any(task_steps is not None and task_steps.source for task_steps in map(steps_of, lineage)):
         return f"only a part of task {root.id} is back: repeat `quorate resubmit --workflows`"
     if (task.spec.is_child or from_step is not None) and any(map(is_dormant, lineage)):
@@ -60,6 +61,7 @@ def revive(state: State, task: Task, task_steps: Steps) -> None:
     elif awaited:
         dependencies.begin(state, task, awaited)
     elif cancel is not None and task_steps.horizon < cancel.position:
+        # The handler has added no step since the request to cancel.
         cancellation.wait_for_children(state, task)
     else:
         steps.wake(state, task)

@@ -34,7 +34,7 @@ def note(state: State, lineage: list[Task], stake: int = ERASED) -> None:
 
 def outcome_of(task_id: str) -> StepOutcome:
     """How the step of an erased child ends."""
-    return StepOutcome(None, None, f"task {task_id} was erased, and no plain retry runs it again")
+    return StepOutcome(error=f"task {task_id} was erased, and no plain retry runs it again")
 
 
 def _raise_stake(state: State, parent: Task, child: Task, stake: int) -> None:
@@ -56,5 +56,5 @@ def _raise_stake(state: State, parent: Task, child: Task, stake: int) -> None:
         or RETRIES_FROM in (parent_steps.discarded or ())
     ):
         # A plain retry has discarded the step, and its replay is about to replace the child.
-        earlier = Resumable(child.id, None, ERASED, len(parent_steps.by_name))
+        earlier = Resumable(child.id, stake=ERASED, place=len(parent_steps.by_name))
         step_retries.set_resumable(state, parent, parent_steps, name, earlier)

@@ -23,7 +23,8 @@ def keep(state: State, run: TaskRun, lease_token: int, description: bytes) -> No
     """
     attempt = run.attempts + 1
     # Each exception begins with the number of its attempt: see `KeptException`.
-    earlier = tuple([kept for kept in run.exceptions if kept[0] != attempt])[1 - ATTEMPTS_MAX :]
+    others = tuple([kept for kept in run.exceptions if kept[0] != attempt])
+    earlier = others[-(ATTEMPTS_MAX - 1) :]  # Leave a place for the new one.
     grown = sizes.EXCEPTION_BYTES + sizes.new_blob_bytes(description, state.machine_version)
     grown += sizes.exceptions_bytes(earlier) - sizes.exceptions_bytes(run.exceptions)
     before = disk_use.exceptions_bytes(run.exceptions)

@@ -113,7 +113,8 @@ def _unstarted(state: State) -> Iterator[str]:
     """A task that no worker can start fails after a limited number of tries."""
     for task in state.all_tasks():
         times = 0 if task.run is None else len(task.run.unstarted_by)
-        if times > outcomes.UNSTARTED_MAX - (not task.status.is_final):
+        times_max = outcomes.UNSTARTED_MAX if task.status.is_final else outcomes.UNSTARTED_MAX - 1
+        if times > times_max:
             yield (
                 f"task {task.id} is {task.status} after {times} failed starts, "
                 f"but must fail after {outcomes.UNSTARTED_MAX}"
@@ -199,7 +200,7 @@ def _page(page: Page) -> Iterator[str]:
     if any(task.number >> PAGE_BITS != page.number for task in page.tasks):
         yield f"page {page.number} of the listing has a task of another page"
     if (
-        +Counter(page.statuses) != Counter(task.status for task in page.tasks)
+        +Counter(page.statuses) != Counter(task.status for task in page.tasks)  # `+` drops zeros.
         or page.queues != Counter(task.spec.queue for task in page.tasks)
         or page.types != Counter(task.spec.type for task in page.tasks)
     ):

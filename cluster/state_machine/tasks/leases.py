@@ -145,7 +145,7 @@ def begin_reports(state: State, task: Task, run: TaskRun) -> None:
     for token in range(item.first_token, item.first_token + item.size):
         if token in held:
             member = tables.tasks[held[token]]
-            member_item = item_of(member)
+            member_item = item_of(member)  # Members that shared one record go on sharing one.
             transitions.run_of(state, member).item = (
                 ending if member_item is item else member_item._replace(is_ending=True)
             )
@@ -157,6 +157,7 @@ def running_count(state: State, worker: Worker) -> int:
         return min(len(worker.leases), worker.slots)
     tasks, ids = state.tables.tasks, list(worker.leases.values())
     count = 0
+    # Each slot holds one task, or the adjacent leases of one batch.
     for _ in range(min(worker.slots, worker.slots_used)):
         item = batch_of(tasks[ids[count]])
         count += 1 if item is None else worker.batches[item.first_token]
@@ -256,6 +257,7 @@ def mark_if_silent(state: State, worker: Worker, run: TaskRun) -> None:
     if state.machine_version < WHOLE_LEASES_FROM:
         return
     assert run.leased_at_ms is not None, "a task that ran must have a lease start time"
+    # Each message moves the deadline to `lease_ms` after its own time.
     if worker.deadline_ms <= run.leased_at_ms + state.lease_ms:
         worker.is_silent = True
         state.groups.set_free_slots(worker, worker.free_slots)
@@ -307,7 +309,7 @@ def held_by(state: State, worker: Worker, *, above: int) -> tuple[HeldLease, ...
 def with_bodies(
     state: State, worker: Worker, leases: list[tuple[int, str]], bytes_max: int = READ_BYTES_MAX
 ) -> tuple[Lease, ...]:
-    """The *leases* leases (see `newer`), until their stored bodies exceed *bytes_max*."""
+    """A `Lease` for each token and task id, until their stored bodies exceed *bytes_max*."""
     tasks = state.tables.tasks
     held = []
     steps_left = step_pages.LEASES_STEPS_MAX
@@ -343,7 +345,9 @@ def lease_of(state: State, task: Task, worker: Worker, token: int, steps: StepPa
     extras = task.extras or NO_EXTRAS
     run = task.run
     assert run is not None, "a leased task must have a Run record"
-    values = (
+    uses_task_replay = spec.has_steps or state.machine_version < REPLAY_FROM
+    has_origin_tenants = state.machine_version >= ORIGIN_TENANTS_FROM
+    values = (  # The fields of `Lease`, in their order.
         task.id,
         token,
         spec.type,
@@ -359,8 +363,8 @@ def lease_of(state: State, task: Task, worker: Worker, token: int, steps: StepPa
         None if run.progress is None else state.read(run.progress),
         run.progress_content_type,
         spec.argument,
-        len(run.unstarted_by),
-        None if spec.schedule is None else task.run_at_ms,
+        len(run.unstarted_by),  # failed_starts
+        None if spec.schedule is None else task.run_at_ms,  # scheduled_for_ms
         None if extras.traceparent is None else _waited_ms(task, run),
         run.deliveries,
         spec.policy.max_attempts,
@@ -370,15 +374,11 @@ def lease_of(state: State, task: Task, worker: Worker, token: int, steps: StepPa
         extras.depends_on,
         extras.parent,
         payloads.size_of(task.payload) if spec.plain.is_large else None,
-        spec.plain.replay
-        if spec.has_steps or state.machine_version < REPLAY_FROM
-        else (max(SECOND_REPLAY, worker.replay)),
+        spec.plain.replay if uses_task_replay else max(SECOND_REPLAY, worker.replay),
         None if run.item is None else _place_in_batch(task, run, token),
         run.other_code_was_cut_off,
-        (spec.tenant or extras.origin_tenant)
-        if state.machine_version >= ORIGIN_TENANTS_FROM
-        else None,
-        spec.has_limiters,
+        (spec.tenant or extras.origin_tenant) if has_origin_tenants else None,
+        spec.has_limiters,  # holds_units
         _first_attempt(state, task, run, worker),
         # A UUIDv7 has its date in itself. This is `terms.is_dated`, without a call for each task.
         None if task.id[14:15] == "7" else task.created.wall_ms + state.calendar_offset_ms,

@@ -109,7 +109,7 @@ def fail_with_batch(
         return False
     suspects.forget_losses(run)
     _count_failure(state, task, run, worker_id)
-    run.attempts -= 1
+    run.attempts -= 1  # The failure counts in the statistics, but not against the task.
     run.item = item._replace(failures=item.failures + 1, size_max=(item.size + 1) // 2)
     error = f"its batch of {item.size} failed: {error}"
     transitions.set_error(state, run, error)
@@ -137,7 +137,7 @@ def avoid_worker(state: State, run: TaskRun, worker_id: str | None) -> None:
 def cut_off(state: State, task: Task, error: str, worker_id: str | None) -> None:
     """Count a run that a timeout or a crash has ended: against functions, a batch or the task."""
     run = transitions.run_of(state, task)
-    is_outdated = step_attempts.may_have_missed_changes(run)
+    is_outdated = step_attempts.may_have_missed_changes(run)  # Before `cut_off` changes the steps.
     if begun := step_attempts.cut_off(state, task, run, error, is_final=False):
         delay_ms = 0 if is_outdated else step_failures.soonest_ms(state, begun)
         _fail_functions(state, task, error, worker_id, delay_ms)
@@ -202,6 +202,7 @@ def fail_unstarted(
         return
     suspects.forget_losses(run)
     worker = None if worker_id is None else task.spec.tables.workers[worker_id]
+    # A lost worker is listed as 0, which is no worker's number, so that the run still counts.
     run.unstarted_by += (0 if worker is None else worker.number,)
     state.bytes_used += sizes.UNSTARTED_BYTES
     times = len(run.unstarted_by)
@@ -260,7 +261,7 @@ def complete(state: State, command: Complete) -> Accepted | Refused:
     if command.read and run.steps is not None:
         run.steps.note_read(dict(command.read))
     _accept(state, task, run, result, command.content_type)
-    return _new(Accepted, (task.id, COMPLETED, False))
+    return _new(Accepted, (task.id, COMPLETED, False))  # Not a duplicate.
 
 
 def _of_results(command: CompleteBatch) -> Scope:
@@ -292,7 +293,7 @@ def complete_batch(state: State, command: CompleteBatch) -> BatchCompleted:
             _accept(state, task, run, state.store(result), content_type)
         elif task.status is not COMPLETED or not was_accepted(task, token):
             refused.append(token)
-    if refused:
+    if refused:  # The token of an overrun is always refused, so otherwise there is none to end.
         for task_id, token, _ in command.results:
             overruns.reported(state, task_id, token)
     return BatchCompleted(tuple(refused))
@@ -386,6 +387,7 @@ def _accept_failure(state: State, task: Task, run: TaskRun, command: Fail) -> No
     elif command.has_crashed and command.retry:
         cut_off(state, task, error, worker_id)
     elif not (command.is_of_batch and fail_with_batch(state, task, error, worker_id, chosen_ms)):
+        # The task was not retried with its batch, so the failure is its own.
         fail_attempt(
             state, task, error, may_retry=command.retry, worker_id=worker_id, chosen_ms=chosen_ms
         )

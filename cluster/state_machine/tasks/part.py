@@ -69,6 +69,7 @@ def _dump_tasks(state: State, tables: Tables) -> Contents:
 
     A spec that an earlier section has is replaced by its number, in the order of first use.
     """
+    # `_sections` reads this while the loop fills it. Before `BOUNDED_BLOCKS_FROM`, it stays empty.
     numbers: dict[SharedSpec, int] = {}
 
     def of_spec(spec: SharedSpec) -> Row | int:
@@ -85,7 +86,7 @@ def _dump_tasks(state: State, tables: Tables) -> Contents:
         run_columns = _RUNS.columns(
             state, list(runs.values()), output=values_of_stream, logs=values_of_stream
         )
-        yield columns, bytes(runs), run_columns
+        yield columns, bytes(runs), run_columns  # One byte for each key: sections are that short.
 
 
 def _sections(tables: Tables, dumped: Container[SharedSpec]) -> Iterator[Sequence[Task]]:

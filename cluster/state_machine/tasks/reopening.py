@@ -31,6 +31,7 @@ def reopen(state: State, parent: Task, step: Step, cancelled: list[Step]) -> Non
     """Open *step* again. Those of the *cancelled* steps that ended after it will start again.
 
     They may have lost a race against the failure, or were cut off by the end that it has caused.
+    *cancelled* is sorted by position. They are removed from it, because siblings share that list.
     """
     parent_steps = steps.of(state, parent)
     later = []
@@ -47,8 +48,8 @@ def reopen(state: State, parent: Task, step: Step, cancelled: list[Step]) -> Non
 def tell(state: State, parent: Task, step: Step) -> None:
     """Keep an unfinished *parent* from acting on the former outcome of *step*."""
     parent_steps = steps.of(state, parent)
-    state.emit_event("step", parent, None, None, step.name)
-    transitions.run_of(state, parent).late_token = None
+    state.emit_event("step", parent, error=step.name)  # This event has the step's name there.
+    transitions.run_of(state, parent).late_token = None  # Accept no outcome from a lost worker.
     if parent.status is PROCESSING:
         cancellation.let_overrun(state, parent)
         leases.give_back(state, parent, why=_WHY)

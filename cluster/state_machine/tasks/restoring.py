@@ -32,9 +32,10 @@ def restore(state: State, task: Task) -> None:
     """
     if not _is_archived(state, task):
         return
-    number, position, _ = lookups.carried_rows(state, task.id)[-1]
+    block_number, position, _ = lookups.carried_rows(state, task.id)[-1]
     plain = task.spec.plain
     spec = task.spec = state.specs.find(plain) or state.open_spec(plain)
+    # The tasks of one log entry share one `EntryStamp`, and are adjacent in the listing.
     for neighbour in spec.tables.listing.insert(task):
         if neighbour.created.plain == task.created.plain:
             task.created = neighbour.created
@@ -42,9 +43,11 @@ def restore(state: State, task: Task) -> None:
     put_in(state, task)
     if steps_of(task) is not None:
         steps.count_shared(state, task, users=1, unfinished=0)
-        steps.discard(state, task, [])  # Workers may keep steps from before a backup was restored.
+        # Begin a new epoch: workers may keep steps from before a backup was restored.
+        steps.discard(state, task, [])
     summaries.forget_last_run(state, task.id, spec.schedule)
-    summaries.take_out(state, state.of(Archive).blocks[number], [(position, rows.class_of(task))])
+    block = state.of(Archive).blocks[block_number]
+    summaries.take_out(state, block, [(position, rows.class_of(task))])
 
 
 def put_in(state: State, task: Task) -> None:

@@ -58,6 +58,7 @@ from quorate.cluster.state_machine.tasks.child_retries import Path, Relatives
 from quorate.cluster.state_machine.tasks.commands import Accepted, Retry
 
 RETRYABLE: tuple[TaskStatus, ...] = (TaskStatus.FAILED, TaskStatus.CANCELLED, TaskStatus.EXPIRED)
+_SUGGESTED_MAX = 5  # How many steps the refusal of an unknown step lists.
 _ALONE = "the child was retried alone, so its parent does not learn its outcome"
 
 
@@ -179,12 +180,13 @@ def unknown_step(task: Task, name: str) -> Refused:
 
 def _suggestion(task: Task, name: str) -> str:
     """Name the step that was probably meant, or else the first steps."""
-    task_steps, first = steps_of(task), name.partition("#")[0] + "#1"
+    task_steps = steps_of(task)
+    first = name.partition("#")[0] + "#1"  # The first use of a step, such as `charge#1`.
     if task_steps is None or not task_steps.by_name:
         return ", and no other steps"
     if first in task_steps.by_name:
         return f"; give the name with the number of its use, such as {first!r}"
-    names = list(task_steps.by_name)[:5]
+    names = list(task_steps.by_name)[:_SUGGESTED_MAX]
     return f"; its first steps are {', '.join([repr(known) for known in names])}"
 
 
@@ -216,7 +218,7 @@ def begin_anew(
     if run.steps is not None and run.steps.dormant_at is not None:
         _revive(state, task, run)
         return
-    awaited: dict[str, str] = {}
+    awaited: dict[str, str] = {}  # The dependencies to wait for again.
     stopping: list[str] = []  # The steps of children that must end before they can be resumed.
     if run.steps is not None:
         run.steps.keeps_keys, run.steps.is_resume = keeps_keys, is_resume

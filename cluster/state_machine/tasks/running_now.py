@@ -55,6 +55,7 @@ def end_backoff(state: State, task: Task) -> None:
 
 
 def _retrying_steps(task: Task) -> list[Step]:
+    """The functions in a backoff. Only a function has `attempts`, and its `order` is its timer."""
     task_steps = steps_of(task)
     if task_steps is None:
         return []

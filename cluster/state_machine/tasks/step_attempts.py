@@ -42,7 +42,7 @@ def back_off(
 ) -> None:
     """Let a function wait for its next attempt. Until then, it shows the start of its *error*."""
     order = due_key(attempts.ended_ms + wait_ms, state.of(Workflows).next_order())
-    outcome = StepOutcome(None, None, error[:EVENT_ERROR_MAX])
+    outcome = StepOutcome(error=error[:EVENT_ERROR_MAX])
     steps.change(state, task, step, attempts, outcome, order)
 
 
@@ -50,8 +50,8 @@ def end_backoff(state: State, task: Task, step: Step) -> None:
     """Let a function run again, even if the task also waits for other steps."""
     attempts = step.attempts or NO_ATTEMPTS
     if attempts.waits_for_limit and step_limits.postpone(state, task, step, attempts):
-        return
-    steps.change(state, task, step, attempts, step.outcome, 0)
+        return  # Its turn has not come, and `postpone` has set a new timer.
+    steps.change(state, task, step, attempts, step.outcome, order=0)  # It has no timer any more.
     wait = steps.of(state, task).wait
     is_awaited = wait is not None and step.name in wait.lists
     steps.announce(state, task, step)
@@ -74,7 +74,7 @@ def cut_off(state: State, task: Task, run: TaskRun, error: str, *, is_final: boo
         before = step.attempts or NO_ATTEMPTS
         step.is_uncertain = task.spec.plain.replay >= THIRD_REPLAY
         if is_final or before.failed + 1 >= attempts_max(task, before):
-            steps.end(state, task, step, StepStatus.FAILED, StepOutcome(None, None, error))
+            steps.end(state, task, step, StepStatus.FAILED, StepOutcome(error=error))
         else:
             attempts = before.after(before.failed + 1, state.now.wall_ms, counts=True)
             # Different delays separate a function that crashes from those that ran beside it.
@@ -88,6 +88,7 @@ def may_have_missed_changes(run: TaskRun) -> bool:
     task_steps = run.steps
     if task_steps is None:
         return False
+    # Whether the last change of any step was that of a function which this run has begun.
     is_newest = any(step.changed == len(task_steps.changes) for step in _begun(task_steps, run))
     return task_steps.cancel_token == run.lease_token or not is_newest
 

@@ -25,9 +25,10 @@ def failing_step(run: TaskRun, name: str) -> Step | None:
 
 
 def revise(state: State, task: Task, step: Step, command: Fail) -> int:
-    """Let *command* override the newest attempt, whose exception middleware may have replaced.
+    """Let *command* override the newest attempt: middleware may have replaced its exception.
 
-    Returns the time until the task must run again.
+    Returns the time until the task must run again: 0 if the step has ended, or if the handler has
+    not seen all changes of its steps.
     """
     task_steps, before = steps.of(state, task), step.attempts or NO_ATTEMPTS
     is_outdated = command.cursor != (task_steps.epoch, len(task_steps.changes))
@@ -71,5 +72,5 @@ def _final_outcome(state: State, task_steps: Steps, command: Fail) -> StepOutcom
     size = len(error) + step_space.of_body(state, exception)
     is_full = step_space.used(state, task_steps) + size > STEPS_BYTES_MAX
     if is_full or quota.refuse_steps(state, need, payloads.new_stored_size(exception), "it needs"):
-        return StepOutcome(None, None, error[:EVENT_ERROR_MAX])
-    return StepOutcome(None, None, error, None if exception is None else state.store(exception))
+        return StepOutcome(error=error[:EVENT_ERROR_MAX])
+    return StepOutcome(error=error, exception=None if exception is None else state.store(exception))

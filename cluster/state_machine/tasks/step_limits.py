@@ -51,7 +51,10 @@ def warnings(state: State, limits: Limits) -> tuple[str, ...]:
 
 
 def ask(state: State, task: Task, attempts: Attempts, *, has_waited: bool) -> Attempts:
-    """Take the units for an attempt that begins. If it must wait, the result has no `token`."""
+    """Take the units for an attempt that begins, or get it a turn.
+
+    The result's `turn_ms` is the wall time of the start or turn. If it must wait, `token` is 0.
+    """
     now_ms = state.now.cluster_ms
     state.flow.note_unknown(task.id, task.spec, attempts.limits)
     limiters = _limiters(state, task, attempts)
@@ -61,10 +64,11 @@ def ask(state: State, task: Task, attempts: Attempts, *, has_waited: bool) -> At
         # The limiter that opens last decides when the function can start.
         last, units = max(closed, key=lambda pair: _opens_ms(state, pair[0]))
         starts_ms = _opens_ms(state, last)
-        is_next = has_waited or last.line_ms() <= starts_ms
+        is_next = has_waited or last.line_ms() <= starts_ms  # A newcomer must not pass the line.
         is_admitted = is_next and starts_ms <= now_ms + _advance_ms(limiters, last)
         if not is_admitted:
-            # If the function before it has merely begun late, it keeps its place.
+            # If the function before it has merely begun late, it keeps its place. That is assumed
+            # if the limiter opens within half the time that this start would use up.
             keeps_place = has_waited and 2 * (starts_ms - now_ms) <= last.duration_ms(units)
             if not keeps_place:
                 starts_ms = last.line_up(units, starts_ms)
@@ -100,7 +104,10 @@ def next_order(state: State, task: Task, attempts: Attempts, *, has_waited: bool
 
 
 def postpone(state: State, task: Task, step: Step, attempts: Attempts) -> bool:
-    """Let a function whose timer is due go on waiting, unless its turn or its line has gone."""
+    """Set a new timer for a function whose timer is due, if it must go on waiting.
+
+    Returns False, and changes nothing, if its turn is near or its limiters have no line any more.
+    """
     has_line = any(
         limiter.paused_until_ms is not None or _has_turn(state, limiter, attempts)
         for limiter, _ in _limiters(state, task, attempts)

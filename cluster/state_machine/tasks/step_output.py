@@ -32,7 +32,7 @@ def sources_of(state: State, run: TaskRun, output: Stream) -> Sources:
     """The sources of the values. Values from before the first step are the handler's own."""
     if output.sources is None:
         sources = output.sources = Sources(output.lease_token)
-        sources.extend(Source(None, run.deliveries, 0), 0, len(output))
+        sources.extend(Source(step=None, run=run.deliveries, position=0), 0, len(output))
         sources.emitted = output.end
         state.bytes_used += sources.size
     return output.sources
@@ -50,6 +50,7 @@ def pass_on(state: State, task: Task, run: TaskRun, token: int) -> None:
     if output is None:
         return
     if run.steps is None or not task.spec.has_steps:
+        # The task starts from scratch, so all that it has forwarded to its ancestors is outdated.
         if output.sources is not None:
             _replace_copies(state, task, output.sources, list(output.sources.by_number.values()))
         return
@@ -123,6 +124,7 @@ def retried(run: TaskRun, discarded: list[Step]) -> None:
     sources = None if run.output is None else run.output.sources
     if sources is not None:
         positions = [sources.outdated_from, *[step.position for step in discarded]]
+        # Leave out None, and the position 0 of open steps.
         sources.outdated_from = min(filter(None, positions), default=None)
 
 
@@ -140,7 +142,7 @@ def _remove(
     state: State, output: Stream, sources: Sources, outdated: dict[int, Source], token: int
 ) -> None:
     """Remove the values of *outdated* sources, move later ones up, and begin the epoch *token*."""
-    memory, stored, end = sizes.stream_bytes(output), output.stored, output.end
+    memory_before, stored_before, end_before = sizes.stream_bytes(output), output.stored, output.end
     cut = min([sources.firsts[number] for number in outdated])  # The first outdated value.
     begin = max(cut, output.dropped)  # The first value from there on that is still kept.
     numbers = sources.of_values[begin - output.dropped :]
@@ -150,10 +152,11 @@ def _remove(
         count = len(list(group))
         groups.append((number, at, count))
         at += count
+    # Copy the values that stay. They are put back below, after the output is cut off.
     moved = [
         output.stretch(begin + at, count) for number, at, count in groups if number not in outdated
     ]
-    moved.reverse()
+    moved.reverse()  # So that `pop` gives the first.
     # Readers go back to the cut. They must learn if valid values after it are no longer kept.
     firsts = {number: first for number, first in sources.firsts.items() if number not in outdated}
     kept = {number: None for number, _, _ in groups}
@@ -172,8 +175,8 @@ def _remove(
     for number in outdated:
         sources.forget(number)
     sources.firsts = {number: min(first, output.end) for number, first in sources.firsts.items()}
-    sources.cuts = (*sources.cuts[1 - CUTS_MAX :], (sources.epoch, cut))
+    sources.cuts = (*sources.cuts[1 - CUTS_MAX :], (sources.epoch, cut))  # The newest `CUTS_MAX`.
     sources.epoch = token
-    output.start += output.end - end
-    state.bytes_used += sizes.stream_bytes(output) - memory
-    state.disk.bytes_used += output.stored - stored
+    output.start += output.end - end_before
+    state.bytes_used += sizes.stream_bytes(output) - memory_before
+    state.disk.bytes_used += output.stored - stored_before

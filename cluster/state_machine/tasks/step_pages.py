@@ -39,8 +39,9 @@ _new: Final = tuple.__new__  # Creates a NamedTuple three times as fast as its c
 def page_after(state: State, task: Task, after: StepCursor | None, limit: int) -> StepPage:
     """The next page. It is empty if *after* comes from a node that is ahead of this one."""
     run = task.run or _NO_RUN
+    # Without steps, use an epoch below any that the task can get, so that readers start over then.
     steps = run.steps or Steps(task.created.index - 1)
-    if after is not None and after.epoch < steps.epoch:
+    if after is not None and after.epoch < steps.epoch:  # The cursor is outdated.
         after = None
     following = after
     views: list[StepView] = []
@@ -53,7 +54,7 @@ def page_after(state: State, task: Task, after: StepCursor | None, limit: int) -
         None if run.progress is None else state.read(run.progress),
         run.progress_content_type,
         tuple(views),
-        following.epoch == steps.epoch and following.change < len(steps.changes),
+        following.epoch == steps.epoch and following.change < len(steps.changes),  # more
         after,
         following,
         steps.restarts,
@@ -61,7 +62,7 @@ def page_after(state: State, task: Task, after: StepCursor | None, limit: int) -
         step_output.emitted(run),
         steps.warnings if after is None else (),
         steps.seen,
-        run.losses > 0,
+        run.losses > 0,  # has_lost_worker
         _resumable(state, steps) if after is None and steps.resumable else (),
     )
     return _new(StepPage, values)
@@ -77,7 +78,8 @@ def page_for(state: State, task: Task, steps: Steps, worker_id: str | None, limi
 
 
 def _resumable(state: State, steps: Steps) -> tuple[tuple[str, str], ...]:
-    if state.machine_version < CHILD_RETRIES_FROM:  # With these, a worker may send `more`.
+    # A worker that gets these may set `AddSteps.has_more`, which earlier versions lack.
+    if state.machine_version < CHILD_RETRIES_FROM:
         return ()
     return tuple([(name, child.inputs or "") for name, child in (steps.resumable or {}).items()])
 
@@ -87,7 +89,7 @@ def _collect(state: State, steps: Steps, change: int, limit: int, views: list[St
     size = 0
     while change < len(steps.changes) and len(views) < limit:
         step = steps.changes[change]
-        if step.changed == change + 1:
+        if step.changed == change + 1:  # A step is listed only at its last change, counted from 1.
             large = payloads.large_size((step.outcome or _NO_OUTCOME).result)
             size += len(step.name) + (large or outcome_size(step.outcome))
             if views and size > PAGE_BYTES_MAX:

@@ -80,7 +80,7 @@ def discard(state: State, task: Task, task_steps: Steps, start: Step | None) -> 
     goes_forward = task_steps.is_resume and task_steps.keeps_keys  # See `Retry.goes_forward`.
     if start is not None and goes_forward:
         lost = _give_up_compensations(state, task, task_steps, start)
-        start = None
+        start = None  # The rest is done as in a plain retry.
     else:
         lost = lost_steps(task_steps, start, is_resume=task_steps.is_resume)
         if task_steps.is_resume and start is None and state.machine_version >= KEPT_CANCEL_FROM:
@@ -90,6 +90,7 @@ def discard(state: State, task: Task, task_steps: Steps, start: Step | None) -> 
             _warn_of_undone_steps(state, task, task_steps, start)
         _review_children(state, task, task_steps, start)
         _keep_children(state, task, task_steps, lost, start)
+        # The open step of a resumable child stays, because the child must end before it resumes.
         resumable = task_steps.resumable or {}
         lost = [step for step in lost if step.status is not OPEN or step.name not in resumable]
     _discard(state, task, task_steps, lost, start)
@@ -218,6 +219,7 @@ def note_visible(state: State, task: Task, task_steps: Steps, visible: Patterns)
 
 def options_of(state: State, lineage: list[Task]) -> Steps:
     """The record with the options of the retry that has reached the first task of *lineage*."""
+    # Since `CHILD_RETRIES_FROM`, each resumed child has a copy. Before, only the root has them.
     return steps.of(state, lineage[0 if state.machine_version >= CHILD_RETRIES_FROM else -1])
 
 
@@ -281,6 +283,7 @@ def needs_new_key(task: Task, step: Step, *, keeps_keys: bool) -> bool:
 def warn_of_kept_key(state: State, task: Task, task_steps: Steps, step: Step) -> None:
     """Warn if the new *step* has other inputs than the discarded function whose key it has."""
     trace = task_steps.beginning_of(step.name)
+    # One with an outcome is no trace of a retry, but a `begun:` step that a worker has saved.
     if trace is None or trace.outcome is not None or None in (trace.inputs, step.inputs):
         return
     if trace.inputs != step.inputs and state.machine_version >= KEPT_KEYS_FROM:
@@ -357,13 +360,14 @@ def _keep_children(
         if start is not None and step.added >= start.added:
             return
         if step.name not in names:
-            place += step.kind is not StepKind.SIGNAL
+            place += 0 if step.kind is StepKind.SIGNAL else 1
         elif not (step.stake or task_steps.resumable or task_steps.visible or step.status is OPEN):
-            continue
+            continue  # Its child is not worth keeping, and there is no earlier entry to remove.
         elif step.task_id is not None and not step.is_dependency:
             before = (task_steps.resumable or {}).get(step.name)
             stop = None if before is None else before.stop
             child = Resumable(step.task_id, step.inputs, step.stake, place, stop)
+            # A retry that may use only some queues must later check the queue of every child.
             is_kept = (
                 step.stake != NO_STAKE or step.status is OPEN or task_steps.visible is not None
             )
@@ -462,7 +466,8 @@ def _warn_of_undone_steps(state: State, task: Task, task_steps: Steps, start: St
     if found := kept_before_compensation(task_steps, start):
         last_kept, undoing = found
         names = undoing if state.machine_version >= FORWARD_RESUME_FROM else undoing[:1]
-        what = f"compensation{'s' * (len(names) > 1)} {format_names(names)}"
+        noun = "compensations" if len(names) > 1 else "compensation"
+        what = f"{noun} {format_names(names)}"
         text = (
             f"the retry from {start.name!r} has discarded the {what}, and kept "
             f"the steps up to {last_kept!r}: if one of these was undone, it does not run again"
@@ -491,7 +496,7 @@ def _seen_after(
     The *lost* steps prove how far the handler has come, so this is recorded before they go.
     """
     seen = task_steps.seen
-    last_added = -1
+    last_added = -1  # Of the newest lost step that the handler has added; -1 if there is none.
     for step in reversed(lost):
         if step.added > last_added and not (step.kind is StepKind.CANCEL or step.is_dependency):
             last_added = step.added
@@ -556,7 +561,7 @@ def _remember(state: State, task: Task, task_steps: Steps, names: list[str]) -> 
     counts = task_steps.discarded or {}
     before = sizes.names_bytes(counts)
     for name in names:
-        counts[name] = counts.pop(name, 0) + 1
+        counts[name] = counts.pop(name, 0) + 1  # Move it to the end, which the cut below keeps.
     if task_steps.is_resume and RETRIES_FROM in names:
         # A backup lacks later retries, so a count could repeat their keys. No log index repeats.
         counts[RETRIES_FROM] = max(counts[RETRIES_FROM], state.now.index)

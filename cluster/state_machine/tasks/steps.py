@@ -140,7 +140,7 @@ def compact(state: State, task: Task) -> None:
     """Shorten `Steps.changes`, which grows with each attempt. Call this only between two runs."""
     steps = of(state, task)
     if len(steps.changes) > 2 * len(steps.by_name) + SUPERSEDED_MAX:
-        discard(state, task, [])
+        discard(state, task, [])  # This only renumbers the steps, in a new epoch.
 
 
 def announce(state: State, task: Task, step: Step) -> None:
@@ -152,10 +152,10 @@ def announce(state: State, task: Task, step: Step) -> None:
         return
     attempts = step.attempts if step.status is OPEN else None
     next_attempt = None if attempts is None else attempts.failed + 1
-    state.emit_event("step", task, None, next_attempt, step.name)
+    state.emit_event("step", task, attempt=next_attempt, error=step.name)  # See `Event.error`.
     steps = of(state, task)
     is_urgent = urgency.is_urgent(step)
-    if is_urgent:  # The task may be pending already, because a child has ended.
+    if is_urgent:  # Even if it does not wake the task, which a child's end may have made pending.
         urgency.mark(state, task, is_urgent=True)
     if steps.wait is not None and steps.wait.is_ended_by(step.name):
         urgency.mark(state, task, is_urgent=is_urgent)
@@ -184,6 +184,7 @@ def discard(state: State, task: Task, discarded: list[Step]) -> None:
         del steps.by_name[step.name]
     if recounts:
         _recount(state, task, steps)
+    # `renumber` forgets the readers, so their memory is freed too.
     before = sizes.READER_BYTES * len(steps.readers) + sizes.names_bytes(steps.former_children)
     ids = [*steps.former_children, *children_of(discarded)]
     tasks = task.spec.tables.tasks
@@ -218,7 +219,7 @@ def block(state: State, task: Task, until: Sequence[Sequence[str]]) -> None:
                 memory += sizes.AWAITED_BYTES + (sizes.text_bytes(name) if step is None else 0)
             else:
                 ended.append(step)
-    if 0 in missing or not missing:
+    if 0 in missing or not missing:  # One list has ended already, or there is no list.
         if ended:
             urgency.mark(state, task, is_urgent=any(map(urgency.is_urgent, ended)))
         wake(state, task)

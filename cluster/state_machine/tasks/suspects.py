@@ -49,18 +49,19 @@ def charge(state: State, worker: Worker) -> None:
     table = state.tables.tasks
     tasks = [table[task_id] for task_id in worker.leases.values()]
     runs = [transitions.run_of(state, task) for task in tasks]
-    running = runs[: leases.running_count(state, worker)]
+    running = runs[: leases.running_count(state, worker)]  # The others were only prefetched.
     for run in running:
         _count(state, run)
+    blamable = running
     if worker.has_child_processes:
-        running = [run for run in running if run.losses >= LOSSES_SUSPECTED_IN_PROCESSES]
-    tried = [run for run in running if is_on_trial(run)]
-    _narrow([run for run in running if run.is_suspect or run.losses >= LOSSES_SUSPECTED])
+        blamable = [run for run in running if run.losses >= LOSSES_SUSPECTED_IN_PROCESSES]
+    on_trial = [run for run in blamable if is_on_trial(run)]  # Before `_narrow` begins new trials.
+    _narrow([run for run in blamable if run.is_suspect or run.losses >= LOSSES_SUSPECTED])
     if len(runs) == 1:
-        for run in running:
+        for run in blamable:
             run.killed += 1
-    elif tried:
-        _call_witnesses(tasks[runs.index(tried[0])], runs)
+    elif on_trial:
+        _call_witnesses(tasks[runs.index(on_trial[0])], runs)
 
 
 def lose_delivery(state: State, task: Task, run: TaskRun) -> None:
@@ -142,7 +143,7 @@ def _narrow(suspects: list[TaskRun]) -> None:
     """Halve the number of suspects that may run together with each of these."""
     for run in suspects:
         together = min(len(suspects), run.suspects_max if run.is_suspect else SLOTS_MAX)
-        run.suspects_max = (together + 1) // 2 if together > 1 else 0
+        run.suspects_max = (together + 1) // 2 if together > 1 else 0  # 0 puts it on trial.
         run.is_suspect = True
 
 

@@ -212,7 +212,7 @@ def next_sort_key(state: State, priority: int = 0) -> int:
     if arrival < earliest:
         arrival = earliest
     state.newest_arrival = arrival
-    return sort_key_of(arrival, priority) if priority else arrival
+    return sort_key_of(arrival, priority) if priority else arrival  # Equal for the priority 0.
 
 
 def make_ready(state: State, task: Task) -> None:
@@ -296,12 +296,13 @@ def leave_memory(state: State, task: Task) -> None:
 
 def release_children(state: State, task: Task, steps: Iterable[Step]) -> None:
     """Let the children of these steps of *task* expire: see `kept_children.py`."""
-    _tell_children(state, task, steps, 0, is_retryable=False)
+    _tell_children(state, task, steps, until_ms=0, is_retryable=False)
 
 
 def keep_children_until(state: State, task: Task, until_ms: int, *, is_retryable: bool) -> None:
     """Tell all children of *task* until when it keeps them now. 0 releases them."""
     steps = steps_of(task)
+    # Before `TREES_FROM`, children are only ever told that they are released.
     if steps is None or (until_ms and state.machine_version < TREES_FROM):
         return
     if steps.children:
@@ -314,7 +315,7 @@ def keep_children_until(state: State, task: Task, until_ms: int, *, is_retryable
 def pass_on_retention(state: State, task: Task) -> None:
     """Let the children of an ended task be kept for as long as it is."""
     if state.machine_version < TREES_FROM:
-        keep_children_until(state, task, 0, is_retryable=False)
+        keep_children_until(state, task, until_ms=0, is_retryable=False)
         return
     until_ms = removal_ms(task)
     is_retryable = task.status is not COMPLETED
@@ -342,7 +343,7 @@ def _tell_children(
 
 def _let_children_expire(state: State, task: Task) -> None:
     if task.spec.has_steps and keeps_children(task):
-        keep_children_until(state, task, 0, is_retryable=False)
+        keep_children_until(state, task, until_ms=0, is_retryable=False)
 
 
 def _remove(state: State, task: Task, why: str | None) -> None:

@@ -21,7 +21,7 @@ def is_urgent(step: Step) -> bool:
 
     The end of a child is urgent only if the workflow itself has cancelled the child.
     """
-    if step.status is OPEN:
+    if step.status is OPEN:  # A function whose backoff has ended, and which no lease has begun.
         return step.attempts is not None and step.needs_worker and not step.attempts.token
     if step.kind is StepKind.TASK:
         return step.fate == ABANDONED

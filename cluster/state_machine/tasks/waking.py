@@ -41,12 +41,13 @@ def is_wakeable(task: Task) -> bool:
     task_steps = steps_of(task)
     if task_steps is None or task_steps.wait is None:
         return False
-    return not next(iter(task_steps.wait.lists)).startswith(DEPENDENCY_PREFIX)
+    first_awaited = next(iter(task_steps.wait.lists))
+    return not first_awaited.startswith(DEPENDENCY_PREFIX)
 
 
 def request(state: State, task: Task, signal: str | None = None) -> None:
     """Wake a task for which `is_wakeable` holds. *signal* is the step that causes this."""
-    state.emit_event("woken", task, error=signal)
+    state.emit_event("woken", task, error=signal)  # This event has the step's name there.
     urgency.mark(state, task, is_urgent=signal is not None)
     steps.wake(state, task)
 

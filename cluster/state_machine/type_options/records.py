@@ -81,6 +81,7 @@ class OptionsByType:
     def apply(self, tasks: tuple[NewTask, ...]) -> tuple[NewTask, ...]:
         """Return the tasks, with omitted options filled in from the options of their types."""
         specs = [self._applied(new.spec) for new in tasks]
+        # `_new(…)` is a quicker `new._replace(spec=spec)`.
         return tuple(
             [
                 new if spec is new.spec else _new(NewTask, (new.id, new.payload, spec, *new[3:]))

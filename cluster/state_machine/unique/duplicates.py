@@ -49,7 +49,7 @@ def stored_scope(state: State, spec: TaskSpec, unique: Unique) -> str | None:
 
 def find_equal(state: State, spec: TaskSpec, unique: Unique, visible: Patterns) -> str | None:
     """The id of the earlier task that a new unique task would duplicate, if there is one."""
-    key, tenant = identity_of(state, spec, unique)
+    key, tenant = identity_of(state, spec, unique)  # None matches all tenants; "" means no tenant.
     since_ms = state.now.wall_ms - unique.period_ms
     if unique.among is UniqueAmong.RECENT:
         recent = [
@@ -60,9 +60,10 @@ def find_equal(state: State, spec: TaskSpec, unique: Unique, visible: Patterns) 
         if recent:
             return max(recent, key=_by_age).task_id
     by_scope = state.of(UniqueTasks).unfinished.get(key, {})
+    in_scopes = by_scope.values() if tenant is None else [by_scope.get(tenant, {})]
     equal = [
         task
-        for tasks in (by_scope.values() if tenant is None else [by_scope.get(tenant, {})])
+        for tasks in in_scopes
         for task in tasks.values()
         if not (unique.among is UniqueAmong.RECENT and task.created.wall_ms <= since_ms)
         and not (unique.among is UniqueAmong.WAITING and _has_started(task))
@@ -124,7 +125,8 @@ def new_periods(state: State, tasks: Iterable[NewTask]) -> int:
         unique = None if new.extras is None else new.extras.unique
         if unique is not None and unique.among is UniqueAmong.RECENT:
             scope = stored_scope(state, new.spec, unique)
-            count += state.of(UniqueTasks).find(unique_key(new.spec, unique), scope) is None
+            former = state.of(UniqueTasks).find(unique_key(new.spec, unique), scope)
+            count += 1 if former is None else 0
     return count
 
 
@@ -135,6 +137,8 @@ def task_removed(state: State, task: Task, *, is_deleted: bool) -> None:
         return
     index = state.of(UniqueTasks)
     key, scope = unique_key(task.spec, unique), scope_of(task.spec, unique)
+    # A record from before version 4 has the scope None. It gets its scope now, unless a record with
+    # that scope exists, because the task will no longer be there to tell it.
     for submission in (index.find(key, scope), index.find(key, None)):
         if submission is None or not submission.is_of(task):
             continue

@@ -125,7 +125,7 @@ def _append(state: State, upload: Upload | None, command: AddChunk) -> Upload | 
     need = sizes.new_blob_bytes(command.content, state.machine_version)
     need += sizes.UPLOAD_BYTES if upload is None else 0
     stored = payloads.new_stored_size(command.content)
-    if result_of is not None:
+    if result_of is not None:  # A result is counted, but never refused.
         state.bytes_used += need
     elif refused := quota.claim_bytes(
         state, need, what="the next chunk needs", cause=(), stored=stored
@@ -142,7 +142,7 @@ def _append(state: State, upload: Upload | None, command: AddChunk) -> Upload | 
 
 
 def _exempt_task(state: State, command: AddChunk) -> str | None:
-    """The id in `result_of`, if that task can accept a result."""
+    """The id in `result_of`, if that task can accept a result and has few enough uploads."""
     task = state.task(command.result_of or "")
     if task is None or task.run is None:
         return None

@@ -52,17 +52,18 @@ def get_chunk(state: State, query: GetChunk) -> Chunk | None:
         is_skipped = query.skips_large and payloads.is_large(body.result)
         content = b"" if is_skipped else state.read(chunks[query.number])
     return Chunk(
-        task.spec.queue,
-        content,
-        len(chunks),
-        payloads.size_of(body.result),
-        payloads.digest_of_chunks(chunks),
-        body.content_type,
-        is_skipped,
+        queue=task.spec.queue,
+        content=content,
+        chunks=len(chunks),
+        size=payloads.size_of(body.result),
+        digest=payloads.digest_of_chunks(chunks),
+        content_type=body.content_type,
+        is_skipped=is_skipped,
     )
 
 
 def _body_of(task: Task, query: GetChunk) -> StepOutcome:
+    """The requested body, in `result` even if it is the task's data, with its content type."""
     if query.step is not None:
         steps = steps_of(task)
         step = None if steps is None else steps.named(query.step)

@@ -82,7 +82,7 @@ def _described(command: AddSteps) -> dict[str, Any]:
 
 
 def _scope(command: AddSteps) -> Scope:
-    return of_task(command) + new_tasks(command) if command.tasks else of_task(command)
+    return (of_task(command) + new_tasks(command)) if command.tasks else of_task(command)
 
 
 @handles(
@@ -289,6 +289,7 @@ def _add(
     leases.restart_timeout(state, task, run, command.untimed_ms)
     is_too_late = _has_missed_cancellation(task_steps, command)
     known = task_steps.by_name
+    # Only a further step, on which the handler has newly decided, can be a reaction to a failure.
     if not (command.continues or all(new.cancel or new.name in known for new in new_steps)):
         _keep_failures(task_steps, command, is_too_late=is_too_late)
     adjacent_children: list[tuple[Step, NewTask]] = []  # They are added together.
@@ -327,7 +328,7 @@ def _keep_failures(task_steps: Steps, command: AddSteps, *, is_too_late: bool) -
     """Note that the handler may have reacted to the failures so far, so a retry must keep them."""
     if not is_too_late:
         task_steps.horizon = task_steps.ended
-    elif command.replay != FIRST_REPLAY:
+    elif command.replay != FIRST_REPLAY:  # It has seen at most the ends before the cancellation.
         task_steps.horizon = max(task_steps.horizon, task_steps.by_name[CANCEL].position - 1)
 
 
@@ -340,7 +341,7 @@ def _end_function(state: State, task: Task, step: Step, new: NewStep, content_ty
         status, outcome = _COMPLETED, _new(StepOutcome, (result, content_type, None, None))
     else:
         exception = None if new.exception is None else state.store(new.exception)
-        status, outcome = StepStatus.FAILED, StepOutcome(None, None, new.error, exception)
+        status, outcome = StepStatus.FAILED, StepOutcome(error=new.error, exception=exception)
     if step.added:  # It is stored already, as an open step.
         steps.end(state, task, step, status, outcome)
     else:
@@ -357,13 +358,13 @@ def _begin_attempt(state: State, task: Task, step: Step, new: NewAttempt, token:
     if new.limits:
         has_waited = before.turn_ms != 0
         attempts = step_limits.ask(state, task, attempts, has_waited=has_waited)
-        if not attempts.token:
+        if not attempts.token:  # It must wait for its turn.
             order = step_limits.next_order(state, task, attempts, has_waited=has_waited)
         if warnings := step_limits.warnings(state, new.limits):
             warning_texts.keep(state, task, warnings)
     marks_uncertain = task.spec.plain.replay >= THIRD_REPLAY
-    if step.added:
-        has_unended_attempt = before.token not in (0, token)
+    if step.added:  # It is stored already.
+        has_unended_attempt = before.token not in (0, token)  # Begun by an earlier lease.
         step.is_uncertain |= marks_uncertain and has_unended_attempt
         steps.change(state, task, step, attempts, step.outcome, order)
         return

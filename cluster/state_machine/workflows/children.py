@@ -70,7 +70,7 @@ def with_proposed_ids(
     named = []
     for new, task_id in zip(new_tasks, proposed, strict=True):
         is_free = task_id not in taken and lookups.known_task(state, task_id) is None
-        named.append(NewTask(task_id, *new[1:]) if is_free else new)
+        named.append(NewTask(task_id, *new[1:]) if is_free else new)  # Only the id differs.
         taken[task_id] = None
     return tuple(named)
 
@@ -84,6 +84,7 @@ def add(
     """
     parent = ancestors[0]
     parent_steps = steps.of(state, parent)
+    # These two filters also add the steps that they take out of `pairs`, as ended steps.
     if parent_steps.resumable:
         pairs = [(step, new) for step, new in pairs if not _end_erased(state, parent, step)]
     if state.of(Maintenance).refused_types:
@@ -105,7 +106,7 @@ def add(
             if parent_steps.resumable and step.name in parent_steps.resumable:
                 replaced.append(step.name)
         else:
-            steps.add_ended(state, parent, step, StepStatus.FAILED, StepOutcome(None, None, error))
+            steps.add_ended(state, parent, step, StepStatus.FAILED, StepOutcome(error=error))
         steps.announce(state, parent, step)
     if replaced:
         step_retries.give_up_children(state, parent, parent_steps, replaced)
@@ -154,7 +155,7 @@ def _fail_refused(state: State, parent: Task, step: Step, new: NewTask) -> bool:
     if new.spec.type not in state.of(Maintenance).refused_types:
         return False
     error = f"type_refused: an operator has refused tasks of the type {new.spec.type}"
-    steps.add_ended(state, parent, step, StepStatus.FAILED, StepOutcome(None, None, error))
+    steps.add_ended(state, parent, step, StepStatus.FAILED, StepOutcome(error=error))
     steps.announce(state, parent, step)
     return True
 

@@ -102,14 +102,15 @@ def _cancel_child(state: State) -> None:
     if not first.children:
         state.of(Workflows).cancellations.popleft()
     if child is None or (child.extras or NO_EXTRAS).parent != first.parent:
-        return
+        return  # The child is gone, or another task has reused its id.
     if first.force:
         cancellation.force(state, child)
     elif not cancellation.is_cancellable(child):
         return
     elif not matches(first.queues, child.spec.queue):
-        steps.of(state, child).is_alone = True
+        steps.of(state, child).is_alone = True  # The request may not reach it, so it goes on.
     elif not child_retries.is_alone(child) or state.machine_version < OWN_QUEUES_FROM:
+        # Earlier rules also cancel a child that runs alone.
         cancellation.within(state, first.queues, cancellation.request, child)
 
 

@@ -56,7 +56,8 @@ def _wait(task: Task, steps: Steps) -> Iterator[str]:
     missing = [0] * len(steps.wait.missing)
     for name, lists in steps.wait.lists.items():
         for number in lists:
-            missing[number] += name not in steps.by_name or steps.by_name[name].status is OPEN
+            is_missing = name not in steps.by_name or steps.by_name[name].status is OPEN
+            missing[number] += int(is_missing)
     if missing != steps.wait.missing or 0 in missing:
         yield f"task {task.id} waits for steps that have ended"
 
@@ -74,12 +75,13 @@ def _open_steps(state: State, owners: list[tuple[Task, Steps]]) -> Iterator[str]
             if (step.task_id is None and not step.needs_worker) or step.is_dependency:
                 expected[step] = task
             if (task.id, step.name, True) in state.of(Archive).awaited:
-                continue
+                continue  # The leader must still look up the dependency, which may have failed.
             if (task.id, step.name) in revivals:
                 continue
             other_id = step.task_id or task.id
             other = state.task(other_id)
             has_ended = other is None or other.status.is_final
+            # A queued `Ending` will end the steps up to its `order_max`.
             if has_ended and step.order > order_max_by_task.get(other_id, -1):
                 yield f"task {task.id}: step {step.name} is open, but task {other_id} has ended"
     if indexed != expected:
@@ -92,7 +94,7 @@ def _shared(state: State, owners: list[tuple[Task, Steps]]) -> Iterator[str]:
     for task, steps in owners:
         for step in (step for step in steps.by_name.values() if step.shared):
             users, unfinished = expected.get(step.shared, (0, 0))
-            expected[step.shared] = users + 1, unfinished + (not task.status.is_final)
+            expected[step.shared] = users + 1, unfinished + (0 if task.status.is_final else 1)
     shared = state.of(Workflows).shared
     if expected != {key: (outcome.users, outcome.unfinished) for key, outcome in shared.items()}:
         yield "the shared outcomes do not match the steps"

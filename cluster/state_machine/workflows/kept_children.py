@@ -111,6 +111,7 @@ def _has_own_retention(state: State, spec: TaskSpec) -> bool:
 
 
 def _keep_until(state: State, child: Task, until_ms: int) -> None:
+    """Keep *child* until this wall time: `NEVER` for no end, 0 for only its own retention."""
     run = transitions.run_of(state, child)
     run.is_kept = until_ms == NEVER
     run.kept_until_ms = 0 if run.is_kept else until_ms
@@ -173,6 +174,7 @@ def _next_ms(state: State) -> int | None:
 
 
 def _release_next(state: State) -> bool:
+    """Take the next `Release`. Return False if there is none, or its child must be looked up."""
     if not state.of(KeptChildren).released or needs_rows(state):
         return False
     release = state.of(KeptChildren).released.popleft()
@@ -200,11 +202,12 @@ def _release(state: State, child: Task, release: Release) -> None:
     if child.status.is_final:
         transitions.pass_on_retention(state, child)
     if has_trees and was_archived and blocks.expiry_of(child) > state.now.wall_ms:
-        sealing.stage(state, child)
+        sealing.stage(state, child)  # It was restored only for this change, so archive it again.
 
 
 def _dump(state: State) -> Contents:
     released = state.of(KeptChildren).released
+    # A row with `until_ms` 0 leaves out the last two fields, which load as their defaults.
     rows = (item if item.until_ms else (item.child, item.parent) for item in released)
     return batches((DEFAULT_NAMESPACE, *row) for row in rows)
 

@@ -66,8 +66,8 @@ def delete_orphans(state: State, command: DeleteOrphans) -> Noted:
         return Noted(is_news=False)
     # A child may have been archived since the search. The leader then searches again.
     lookups.require(state, command.tasks)
-    by_parent: dict[str | None, list[Orphans]] = {}
-    unfinished = []
+    by_parent: dict[str | None, list[Orphans]] = {}  # The ranges that the search has covered.
+    unfinished = []  # The rest of those ranges, for the next search.
     for orphans, (_, _, new_after) in searched:
         pending.popleft()
         covered = orphans._replace(until=min(new_after, orphans.until))

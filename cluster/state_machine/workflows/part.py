@@ -101,7 +101,7 @@ def _load_step(loading: Loading, task: Task, task_steps: Steps, row: Row) -> Non
     if step.shared:
         shared = loading.state.of(Workflows).shared[step.shared]
         shared.users += 1
-        shared.unfinished += not task.status.is_final
+        shared.unfinished += 0 if task.status.is_final else 1
         step.outcome = shared.outcome
     step_rows.put(task_steps, step)
     loading.state.disk.count_step(task, task_steps, step, 1)
@@ -159,7 +159,7 @@ def _free(state: State) -> Iterator[None]:
 def _new_cluster(state: State) -> None:
     """Invalidate all cursors, because workers may keep steps that are newer than the backup."""
     for task, _ in _with_steps(state.tables):
-        steps.discard(state, task, [])
+        steps.discard(state, task, [])  # This only begins a new epoch.
 
 
 WORKFLOWS = Part(

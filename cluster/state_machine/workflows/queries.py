@@ -113,7 +113,7 @@ def get_new_keys(state: State, query: GetNewKeys) -> StepNames | None:
             continue
         children = [(name, child.task_id) for name, child in (steps.resumable or {}).items()]
         for step in step_retries.lost_steps(steps, None):
-            if step.stake:
+            if step.stake:  # Only the step of a child can have a stake.
                 children.append((step.name, step.task_id or ""))
             elif step_retries.needs_new_key(task, step, keeps_keys=False):
                 is_note = step.name.startswith((REJECTION_PREFIX, NOTE_PREFIX))

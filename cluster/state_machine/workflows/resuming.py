@@ -125,7 +125,7 @@ class Plan(NamedTuple):
     replaced: list[str]  # Steps that get a new child, although the earlier one may have run.
 
 
-NO_PLAN: Final = Plan({}, [], [])
+NO_PLAN: Final = Plan(resumed={}, stops=[], replaced=[])
 
 
 def plan(
@@ -153,7 +153,7 @@ def plan(
     if undecided := [id_ for id_ in ids if lookups.is_undecided(state, id_)]:
         raise NotLookedUp(tuple(undecided), needs_whole_rows=True)
 
-    result = Plan({}, [], [])
+    result = Plan(resumed={}, stops=[], replaced=[])
     for new, submitted, earlier in candidates:
         child = lookups.known_task(state, earlier.task_id)
         if child is not None and (child.extras or NO_EXTRAS).parent != task.id:
@@ -162,7 +162,7 @@ def plan(
         if visible and not matches(visible, _queue_of(state, child, submitted)):
             result.stops.append(Stop(new, earlier.task_id, _HIDDEN))
         elif (visible and not earlier.stake) or _starts_anew(earlier, anew):
-            continue
+            continue  # It starts anew, and was a candidate only for the check of its queue.
         elif may_be_replaced and (child is None or not _is_alike(child, earlier, new, submitted)):
             result.replaced.append(new.name)
         elif child is None:
@@ -176,7 +176,7 @@ def plan(
         else:
             result.resumed[new.name] = child
     if result.stops and state.machine_version < CHILD_RETRIES_FROM:
-        return result
+        return result  # These rules start no sibling beside a stop, so no quota is needed.
     return _refusal(state, list(result.resumed.values())) or result
 
 
@@ -204,12 +204,13 @@ def stop(state: State, task: Task, stops: list[Stop]) -> None:
     """Fail a running task. Its end would cancel its other children, so it waits for them first."""
     task_steps = steps.of(state, task)
     lineage = family.lineage(state, task)
-    shows_all = state.machine_version >= CHILD_RETRIES_FROM
+    shows_all = state.machine_version >= CHILD_RETRIES_FROM  # Whether every stop gets a step.
     # The task that the user must retry. A child that runs alone counts as a root.
     root = next(filter(child_retries.is_alone, lineage), lineage[-1])
     error = _error(state, root, stops) if shows_all else _former_error(root, stops)
     steps.spend(state, len(task_steps.by_name))
     if others := [step.name for step in task_steps.open_steps() if step.kind is StepKind.TASK]:
+        # Block the task. Its next run, after the others have ended, comes to these stops again.
         warning_texts.keep(state, task, (_warning(stops) if shows_all else error,))
         if shows_all:
             # They stay in `Steps.resumable`, so the next run does not see them.
@@ -223,7 +224,8 @@ def stop(state: State, task: Task, stops: list[Stop]) -> None:
         state.emit_event(BLOCKED, task, worker.id, run.attempts + 1, STOPPED)
         steps.block(state, task, [others])
         return
-    for stopped in stops if shows_all else stops[:_NAMED_MAX]:
+    recorded = stops if shows_all else stops[:_NAMED_MAX]
+    for stopped in recorded:
         _add_stopped_step(state, task, task_steps, stopped)
         step_retries.set_resumable(state, task, task_steps, stopped.step.name, None)
     if len(lineage) > 1:
@@ -351,9 +353,10 @@ def _too_many(what: str, count: int, limit: int) -> Refused:
 
 
 def _has_compensated(child: Task) -> bool:
-    """Whether a resumed child has come no further, after it had reacted to a failure.
+    """Whether a resumed child has compensated earlier, and so cannot go on.
 
-    Only its replay can tell: the step after a failure may have been a fallback.
+    The step after a failure may have been a fallback, so only the replay can tell: the child has
+    compensated if it has ended again without any new step, apart from timers and patches.
     """
     child_steps = steps_of(child)
     if child_steps is None or child_steps.resumed_at is None:
@@ -381,7 +384,7 @@ def _format_stops(stops: list[Stop], named_max: int) -> str:
 
 
 def _warning(stops: list[Stop]) -> str:
-    text = f"{_format_stops(stops, 1)} The task fails when its other children have ended"
+    text = f"{_format_stops(stops, named_max=1)} The task fails when its other children have ended"
     return text.replace("\n", " ")[:WARNING_CHARACTERS_MAX]
 
 
@@ -426,7 +429,7 @@ def _add_stopped_step(state: State, task: Task, task_steps: Steps, stopped: Stop
     step = Step(name, StepKind.TASK, state.now.wall_ms)
     step.task_id, step.inputs, step.stake = earlier.task_id, earlier.inputs, earlier.stake
     step.compensates = stopped.step.compensates
-    outcome = StepOutcome(None, None, StopReason(stopped.task_id, stopped.reason).to_error())
+    outcome = StepOutcome(error=StopReason(stopped.task_id, stopped.reason).to_error())
     steps.add_ended(state, task, step, StepStatus.FAILED, outcome)
     steps.announce(state, task, step)
 

@@ -50,7 +50,7 @@ def _waits_for(state: State, child: Task, parent: Task, step: Step) -> bool:
 
 
 def _give_up(state: State, parent: Task, step: Step) -> None:
-    outcome = StepOutcome(None, None, f"task {step.task_id} was deleted")
+    outcome = StepOutcome(error=f"task {step.task_id} was deleted")
     steps.end(state, parent, step, StepStatus.CANCELLED, outcome)
     step.stake = max(step.stake, STEPS_AT_STAKE)
     _warn(state, parent, _GONE)

@@ -50,7 +50,7 @@ def begin(state: State, task: Task, run: TaskRun, replay: int) -> Steps:
     """Make a running task a workflow, unless it is one already. Return its steps."""
     if not task.spec.has_steps:
         size = sizes.task_bytes(task)
-        task.expires_at_ms = None
+        task.expires_at_ms = None  # The TTL no longer applies.
         state.bytes_used += sizes.task_bytes(task) - size
         quota.change_spec(state, task, with_steps(task.spec.plain, replay))
         if run.cancel_requested:
@@ -184,7 +184,10 @@ def _waits_for_limit(task_steps: Steps) -> bool:
 
 
 def _ending_run(state: State, task_id: str, token: int) -> Task | Accepted | Refused:
-    """The task, if it is running under *token*. Otherwise the reply to the command."""
+    """The task, if it is running under *token*. Otherwise the reply to the command.
+
+    If *token* is that of an overrun, this also ends the overrun, because its handler has stopped.
+    """
     task = find(state, task_id)
     overruns.reported(state, task_id, token)
     if not isinstance(task, Task) or leases.is_current(task, token):
@@ -202,7 +205,7 @@ def _note_reader(
     if cursor is not None:
         epoch, change = cursor
         if epoch == task_steps.epoch and 0 < change <= len(task_steps.changes):
-            readers = [*readers[1 - READERS_MAX :], (worker_id, change)]
+            readers = [*readers[1 - READERS_MAX :], (worker_id, change)]  # Drop the oldest if full.
     added = len(readers) - len(task_steps.readers)
     steps.grow(state, task, task_steps, sizes.READER_BYTES * added)
     task_steps.readers = tuple(readers)
@@ -216,6 +219,7 @@ def _start_over(state: State, task: Task, task_steps: Steps, read: dict[str, int
     cancellation.cancel_children(state, task, children_of(task_steps.open_steps()), force=False)
     lost, unread = [], []
     for step in task_steps.by_name.values():
+        # Like `signal_of`, but other steps need not have a number.
         name, _, number = step.name.removeprefix(SIGNAL_PREFIX).rpartition("#")
         if step.kind is StepKind.SIGNAL and int(number) > read.get(name, 0):
             unread.append((name, step))
@@ -229,6 +233,7 @@ def _start_over(state: State, task: Task, task_steps: Steps, read: dict[str, int
         task_steps.count(step, -1)
         step.name, step.order = signal_step(name, counts[name]), 0
         task_steps.count(step, 1)
+    # The signals were renamed, so index all steps anew.
     task_steps.by_name = {step.name: step for step in task_steps.by_name.values()}
     task_steps.signal_counts = counts or None
     task_steps.restarts += 1

@@ -62,6 +62,7 @@ def store(
 ) -> str:
     """Add a signal to an unfinished task. Return the name of its step."""
     task_steps = steps.of(state, task)
+    # Ask first: the answer depends on the signals and the wait from before this one.
     is_unexpected = waking.is_unexpected(state, task, task_steps, name)
     step = Step(task_steps.next_signal(name), StepKind.SIGNAL, state.now.wall_ms)
     step.is_message = is_message
@@ -81,7 +82,7 @@ def lack_of_space(state: State, task_id: str, task_steps: Steps, content: bytes)
     if size > PAYLOAD_BYTES_MAX:
         return outcomes.too_large("signal", task_id, size)
     need = sizes.STEP_BYTES + sizes.new_blob_bytes(content, state.machine_version)
-    return excess(state, task_id, task_steps, 1, size) or quota.refuse_steps(
+    return excess(state, task_id, task_steps, count=1, size=size) or quota.refuse_steps(
         state, need, payloads.new_stored_size(content), "the signal needs"
     )
 
