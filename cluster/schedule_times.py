@@ -77,7 +77,7 @@ def check_cron(expression: str) -> None:
 
 def _of_cron(expression: str, zone: ZoneInfo, after_ms: int) -> Iterator[int]:
     seconds = parse(expression).seconds
-    minute = after_ms // _MINUTE_MS - 1
+    minute = after_ms // _MINUTE_MS - 1  # Later seconds of the current minute may still match.
     while (following := _next_minute(expression, zone, minute)) is not None:
         minute = following
         for second in seconds:
@@ -123,7 +123,7 @@ def _local_times(cron: Cron, after: datetime) -> Iterator[datetime]:
             continue  # The clocks skip all of these minutes.
         for minute in minutes:
             local_time = hour.replace(minute=minute)
-            while cron.is_fixed and _is_skipped(local_time):
+            while cron.is_fixed and _is_skipped(local_time):  # Due right after the skipped hour.
                 local_time += _MINUTE
             if not _is_skipped(local_time):
                 yield local_time
@@ -134,8 +134,12 @@ def _hours(cron: Cron, since: datetime) -> Iterator[datetime]:
     first = (since.year, since.month, since.day, since.hour)
     for year in range(since.year, min(since.year + _YEARS_MAX, MAXYEAR) + 1):
         for month in cron.months:
-            for day in cron.days_in(year, month) if (year, month) >= first[:2] else ():
-                for hour in cron.hours if (year, month, day) >= first[:3] else ():
+            if (year, month) < (since.year, since.month):
+                continue
+            for day in cron.days_in(year, month):
+                if (year, month, day) < (since.year, since.month, since.day):
+                    continue
+                for hour in cron.hours:
                     if (year, month, day, hour) >= first:
                         yield datetime(year, month, day, hour, tzinfo=since.tzinfo)
 

@@ -147,7 +147,7 @@ class ReadOnlyDirectory(_RealFiles):
     def __enter__(self) -> Self:
         """Raises `StorageError` if a node is using the directory."""
         with contextlib.ExitStack() as stack, contextlib.suppress(FileNotFoundError):
-            self._stack = stack
+            self._stack = stack  # Without a lock file, there is nothing to hold.
             lock = stack.enter_context((self._path / "lock").open("rb"))
             try:
                 files.lock(lock.fileno(), is_shared=True)

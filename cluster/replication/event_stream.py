@@ -146,7 +146,7 @@ class Watch:
                 continue
             events = self._history[self._next]
             self._next += 1
-            if events[0].position <= self._opened_at:  # Show past events as the state keeps them.
+            if events[0].position <= self._opened_at:  # Its task may have been removed since.
                 events = tuple([as_kept(self._machine.state, event) for event in events])
             self._extend(events)
         return bool(self._events)

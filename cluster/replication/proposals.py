@@ -373,7 +373,7 @@ class Proposals:
             proposal.fail(Overloaded(reason))
 
     def _ended(self, proposals: list[Proposal]) -> None:
-        """Remove *proposals* from the backlog. This must happen once for each time it is added."""
+        """Remove *proposals* from the backlog. Call it exactly once for each `backlog.add`."""
         self._backlog.remove(len(proposals), sum([len(proposal.packed) for proposal in proposals]))
 
 

@@ -60,8 +60,8 @@ class SchedulePlanner:
         self._plans: dict[_Version, Plan] = {}  # Finished plans that are not proposed yet.
         # Schedules whose timing this host cannot compute. Each error is logged only once.
         self._failed: set[_Version] = set()
-        # The last schedule that was rechecked against this host's time zone data. None once all
-        # schedules have been rechecked.
+        # The last schedule that was rechecked against this host's time zone data. Empty before the
+        # first, and None once all schedules have been rechecked.
         self._recheck_after: str | None = None
 
     def begin(self) -> None:
@@ -130,7 +130,7 @@ class SchedulePlanner:
                 if self._loop.time() > until:
                     break
             else:
-                return
+                return  # A recheck has found nothing to change.
         except ValueError as error:
             logger.error("this node cannot plan the schedule %s: %s", name, error)  # noqa: TRY400
             self._failed.add(version)
@@ -154,6 +154,7 @@ def _plan(schedule: Unplanned, now_ms: int) -> _Work:
         due_times.clear()
     for moment_ms in moments(schedule.timing, after_ms=newest_ms):
         due_times.append(moment_ms)
+        # If more than `late_max` are late, the oldest one is missed.
         if len(due_times) > late_max and due_times[late_max] <= late_ms:
             missed += 1
             missed_until_ms = due_times.popleft()
@@ -162,7 +163,14 @@ def _plan(schedule: Unplanned, now_ms: int) -> _Work:
             break
         yield None
     yield Plan(
-        DEFAULT_NAMESPACE, *schedule[:3], tuple(due_times), is_last_known, missed, missed_until_ms
+        DEFAULT_NAMESPACE,
+        schedule.name,
+        schedule.number,
+        schedule.after_ms,
+        tuple(due_times),
+        is_last_known,
+        missed,
+        missed_until_ms,
     )
 
 
@@ -191,6 +199,7 @@ def _recheck(schedule: Unplanned, now_ms: int) -> _Work:
 
 
 def _is_enough(due_times: deque[int], now_ms: int) -> bool:
+    """Whether there are enough future due times: the minimum, and the horizon or the maximum."""
     if len(due_times) < OCCURRENCES_MIN or due_times[-OCCURRENCES_MIN] <= now_ms:
         return False
     is_full = len(due_times) >= MOMENTS_MAX and due_times[-MOMENTS_MAX] > now_ms

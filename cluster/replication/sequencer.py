@@ -185,7 +185,7 @@ class Sequencer:
             memory_bytes_max=self._memory_bytes_max(),
         )
         self._forget()
-        self.add(NOBODY, 0, [codec.pack_command(begin)])
+        self.add(NOBODY, 0, [codec.pack_command(begin)])  # No `Duty` has the number 0.
         self._retake_held()
         self._dispatch()
         logger.info("%s leads term %d", self._engine.node_id, self._engine.term)
@@ -340,6 +340,7 @@ class Sequencer:
 
     def _set_calendar(self, command: bytes) -> None:
         """Put *command* before all waiting commands, so that they are applied with the new date."""
+        # If the first batch already sets the calendar, append to its commands, to keep their order.
         if self._intake and self._intake[0][:2] == (NOBODY, _CALENDAR):
             self._intake[0][2].append(command)
         else:
@@ -404,5 +405,6 @@ class Sequencer:
             self.take(batch)
 
     def _stamp(self) -> tuple[int, int]:
+        """The cluster time and the wall time of a new entry."""
         elapsed_ms = round((self._loop.time() - self._clock_start) * 1000)
         return self._clock_base_ms + elapsed_ms, self._clock.now_ms()

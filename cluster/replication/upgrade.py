@@ -104,12 +104,13 @@ class Upgrade:
         return RaiseVersion(version) if all(self._is_connected(m.id) for m in members) else None
 
     def _is_due(self) -> bool:
-        if self._is_asked or self._machine.version == FIRST_VERSION:
+        if self._is_asked or self._machine.version == FIRST_VERSION:  # That is a new cluster.
             return True
         since = self._possible_since
         return since is not None and self._loop.time() - since >= self._after_seconds
 
     def _possible_version(self) -> int:
+        """The newest version that all members support; 0 while one was never connected."""
         members = self._driver.engine.configuration.members
         return min(self._versions.get(member.id, 0) for member in members)
 

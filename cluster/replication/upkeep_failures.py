@@ -50,6 +50,7 @@ class UpkeepFailures:
     def note(self, work: str, error: Exception) -> None:
         """Log and count that *work* has failed, and pause it."""
         now = self._loop.time()
+        # Forget old failures, so that the next pause of such work is short again.
         self._pauses = {
             name: pause
             for name, pause in self._pauses.items()

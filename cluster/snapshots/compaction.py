@@ -164,7 +164,7 @@ class Snapshots:
     # Taking snapshots.
 
     def consider(self) -> None:
-        """Start a snapshot if the log has grown enough and no other node is writing one."""
+        """Poll the transfers, the scrubber and the eraser, and start a snapshot if one is due."""
         self._sender.poll()
         self._receiver.poll()
         if self._engine.is_out:
@@ -179,6 +179,10 @@ class Snapshots:
         if self._has_leftovers:
             self._has_leftovers = False
             self.run(self._drop_older())
+        self._consider_taking()
+
+    def _consider_taking(self) -> None:
+        """Start a snapshot if the log has grown enough and no other node is writing one."""
         growth = self._growth()
         if self._is_taking():
             self._turns.report(WRITING)
@@ -392,6 +396,7 @@ class Snapshots:
             index, bytes_max=settings.tail_bytes, entries_max=settings.tail_entries
         )
         tail = max(tail, min(index, self.eraser.keep_from))
+        # Keep more for followers that catch up from a snapshot, but only up to `CATCH_UP_GROWTH`.
         needed = self._engine.start_for_followers(tail, oldest=self._log.first_index)
         if needed == tail:
             return tail
