@@ -17,6 +17,7 @@ class Stopwatch:
     def __init__(self, *, loop_ms: Callable[[], int], uptime_ms: Callable[[], int]) -> None:
         self._loop_ms = loop_ms
         self._uptime_ms = uptime_ms
+        # Added to the two clocks, these give wall time with and without the uncounted sleep.
         self._uptime_origin_ms = self._loop_origin_ms = 0
         # Whether the time is based on a comparison with a majority's clocks. Until then, an outage
         # of unknown length may be missing from it.
@@ -50,6 +51,8 @@ class Stopwatch:
     def adjust_to(self, leader: Measured, *, delay_ms: float) -> None:
         """Follow the leader's measurement, which the network has delayed by up to *delay_ms*."""
         local = self.read() or leader
+        # The leader's time is now between its measurement and that plus the delay. Keep the local
+        # time if it is in that range, and otherwise take the nearest end.
         wall_ms = round(min(max(local.wall_ms, leader.wall_ms), leader.wall_ms + delay_ms))
         # The leader's measurement may be from before this host slept.
         slept_ms = max(local.latest_ms, leader.latest_ms) - wall_ms

@@ -28,12 +28,14 @@ def descendants_of(roots: Collection[int], *, spared: Iterable[int] = ()) -> set
     sessions = {pid: _session_of(pid) for pids in children.values() for pid in pids}
 
     def trees_of(tops: Iterable[int]) -> set[int]:
+        """*tops* and their descendants. It takes them out of `children`, so none is found twice."""
         found = list(tops)
-        for pid in found:
+        for pid in found:  # The list grows during the loop.
             session = sessions.get(pid)
             found += (child for child in children.pop(pid, ()) if sessions[child] == session)
         return set(found)
 
+    # This comes first, so that the search from the roots does not enter the spared trees.
     left_out = trees_of(pid for pid in spared if pid not in roots)
     in_sessions = {pid for pid, session in sessions.items() if session in roots}
     return (trees_of(roots) | in_sessions).difference(roots, left_out)
@@ -69,7 +71,7 @@ def kill_with_descendants(pid: int) -> None:
 
 def kill_children(pids: Collection[int]) -> None:
     """Kill these children of this process, and their descendants."""
-    if sys.platform != "win32":
+    if sys.platform != "win32":  # Leave out the ids that are no longer those of our descendants.
         pids = [pid for pid in descendants_of([os.getpid()]) if pid in pids]
     kill([*pids, *suspend_descendants(pids)])
 

@@ -62,6 +62,7 @@ else:
         A debugger or a profiler is named on Python's command line. An instrumentation is not: it
         has Python import a `sitecustomize` module, or another one from a `.pth` file.
         """
+        # The words between `python` and the program's own arguments, such as `-u -m quorate`.
         *options, program = sys.orig_argv[1 : len(sys.orig_argv) - len(sys.argv) + 1] or [""]
         return (
             program.rpartition("/")[2] == "quorate"
@@ -87,8 +88,10 @@ else:
         os.execve(sys.executable, [sys.executable, *arguments], {**os.environ, _VARIABLE: "yes"})  # noqa: S606 - Our own command line.
 
     def _run(arguments: list[str]) -> int:
+        """Be the init until the command ends. All signals are blocked, so `sigwait` gets them."""
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # If it is ignored, no exit status is kept.
-        if not (command := os.fork()):
+        command = os.fork()  # The command's process id; 0 in the child itself.
+        if command == 0:
             _exec_command(arguments)
         while True:
             if (number := signal.sigwait(signal.valid_signals())) != signal.SIGCHLD:
@@ -99,6 +102,7 @@ else:
                     break
                 if pid == command:
                     status = os.waitstatus_to_exitcode(wait_status)
+                    # A negative status is the number of the signal that has ended it.
                     return status if status >= 0 else _KILLED - status
 
     if __name__ == "__main__":

@@ -91,5 +91,6 @@ def _limit(path: Path) -> int | None:
         text = path.read_text().strip()
     except OSError:
         return None
+    # Either the file is just a number, or it is `memory.stat`. "max" means no limit.
     match = re.search(r"(?:\A|^hierarchical_memory_limit )(\d+)$", text, re.MULTILINE)
     return None if match is None else int(match[1])

@@ -48,7 +48,7 @@ def keep_reading(link: socket.socket, on_chunk: Callable[[bytes], None]) -> Call
 
     try:
         loop.add_reader(link.fileno(), read)
-    except NotImplementedError:
+    except NotImplementedError:  # The default loop of Windows.
         return loop.create_task(read_all()).cancel
     return lambda: loop.remove_reader(link.fileno())
 
@@ -115,6 +115,8 @@ else:
                 timeout = _CROWDED_SECONDS
             readable: list[int] = []
             writable: list[int] = []
+            # Poll the sockets in groups. Only the last call (`start` 0) may wait, and only if no
+            # earlier one has found anything.
             for start in reversed(range(0, count, _SOCKETS_MAX)):
                 stop = start + _SOCKETS_MAX
                 reads, writes = list(readers)[start:stop], list(writers)[start:stop]

@@ -31,7 +31,7 @@ if sys.platform == "linux":
         except OSError:  # There is no /proc, or no free descriptor.
             return 0
         try:
-            return int(os.read(descriptor, 256).split()[1])
+            return int(os.read(descriptor, 256).split()[1])  # One short line; field 1 is resident.
         finally:
             os.close(descriptor)
 

@@ -59,7 +59,10 @@ def status_of(pid: int) -> Status | None:
 
 
 def children_by_parent(is_wanted: Callable[[int], bool] = bool) -> dict[int, list[int]]:
-    """Map process ids to the ids of their wanted children, as far as the system shows them."""
+    """Map process ids to the ids of their wanted children, as far as the system shows them.
+
+    By default, all are wanted but process 0, which is the kernel on macOS.
+    """
     children: dict[int, list[int]] = {}
     with contextlib.suppress(OSError):
         for pid, parent in _parents(is_wanted):
@@ -70,6 +73,7 @@ def children_by_parent(is_wanted: Callable[[int], bool] = bool) -> dict[int, lis
 if sys.platform == "linux":
 
     def _fields(pid: int) -> list[bytes]:
+        # The command's name is in parentheses, and may itself contain spaces and parentheses.
         return Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
 
     def _parents(is_wanted: Callable[[int], bool]) -> Iterator[tuple[int, int]]:
@@ -112,4 +116,5 @@ else:
         if not listed.stdout.strip():
             return None
         state, kibibytes, *date = listed.stdout.split()
-        return Status(state[:1].decode(), zlib.crc32(b" ".join(date)), int(kibibytes) << 10)
+        started = zlib.crc32(b" ".join(date))  # It is only compared, so it need not be parsed.
+        return Status(state[:1].decode(), started, resident_bytes=int(kibibytes) << 10)

@@ -26,6 +26,7 @@ def with_double_quotes(line: str) -> str:
 
 def operator_in(line: str) -> str | None:
     """The first word of *line* that a shell would take for a pipe, a list or a redirection."""
+    # Escaped characters and quoted texts are no operators, so replace each by a neutral character.
     unquoted = re.sub(r"""\\.|'[^']*'|"(?:\\.|[^"])*\"""", "_", line)
     return next((word for word in unquoted.split() if re.match(r"\d?[|&;<>]", word)), None)
 
@@ -65,7 +66,8 @@ else:
     def read_single_quotes() -> None:
         """cmd.exe passes the line as it was typed, and Python knows only double quotes."""
         typed, arguments = windows.command_line(), sys.argv[1:]
-        first = len(sys.orig_argv) - len(arguments)
+        first = len(sys.orig_argv) - len(arguments)  # Where the program's own arguments begin.
+        # If they differ from those of the command line, the program has set `sys.argv` itself.
         if (line := with_double_quotes(typed)) != typed and sys.orig_argv[first:] == arguments:
             sys.argv[1:] = sys.orig_argv[first:] = windows.split_command_line(line)[first:]
 

@@ -34,7 +34,8 @@ def transient_kind(path: Path, mounts: Path = Path("/proc/self/mounts")) -> str 
         rows = [line.split() for line in mounts.read_text(errors="surrogateescape").splitlines()]
     except OSError:
         return None
-    # A later mount hides an earlier one.
+    # A row begins with the device, the folder (with `\040` for a space) and the type. A later mount
+    # hides an earlier one.
     kinds = {row[1].replace(r"\040", " "): row[2] for row in rows}
     path = path.resolve()
     folders = map(str, (path, *path.parents))

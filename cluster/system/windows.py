@@ -133,6 +133,7 @@ def process_status(pid: int) -> tuple[bool, int, int]:
     """Whether the process runs, when it has started, and its resident bytes."""
     with _process(pid, _PROCESS_QUERY_LIMITED_INFORMATION | _winapi.SYNCHRONIZE) as process:
         started, unused, memory = c_uint64(), c_uint64(), _ProcessMemory()
+        # Only the first of the four times is needed: that of the creation.
         _process_times(process, byref(started), *[byref(unused)] * 3)
         _process_memory(process, byref(memory), sizeof(memory))
         is_running = _winapi.WaitForSingleObject(process, 0) == _winapi.WAIT_TIMEOUT
@@ -148,7 +149,7 @@ def memory_bytes() -> int:
 
 def create_event(name: str) -> Callable[[], bool]:
     """Return a function that says whether `set_event` was called since it was last asked."""
-    event = _create_event(None, False, False, name)
+    event = _create_event(None, False, False, name)  # It resets itself, and is not set at first.
     return lambda: _winapi.WaitForSingleObject(event, 0) != _winapi.WAIT_TIMEOUT
 
 
@@ -164,7 +165,7 @@ def lock(descriptor: int, *, is_shared: bool, waits: bool) -> None:
     flags |= 0 if waits else _LOCKFILE_FAIL_IMMEDIATELY
     place = _Overlapped(Offset=_LOCKED_BYTE)
     try:
-        _lock_file(msvcrt.get_osfhandle(descriptor), flags, 0, 1, 0, byref(place))
+        _lock_file(msvcrt.get_osfhandle(descriptor), flags, 0, 1, 0, byref(place))  # One byte.
     except OSError as error:
         if error.winerror == _ERROR_LOCK_VIOLATION:
             raise BlockingIOError(errno.EAGAIN, error.strerror) from None

@@ -34,7 +34,7 @@ class MessageBuffer:
     def __init__(self) -> None:
         self.size = 0
         self.end = 0  # The number of the next message.
-        self._start = 0
+        self._start = 0  # The number of the oldest message that is kept.
         self._messages: dict[int, Message] = {}
         # Futures by prefix length and then by prefix. Each gets the number of the waking message.
         self._waiters: dict[int, dict[str, dict[asyncio.Future[int], None]]] = {}
@@ -63,7 +63,7 @@ class MessageBuffer:
             message = self._messages[position]
             if message == GAP:
                 if messages:
-                    break
+                    break  # A page can report a gap only at its start, so the next one does.
                 follows_gap = True
             elif message.topic.startswith(prefix):
                 messages.append(message)

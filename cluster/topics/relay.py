@@ -26,9 +26,9 @@ class _Stream:
     """The messages for one connection."""
 
     unsent: bytearray = field(default_factory=bytearray)
-    sent: int = 0  # How many pieces.
-    confirmed: int = 0
-    ends_in_gap: bool = False
+    sent: int = 0  # The number of the last piece that was sent. The first has the number 1.
+    confirmed: int = 0  # That of the last piece that the peer has taken.
+    ends_in_gap: bool = False  # Whether `unsent` was full for the last message.
 
 
 class Topics:
@@ -98,13 +98,15 @@ class Topics:
         self._incoming[peer].bytes_max = MESSAGE_BYTES_MAX + OVERHEAD_BYTES
 
     def _append(self, stream: _Stream, frame: bytes) -> None:
-        is_full = len(stream.unsent) >= UNSENT_BYTES_MAX
-        if not is_full:
+        """Queue *frame*, or drop it if the stream is full. One `GAP` marks consecutive drops."""
+        if len(stream.unsent) < UNSENT_BYTES_MAX:
             stream.unsent += frame
-        elif not stream.ends_in_gap:
+            stream.ends_in_gap = False
+            return
+        if not stream.ends_in_gap:
             stream.unsent += pack_frame(Channel.TOPICS, GAP)
-        stream.ends_in_gap = is_full
-        self.dropped += is_full
+            stream.ends_in_gap = True
+        self.dropped += 1
 
     def _send(self, peer: str) -> None:
         stream = self._outgoing[peer]

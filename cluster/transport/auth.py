@@ -66,9 +66,9 @@ class Security:
         to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
         client = self.client_tls.wrap_bio(to_client, to_server)
         server = self.server_tls.wrap_bio(to_server, to_client, server_side=True)
-        for side in (client, server, client, server):
+        for side in (client, server, client, server):  # In TLS 1.3, each side needs two turns.
             try:
-                ssl.SSLObject.do_handshake(side)
+                ssl.SSLObject.do_handshake(side)  # Bypasses the override in `report_refusals`.
             except ssl.SSLWantReadError:
                 continue
             except ssl.SSLCertVerificationError as error:
@@ -128,6 +128,7 @@ def reason_of(error: ssl.SSLCertVerificationError) -> str:
 
 
 def _proof(secret: bytes, *parts: bytes) -> bytes:
+    # With its length before each part, different parts never give the same content.
     content = b"".join(len(part).to_bytes(4, "big") + part for part in parts)
     return hmac.digest(secret, content, "sha256")
 

@@ -173,6 +173,7 @@ class PeerConnection(asyncio.Protocol):
 
     def take_remains(self) -> bytes:
         """After the close, return the start of an incomplete frame for the next connection."""
+        # If too little has arrived here, pass on the unused remains of the connection before.
         kept, self._remains = self._remains, b""
         start = self._parts.incomplete
         return bytes(start[: remains.BYTES_MAX]) if len(start) >= remains.BYTES_MIN else kept
@@ -331,11 +332,13 @@ class PeerConnection(asyncio.Protocol):
             if channel is not Channel.SNAPSHOT:
                 self._part_at = self.heard_at
             self._owner.receiver.frame_received(self, channel, whole)
+        # An empty part only asks for a receipt. Snapshots and bodies do not count for `moved_at`.
         if part and self._parts.arriving not in (None, Channel.SNAPSHOT):
             self._part_at = self.heard_at
 
     def _resume_frame(self, content: Any) -> None:
-        start = self._parts.incomplete
+        """The peer says "have" as the receiver of a broken frame, and "use" as its sender."""
+        start = self._parts.incomplete  # The reader's own buffer, so extending it feeds the reader.
         match content:
             case ["have", int(size), bytes(digest)] if self._pacer is not None:
                 self._pacer.remains = remains.Remains(size, digest)
@@ -383,7 +386,7 @@ class PeerConnection(asyncio.Protocol):
         if not self._owner.is_needed(self):
             self._is_refused = self._is_closed_locally = True
             return
-        self._reader.bytes_max = OVERSIZED_BYTES_MAX
+        self._reader.bytes_max = OVERSIZED_BYTES_MAX  # Only now may the peer send large frames.
         self.peer = self.handshake.node_id
         version = min(self.handshake.machine_version, self._own_handshake.machine_version)
         if version >= PACED_VERSION:

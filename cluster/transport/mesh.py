@@ -78,7 +78,7 @@ class Mesh:
         # The foreign cluster id that each absent member last claimed. Unverified: only for display.
         self.other_clusters: dict[str, str] = {}
         self._old_nodes: dict[str, float] = {}  # By `_name_of`: when each was last met.
-        self._peers: dict[str, str] = {}
+        self._peers: dict[str, str] = {}  # The address of each other member, by id.
         self._remains: dict[str, bytes] = {}  # Incomplete frames by peer: see `remains.py`.
         self._bind = bind
         self._diallers: dict[str, asyncio.Task[None]] = {}
@@ -161,6 +161,7 @@ class Mesh:
     def warn(self, text: str) -> None:
         """Log why a connection has failed. Nodes dial ten times a second, so repeat it rarely."""
         now = asyncio.get_running_loop().time()
+        # Anybody can cause new texts, so their number is limited too.
         recent = list(self._warned.items())[-UNAUTHENTICATED_MAX:]
         self._warned = {warning: at for warning, at in recent if now - at < WARNING_SECONDS}
         if text not in self._warned:
@@ -196,7 +197,7 @@ class Mesh:
             self.receiver.successor_met(theirs)
             return
         self.warn(f"{peer} at {handshake.http} has the data of the replaced cluster {theirs}")
-        self._old_nodes = dict(list(self._old_nodes.items())[-UNAUTHENTICATED_MAX:])
+        self._old_nodes = dict(list(self._old_nodes.items())[-UNAUTHENTICATED_MAX:])  # Bounds it.
         self._old_nodes[_name_of(handshake)] = self._wall_ms()
 
     def old_nodes(self) -> tuple[str, ...]:
@@ -212,7 +213,8 @@ class Mesh:
         """Whether to use *connection*, given that there may already be one to the same peer.
 
         Of two connections to the same process, keep the one that the node with the lower id opened.
-        A second process with the same id is rejected while the first one is alive.
+        A second process with the same id is rejected while the first one is alive. If the result is
+        False, this has closed *connection*, or has told the peer to close it.
         """
         assert connection.handshake is not None
         peer = connection.handshake.node_id
@@ -221,7 +223,7 @@ class Mesh:
             return True
         assert older.handshake is not None
         processes = {older.handshake.process, connection.handshake.process}
-        if len(processes) == 2 and "" not in processes:
+        if len(processes) == 2 and "" not in processes:  # Older releases send no process id.
             self._resolve_conflict(older, connection)
             return False
         should_dial = self._handshake.node_id < peer

@@ -34,6 +34,7 @@ class Pacer:
         self.remains: Remains | None = None  # What the peer has kept from the last connection.
         self._write = write
         self._clock = clock
+        # The unsent rest of each frame. The `obj` of such a view is still the whole frame.
         self._waiting: deque[memoryview] = deque()
         self._is_snapshot = False  # Whether the first waiting frame has snapshot or body data.
         self._window = WINDOW_BYTES_MIN
@@ -82,13 +83,13 @@ class Pacer:
 
     def flush(self) -> None:
         """Send all waiting frames, because the connection is about to close."""
-        self._send_parts(self._sent + self.waiting_bytes)
+        self._send_parts(window=self._sent + self.waiting_bytes)  # Large enough for everything.
 
     def _fit_window(self) -> None:
         """Set the window to what the link has carried in a round trip plus `QUEUED_SECONDS`."""
         arrivals = self._arrivals
         idle_seconds = self._clock() - self._confirmed_at
-        now = arrivals[-1][0] + idle_seconds if arrivals else 0.0
+        now = (arrivals[-1][0] + idle_seconds) if arrivals else 0.0  # By the peer's clock.
         round_trip = 0 if self._round_trip_seconds == math.inf else self._round_trip_seconds
         while arrivals and arrivals[0][0] < now - round_trip - QUEUED_SECONDS:
             arrivals.popleft()
@@ -114,7 +115,7 @@ class Pacer:
                 self.moved_at = self._clock()
             self.waiting_bytes -= len(first[:size])
             self._send_part(first[:size])
-        if self._waiting and self._asked < self._sent:
+        if self._waiting and self._asked < self._sent:  # Only a receipt opens the window again.
             self._send_part(b"")
 
     def _skip(self, remains: Remains) -> None:

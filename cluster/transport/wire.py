@@ -159,6 +159,7 @@ class FrameReader:
 def _unpack(body: bytearray) -> tuple[Channel, Any]:
     try:
         channel, content = msgpack.unpackb(body, raw=False, use_list=True, strict_map_key=False)
+        # The slow call is only for `GREETING`, which is 0, and raises for an unknown channel.
         return _CHANNELS.get(channel) or Channel(channel), content
     except (ValueError, TypeError, msgpack.UnpackException) as error:
         raise WireError(f"invalid frame: {error}") from error

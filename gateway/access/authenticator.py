@@ -66,7 +66,7 @@ class Authenticator:
         self.peers = peers or Peers()
         self._is_exposed = is_exposed
         self._file = None if path is None else WatchedFiles(OPTION, (path,), lambda: _read(path))
-        if fixed:
+        if fixed:  # No file is watched then, but the tokens are used in the same way.
             self._file = WatchedFiles(OPTION, (), lambda: _Trusted(KnownTokens(fixed), ()))
         self._changes = TokenChanges()
         self._expired: set[Token] = set()  # Static tokens whose expiry has been logged.
@@ -95,7 +95,9 @@ class Authenticator:
     def expiries_ms(self) -> dict[str, int]:
         """When the first token of each name expires, in Unix time."""
         expiries: dict[str, int] = {}
-        for token in () if self._file is None else self._file.value.static.expiring:
+        if self._file is None:
+            return expiries
+        for token in self._file.value.static.expiring:
             assert token.expires_ms is not None
             expiries[token.name] = min(token.expires_ms, expiries.get(token.name, token.expires_ms))
         return expiries
@@ -147,7 +149,7 @@ class Authenticator:
             return None
         try:
             return Permit(lambda: self._caller(request, roles), self._changes)
-        except KeyUnknown as unknown:
+        except KeyUnknown as unknown:  # The issuer may have a new key, so try once more.
             await self.signed.refetch_keys(unknown)
         return Permit(lambda: self._caller(request, roles), self._changes)
 
@@ -176,7 +178,7 @@ class Authenticator:
 
     def _find(self, bearer: str, request: web.Request) -> Caller | None:
         assert self._file is not None, "without a file there are no tokens"
-        caller = self.signed.accepted.get(bearer)
+        caller = self.signed.accepted.get(bearer)  # A signed token that was verified before.
         if caller is not None and wall_ms() < caller.expires_ms:
             return caller
         token = self._file.value.static.find(bearer)

@@ -155,7 +155,8 @@ def caller_with(name: str, grants: Sequence[Grant]) -> Caller:
     """The caller with this name and at least one grant."""
     roles = with_included(role for grant in grants for role in grant.roles)
     several = tuple(grants) if len(grants) > 1 else ()
-    return Caller(name, roles, _queues_of(grants), _shows_content(grants), several)
+    queues = _queues_of(grants)
+    return Caller(name, roles, queues, sees_content=_shows_content(grants), grants=several)
 
 
 @lru_cache(maxsize=8 * TOKENS_MAX)

@@ -35,6 +35,7 @@ def authority_expiry_ms(path: Path, *, used_by: Path | None = None) -> int | Non
     The chain is that of the certificate in the file *used_by*. If that is unknown, all chains
     under the root that expires last count: while a root is replaced, the file has the old one too.
     """
+    # Of several certificates with one name, the one that expires last stays.
     by_name = {cert.subject: cert for cert in sorted(_read(path), key=lambda cert: cert.expiry_ms)}
     issuers = [cert.issuer for cert in _read(used_by)] if used_by else []
     used = [cert for name in issuers for cert in _chain(name, by_name)]
@@ -70,9 +71,9 @@ def _parse(der: bytes) -> _Certificate | None:
     (_, certificate), *_ = _elements(der)
     (_, signed), *_ = _elements(certificate)
     fields = [content for tag, content in _elements(signed) if tag != _VERSION]
-    _, (tag, content) = _elements(fields[_VALIDITY])
+    _not_before, (tag, content) = _elements(fields[_VALIDITY])
     date = content.decode("ascii")
-    if tag == _UTC_TIME:
+    if tag == _UTC_TIME:  # Its year has two digits, and lies between 1950 and 2049.
         date = ("19" if date >= "50" else "20") + date
     iso_date = re.sub(r"(\d{4})(..)(..)(..)(..)(..)Z", r"\1-\2-\3T\4:\5:\6Z", date)
     expiry_ms = timestamps.parse(iso_date)
@@ -84,7 +85,7 @@ def _elements(der: bytes) -> Iterator[tuple[int, bytes]]:
     while der:
         tag, size = der[0], der[1]
         start = 2  # Where the content begins.
-        if size >= _LONG_FORM:
+        if size >= _LONG_FORM:  # The low bits then say how many further bytes hold the size.
             start += size - _LONG_FORM
             size = int.from_bytes(der[2:start], "big")
         yield tag, der[start : start + size]

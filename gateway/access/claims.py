@@ -89,6 +89,7 @@ def caller_from(issuer: Issuer, claims: Claims) -> Caller:
 
 def serialize_claims(claims: Claims) -> dict[str, str]:
     """Each claim as JSON in printable characters, which any response and terminal can carry."""
+    # `[1:-1]` drops the quotes around the escaped name.
     return {_json(name)[1:-1]: _json(value) for name, value in claims.items()}
 
 
@@ -144,6 +145,7 @@ def _expiry_ms(claims: Claims) -> int:
 
 
 def _is_time(value: Any) -> bool:
+    # `isinstance` would accept JSON's true and false.
     return type(value) in (int, float) and 0 <= value < _YEAR_9999_SECONDS
 
 
@@ -178,8 +180,10 @@ def _scope_advice(issuer: Issuer, claims: Claims, *paths: tuple[str, ...]) -> st
 def _paths(when: Claims) -> Iterator[tuple[str, ...]]:
     """The path of each claim that a rule tests. A nested claim has a path of several names."""
     for name, expected in when.items():
-        for rest in _paths(expected) if isinstance(expected, dict) else [()]:
-            yield name, *rest
+        if isinstance(expected, dict):
+            yield from ((name, *rest) for rest in _paths(expected))
+        else:
+            yield (name,)
 
 
 def _describe_claims(claims: Claims, *paths: tuple[str, ...]) -> str:

@@ -97,6 +97,7 @@ def is_named(pattern: str, name: str) -> bool:
     """
     if "/" not in name:
         return matches((pattern,), name)
+    # A long name ends with a digest, so only the pattern that spells all of it can equal it.
     whole = _shorten(quote(pattern, safe=f"{_UNESCAPED}%", errors="surrogatepass"))
     return name == whole or matches((unquote(pattern).casefold(),), unquote(name).casefold())
 
@@ -146,7 +147,7 @@ def checked_url(field: str, url: object, *, allows_loopback: bool = True) -> str
                 if parts.scheme == "https" or (is_plain and _is_loopback(host)):
                     return url
         except ValueError:
-            pass
+            pass  # A malformed URL, or plain HTTP to a host name: both are refused below.
     raise ConfigurationError(
         f"{field}: must be a URL that begins with https:// and has no password; http:// is allowed"
         " only for the loopback address"
@@ -254,7 +255,7 @@ def _read_login(table: Mapping[str, Any], folder: Path) -> Login | None:
         raise ConfigurationError('login_parameters: must be a table such as { scope = "openid" }')
     with within("login_parameters"):
         for name in parameters:
-            _text(parameters, name)
+            _text(parameters, name)  # Only to check the value.
             if _RESERVED.fullmatch(name):
                 raise ConfigurationError(f"{name} cannot be changed")
         if "openid" not in parameters.get("scope", _SCOPE).split():
@@ -308,6 +309,7 @@ def _matches(expected: object, actual: object) -> bool:
         return isinstance(actual, dict) and all(
             _matches(value, actual.get(name)) for name, value in expected.items()
         )
+    # The types must be equal too, because in Python `True == 1`.
     return any(
         type(one) is type(other) and one == other
         for one in as_list(expected)

@@ -176,7 +176,7 @@ async def while_allowed(check: Callable[[Caller], None] = lambda _: None) -> Asy
 
     def refuse(problem: Problem) -> None:
         refusals.append(problem)
-        limit.reschedule(0)
+        limit.reschedule(0)  # A deadline in the past cancels the body at once.
 
     try:
         async with asyncio.timeout(None) as limit:
@@ -184,7 +184,7 @@ async def while_allowed(check: Callable[[Caller], None] = lambda _: None) -> Asy
                 yield
     except TimeoutError:
         if not refusals:
-            raise
+            raise  # It is the body's own timeout.
         raise refusals[0] from None
 
 

@@ -207,6 +207,7 @@ class Provider:
         if not isinstance(listed, list):
             raise _Failed(f"{url} has no list of keys")
         before = self.keys
+        # Keys with the use "enc" are for encryption, and sign no tokens.
         self.keys = [key for key in listed if isinstance(key, dict) and key.get("use") != "enc"]
         if any(key not in self.keys for key in before):
             self._on_withdrawn()
@@ -247,7 +248,7 @@ class Provider:
                         raise _Failed(f"{url} sends more than {RESPONSE_BYTES_MAX:,} bytes")
         except (aiohttp.ClientError, OSError, ValueError, ConfigurationError) as error:
             raise _Failed(f"{url}: {_describe_failure(self.issuer.source, error)}") from None
-        if response.status >= HTTPStatus.TOO_MANY_REQUESTS:
+        if response.status >= HTTPStatus.TOO_MANY_REQUESTS:  # Or a 5xx. Neither is a refusal.
             raise _Failed(f"{url} answered with HTTP {response.status}")
         try:
             body = json.loads(content)
@@ -267,10 +268,10 @@ def _endpoints_in(source: Source, description: Object) -> Endpoints:
     is_local = urlsplit(source.url).scheme == "http"
     methods = as_list(description.get("token_endpoint_auth_methods_supported"))
     return Endpoints(
-        checked_url(field, description.get(field), allows_loopback=is_local),
-        _endpoint_url(source, description, "token_endpoint"),
-        _POST if _POST in methods and _BASIC not in methods else _BASIC,
-        description.get("authorization_response_iss_parameter_supported") is True,
+        authorization=checked_url(field, description.get(field), allows_loopback=is_local),
+        token=_endpoint_url(source, description, "token_endpoint"),
+        method=_POST if _POST in methods and _BASIC not in methods else _BASIC,
+        sends_iss=description.get("authorization_response_iss_parameter_supported") is True,
     )
 
 
@@ -278,11 +279,16 @@ def _endpoint_url(source: Source, description: Object, field: str) -> str:
     """The URL in *field*. If it is on the issuer's host, it is rewritten to `internal_url`."""
     public, internal = source.url, source.internal_url or source.url
     url = description.get(field)
-    for start_of in (lambda base: f"{base.rstrip('/')}/", _root_of):
+    # Replace the issuer's whole URL if possible, and otherwise only its scheme and host.
+    for start_of in (_with_final_slash, _root_of):
         if isinstance(url, str) and url.startswith(start_of(public)):
             url = start_of(internal) + url.removeprefix(start_of(public))
             break
     return checked_url(field, url, allows_loopback=urlsplit(internal).scheme == "http")
+
+
+def _with_final_slash(url: str) -> str:
+    return f"{url.rstrip('/')}/"
 
 
 def _root_of(url: str) -> str:

@@ -114,6 +114,7 @@ def redactor(
 
 
 def _union_redactor(choices: set[Redactor]) -> Redactor:
+    """None stays. If the other options need different redactors, the value is hidden."""
     only = choices.pop() if len(choices) == 1 else _hide
     return _keep if only is _keep else lambda value: None if value is None else only(value)
 
@@ -121,7 +122,8 @@ def _union_redactor(choices: set[Redactor]) -> Redactor:
 def _record_redactor(type_: type, shared: SharedSettings, readable: tuple[str, ...]) -> Redactor:
     stand_ins = harmless.STAND_INS.get(type_)
     listed = harmless.FIELDS.get(type_, ())
-    listed += harmless.FOR_READERS.get(type_, ()) if readable else ()
+    if readable:
+        listed += harmless.FOR_READERS.get(type_, ())
     add_listed = harmless.ADDITIONS.get(type_)
     fields = {
         name: _keep if name in listed else redactor(hint, shared, readable)
@@ -142,6 +144,7 @@ def _record_redactor(type_: type, shared: SharedSettings, readable: tuple[str, .
 
 
 def _is_within(record: Mapping[str, Any], patterns: tuple[str, ...]) -> bool:
+    """Whether all queues of the record match. A record that names none stays redacted."""
     queues = record.get("queues") or [record.get("queue")]
     return all(queue is not None and matches(patterns, queue) for queue in queues)
 

@@ -89,7 +89,10 @@ def is_limited(caller: Caller, command: Command[Any]) -> bool:
 
 
 def is_allowed_as_given(replica: Replica, caller: Caller, command: Command[Any]) -> bool:
-    """Whether *command* is a submission that may skip `allowed`, however old the local state is."""
+    """Whether *command* is a submission that may skip `allowed`, however old the local state is.
+
+    The state machine checks the options from its types again, but not a `notify` of its own.
+    """
     machine = replica.machine
     if not isinstance(command, Submit | SubmitEach) or machine.version < HIDDEN_OPTIONS_FROM:
         return False
@@ -168,6 +171,7 @@ def _with_all_options(types: OptionsByType, caller: Caller, spec: TaskSpec) -> T
     _check_queue(types, caller, spec)
     if option := types.hidden_option(spec, caller.queues):
         raise Problem("forbidden", hidden_option_error(spec, option))
+    # `apply` takes tasks, so wrap the spec in a blank one.
     (applied,) = types.apply((NewTask("", b"", spec),))
     settled = applied.spec._replace(left_out=0)
     if settled.notify is None:
@@ -233,7 +237,7 @@ async def _check(replica: Replica, caller: Caller, item: ScopeItem) -> None:
             if record is not None and not _sees(caller, record):
                 # The error tells nothing else about the hidden record.
                 raise of_refusal(Refused(conflict, f"{name} is in use: choose another"), {})
-        case _:
+        case _:  # `AllQueues`. Any other item gets this strictest check too.
             caller.check_all_queues()
 
 
@@ -249,7 +253,7 @@ async def check_task(replica: Replica, caller: Caller, task_id: str) -> None:
 
 
 async def _check_tasks(replica: Replica, caller: Caller, task_ids: list[str]) -> None:
-    visible: set[str] = set()
+    visible: set[str] = set()  # The queues that have passed, to save matching them again.
     for task_id in task_ids:
         task = replica.machine.state.task(task_id)
         if task is not None and (task.spec.queue in visible or caller.may_use(task.spec.queue)):
@@ -282,6 +286,7 @@ async def check_unlisted(replica: Replica, problem: Problem, name: str) -> None:
     record = (await replica.read(query(name), consistency=Consistency.STALE)).value
     queues = () if record is None else _queues_of(record)
     if all(queue is not None and caller.has_in(MONITOR, queue) for queue in queues):
+        # The caller may know of the record, but the grants of this request may not cover it.
         for queue in queues:
             caller.check_queue(queue)
 

@@ -146,7 +146,8 @@ def copy_ending(state: State, task: Task, step: Step, ending: Ending) -> None:
         outcome = StepOutcome(error=f"task {ending.task_id} {_verb(ending.status)}")
 
     is_shared = step.is_dependency and outcome_size(outcome) >= SHARED_BYTES_MIN
-    steps.end(state, task, step, status, outcome, shared=ending.key if is_shared else 0)
+    shared_key = ending.key if is_shared else 0  # 0: the outcome is not shared.
+    steps.end(state, task, step, status, outcome, shared_key)
     is_needed = step.is_dependency and not (task.extras or NO_EXTRAS).runs_anyway
     if is_needed and status is not StepStatus.COMPLETED:
         error = BY_DEPENDENCY.message(f"{ending.task_id} {_verb(ending.status)}")
