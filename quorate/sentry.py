@@ -33,7 +33,8 @@ class QuorateIntegration(Integration):
     identifier = IDENTIFIER
 
     def __init__(self) -> None:
-        # Handlers' processes import this module, which sets Sentry up there too.
+        # The application's module that calls `sentry_sdk.init`, or None if it cannot be imported.
+        # Handlers' processes import it, which sets Sentry up there too.
         self.module = _module_being_imported()
 
     @staticmethod
@@ -54,6 +55,8 @@ class QuorateIntegration(Integration):
 
 
 class _Reporting:
+    """Reports the exception that leaves its block, unless the handler's process has done so."""
+
     def __init__(self, context: Context, *, processes_report: bool) -> None:
         self._context = context
         self._processes_report = processes_report

@@ -188,6 +188,8 @@ class Outbox:
 
         async def sweeping_on_loop() -> AsyncIterator[Self]:
             self._store(self._engine).connections.note_loop()
+            # Entering and leaving `sweeping` may block, so each is one `next` on a thread. The
+            # default of `next` is there because `StopIteration` cannot pass through a future.
             steps: Iterator[object] = sweeping()
             await asyncio.to_thread(next, steps, self)
             try:
@@ -206,6 +208,7 @@ class Outbox:
         values = {"id": row.id, "submission": row.submission, "trace": row.trace}
         connection.execute(self._insert, values, execution_options=self._options)
         # SQLAlchemy has no event for the moment after a connection's commit, so the relay polls.
+        # A transaction that was garbage-collected counts as ended.
         transaction = weakref.ref(connection.get_transaction() or connection)
         self._relay(connection.engine).expect(
             row.id, lambda: getattr(transaction(), "is_active", False)
@@ -246,6 +249,7 @@ class Outbox:
             return store.execute(statement)
 
     def _are_refused(self, ids: tuple[str, ...]) -> sa.ColumnElement[bool]:
+        """The condition for the refused rows with these *ids*. No ids means all refused rows."""
         is_refused = self.table.c.refusal.is_not(None)
         return is_refused & self.table.c.id.in_(ids) if ids else is_refused
 

@@ -85,7 +85,7 @@ class MemoryCluster:
         # The workers have a thread of their own, so that a handler cannot block the node.
         self._workers_portal = Portal("quorate-workers")
         self._workers: list[tuple[Worker, asyncio.Task[None]]] = []
-        self._names: list[str] = []
+        self._names: list[str] = []  # Of the running workers. `Idleness` shares this very list.
         self._unscheduled: list[Handler[..., Any]] = []  # Their schedules may not exist yet.
 
     def __enter__(self) -> Self:
@@ -164,6 +164,7 @@ class MemoryCluster:
         around = [keep_exception, *(surroundings.middleware if middleware is None else middleware)]
         if Trial.current is not None:
             node = Node(self._node_portal, self._replica, self._clock)
+            # Inside `keep_exception`, but outside the program's middleware, which may commit.
             around.insert(1, Trial.current.watch(handlers, node))
         objects = [value for module in modules for value in objects_of(module)]
         declared = list(declarations_in([*objects, *handlers]))
@@ -248,6 +249,7 @@ class MemoryCluster:
 
     def _settle(self, until: float, *, skips_long_runs: bool) -> int:
         """Wait until the workers are idle, and no outbox has a task. Returns `History.changes`."""
+        # A task may add rows to an outbox, so repeat until a round submits and leases nothing.
         changes: int | None = None
         while True:
             flush_relays()  # Some databases can be read only on the test's thread.
@@ -265,6 +267,7 @@ class MemoryCluster:
         declared: Sequence[Declaration],
         **around: Any,
     ) -> tuple[Worker, asyncio.Task[None]]:
+        """Start a worker, and return it with its asyncio task once it has joined the cluster."""
         raised.set(self._history.raised)
         is_paced.set(False)
         await create_queues(self.url, declared)
@@ -276,7 +279,7 @@ class MemoryCluster:
         running = asyncio.create_task(worker.run())
         joining = asyncio.create_task(worker.joined())
         await asyncio.wait((running, joining), return_when=asyncio.FIRST_COMPLETED)
-        if running.done():
+        if running.done():  # The worker has failed to start: raise its error.
             joining.cancel()
             await running
         return worker, running

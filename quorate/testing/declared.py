@@ -19,7 +19,8 @@ async def create_queues(url: str, declarations: Iterable[Declaration]) -> None:
     """Give the queues among *declarations* their settings."""
     async with Client(url) as client:
         for queue in [item for item in declarations if isinstance(item, Queue)]:
-            if Queue(queue.name).matches((await client.queue(queue.name))["settings"]):
+            stored = (await client.queue(queue.name))["settings"]
+            if Queue(queue.name).matches(stored):  # It still has the default settings.
                 await client.set_queue(queue.name, **queue.settings)
 
 

@@ -84,7 +84,7 @@ class _AllBodies(Bodies):
 class History:
     """Follows the cluster's events, as a `Subscriber`."""
 
-    has_waiters = True
+    has_waiters = True  # Part of `Subscriber`. This one always wants the events.
 
     def __init__(self, machine: StateMachine) -> None:
         self.raised: Raised = {}
@@ -103,13 +103,14 @@ class History:
             task = self._machine.state.task(event.task_id or "")
             if task is None:
                 continue
-            self.changes += event.kind in ("submitted", "leased")
+            if event.kind in ("submitted", "leased"):
+                self.changes += 1
             if event.kind == "submitted":
                 self._tasks.append(task)
             elif event.kind == "leased":
                 self.runs[task.id] += 1
             elif event.kind == "step":
-                self._on_step(task, event.error or "")
+                self._on_step(task, event.error or "")  # There, the event has the step's name.
             elif event.kind == "failed" and not task.spec.plain.is_child:
                 self._unreported[task.id] = task
             elif event.status == RETRYING:
@@ -118,6 +119,7 @@ class History:
     def _on_step(self, task: Task, name: str) -> None:
         steps = steps_of(task)
         step = None if steps is None else steps.by_name.get(name)
+        # A step gets its position when it ends, so this one has further attempts to make.
         if step is not None and step.attempts is not None and not step.position:
             self._retried[task.id] = task
         else:

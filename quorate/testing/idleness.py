@@ -68,7 +68,8 @@ class Idleness:
     def _check_runs(self) -> None:
         for task in self._history.retried():
             # A run in progress may be the last one.
-            if self._history.runs[task.id] - (task.status is PROCESSING) >= RUNS_MAX:
+            in_progress = 1 if task.status is PROCESSING else 0
+            if self._history.runs[task.id] - in_progress >= RUNS_MAX:
                 raise RuntimeError(
                     f"task {task.id} of type {task.spec.type!r} has run {RUNS_MAX:,} times"
                     " and has not ended"
@@ -95,6 +96,7 @@ class Idleness:
         return None
 
     def _run_of(self, worker: Worker, *, skips_long_runs: bool) -> str | None:
+        """Describe a run of *worker* to wait for, if any. Warns once of each run that it skips."""
         tasks = self._machine.state.tables.tasks
         now_ms = self._replica.cluster_now_ms()
         for task in map(tasks.__getitem__, worker.leases.values()):

@@ -151,6 +151,7 @@ def _provider_of_program() -> Any:
     if api is None:
         return None
     # Without a provider, `get_tracer_provider` reads the environment at each call, which is slow.
+    # So peek at the API's private variable. If a version lacks it, the slow way is taken.
     if getattr(api, "_TRACER_PROVIDER", api) is None and not _NAMES_PROVIDER:
         return None
     provider = api.get_tracer_provider()

@@ -26,13 +26,15 @@ _TRACE_ID, _SPAN_ID, _LOW_HALF = slice(3, 35), slice(36, 52), slice(19, 35)
 _LAST_FLAG_DIGIT = slice(54, 55)
 _NOT_SAMPLED = frozenset("02468ace")  # The values of that digit without the flag `sampled`.
 _RANDOM = getattr(TraceFlags, "RANDOM_TRACE_ID", 0)  # Older versions lack this flag.
-_FLAGS = (f"{_RANDOM | TraceFlags.SAMPLED:02x}", f"{_RANDOM:02x}")  # If sampled, and if dropped.
+_SAMPLED_FLAGS = f"{_RANDOM | TraceFlags.SAMPLED:02x}"
+_DROPPED_FLAGS = f"{_RANDOM:02x}"
 
 
 class Sampling:
     """What is known about the sampler of one tracer."""
 
     def __init__(self, tracer: Any) -> None:
+        # The sampler's description is parsed, because its parts are private attributes.
         sampler: Any = getattr(tracer, "sampler", None)
         described = sampler.get_description() if _is_of_sdk(sampler) else ""
         parent_based = _PARENT_BASED.fullmatch(described)
@@ -44,7 +46,10 @@ class Sampling:
             self._bound = round(float(ratio[1]) * _IDS)
 
     def drops_child_of(self, traceparent: str) -> bool:
-        """Whether a span with this valid parent is certainly dropped. A state may follow it."""
+        """Whether a child of this valid *traceparent* is certainly dropped.
+
+        The text may go on with a `tracestate`, so its parts are counted from the start.
+        """
         if self._obeys_parent:
             return traceparent[_LAST_FLAG_DIGIT] in _NOT_SAMPLED
         return int(traceparent[_LOW_HALF], 16) >= self._bound
@@ -59,12 +64,14 @@ class Sampling:
         bits = getrandbits(192)
         digits = bits.to_bytes(24).hex()  # A span id of 16 digits, and then a trace id of 32.
         is_dropped = (bits & _LOW_BITS) >= self._bound
-        return f"00-{digits[16:]}-{digits[:16]}-{_FLAGS[is_dropped]}", is_dropped
+        flags = _DROPPED_FLAGS if is_dropped else _SAMPLED_FLAGS
+        return f"00-{digits[16:]}-{digits[:16]}-{flags}", is_dropped
 
     def tracer_for(self, drawn: str | None) -> Tracer:
         """A tracer whose span has the ids that `new_trace` has *drawn*, if any."""
         tracer: Any = self._tracer
         if drawn is not None:
+            # The API cannot start a span with given ids, so a copy gets a generator for them.
             tracer = copy(tracer)
             ids = tracer.id_generator = copy(tracer.id_generator)
             ids.generate_trace_id = lambda: int(drawn[_TRACE_ID], 16)

@@ -118,7 +118,8 @@ class BatchRun:
             return failure(error)
 
     def _finish(self, token: int, outcome: Outcome) -> None:
-        if self._leases.pop(token).get("steps") and outcome is STOPPED and token in self._cancelled:
+        lease = self._leases.pop(token)
+        if lease.get("steps") and outcome is STOPPED and token in self._cancelled:
             outcome = CANCELLED  # It began as a workflow, and this handler has nothing to undo.
         self._active_tokens.discard(token)
         self._listener.on_outcome(token, outcome)
@@ -127,7 +128,7 @@ class BatchRun:
         for token in list(self._leases):
             self._finish(token, self._left_out.get(token, STOPPED))
         if not work.cancelled():
-            work.result()
+            work.result()  # Raises if `_serve` has failed, so that the event loop logs the error.
 
 
 def _merge_leases(leases: Sequence[Object]) -> Object:
@@ -139,6 +140,7 @@ def _merge_leases(leases: Sequence[Object]) -> Object:
     if len(leases) > 1:
         merged["batch_size"] = len(leases)
         merged["key"] = merged["scheduled_for"] = None
+        # A batch that fails is split and tried again, so it is never a last attempt.
         merged["max_attempts"] = max(first["max_attempts"], first["attempt"] + 1)
         for name in ("tenant", "origin_tenant"):
             if any(lease.get(name) != first.get(name) for lease in leases):
@@ -150,7 +152,7 @@ def _merge_leases(leases: Sequence[Object]) -> Object:
 
 def _split_outcome(outcome: Outcome, leases: Sequence[Object]) -> list[Outcome]:
     """Derive each item's outcome from the run's, whose result is a list of `PlainOutcome`."""
-    if isinstance(outcome, Completed):
+    if isinstance(outcome, Completed):  # A list has the fields of `Completed`, a dict of `Failed`.
         return [
             Completed(*plain) if isinstance(plain, list) else judge_start(lease, Failed(**plain))
             for lease, plain in zip(leases, outcome.result, strict=True)

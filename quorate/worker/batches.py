@@ -143,6 +143,7 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
         count = len(values)
         context_args = (context,) if self.has_context else ()
         args, kwargs = self.reading.as_call({self.parameters[0].name: values})
+        # If no row was valid, the function is not called, and there is nothing to await.
         returned: Any = self.function(*context_args, *args, **kwargs) if count else []
 
         async def finish_async() -> Any:
@@ -175,6 +176,7 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
         row_failures: list[PlainOutcome | None],
         results: Sequence[Any],
     ) -> list[PlainOutcome]:
+        """Put the *results* of the valid rows between the failures of the others, in row order."""
         outcomes = map(self._outcome, items, attempt_limits, results)
         return [failed or next(outcomes) for failed in row_failures]
 
@@ -192,6 +194,7 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
         return [result, size]
 
     def _failed(self, item: BatchItem, attempts_max: int, error: BaseException) -> PlainOutcome:
+        """Log the failure of one item, and return its outcome."""
         failed = failure(error)
         task = f"task {item.task_id} of type {self.name}"
         if not failed.started:
@@ -216,6 +219,7 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
 
 
 def _without_exceptions(hint: Any) -> Any:
+    """Remove the exception classes from a union: `int | ValueError` becomes `int`."""
     kinds = get_args(hint) if get_origin(hint) in (Union, UnionType) else (hint,)
     kept = [t for t in kinds if not (inspect.isclass(t) and issubclass(t, BaseException))]
     return hint if len(kept) == len(kinds) else Union[tuple(kept) or None]  # noqa: UP007 - A value.

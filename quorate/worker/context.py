@@ -145,7 +145,7 @@ class Cancellation:
         self._event = None
 
     def is_set(self) -> bool:
-        """Whether the handler was asked to stop."""
+        """Whether the handler was asked to stop. If so, it now counts as having noticed that."""
         if self.reason is None:
             return False
         self.was_noticed = True
@@ -155,7 +155,7 @@ class Cancellation:
         """Wait until the handler is asked to stop, or for *timeout* seconds. Returns `is_set`."""
         with _EVENT_LOCK:
             event = self._event = self._event or threading.Event()
-        if self.reason is None:
+        if self.reason is None:  # Read after the event exists, so that no `set` is missed.
             event.wait(timeout)
         return self.is_set()
 
@@ -394,7 +394,7 @@ class Context:
         """What the cluster stores for *value*. A test gets the value itself, once it is checked."""
         secrets = self._secrets
         if kind in self._reports.annotations:
-            if secrets is None:
+            if secrets is None:  # Only the context of a real run has secrets.
                 self._reports.write(kind, value)
                 return value
             masking = secrets.reporting() if kind in self._reports.encrypted else secrets
@@ -612,12 +612,14 @@ class Context:
         self._require_step(_REPEATED_LOCK.format(name))
 
     def _require_step(self, mistake: str) -> None:
+        """Raise *mistake* between a workflow's steps. Before any step, keep it as a warning."""
         if self._workflow is None:  # Only a step would show that the handler is a workflow.
             self._replay_warning = mistake
         elif not self._workflow.is_in_step:
             raise RuntimeError(mistake)
 
     def _open_workflow(self) -> Workflow:
+        """Return the workflow. The first call creates it, and hands it the warnings so far."""
         with _WORKFLOW_LOCK:
             if self._workflow is None and self._source is not None:
                 self._workflow = self._source.open_workflow(self)

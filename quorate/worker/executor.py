@@ -116,7 +116,7 @@ class HandlerRun:
         self._threads = None if handler.new_thread else threads
         self._variables_before = contextvars.copy_context() if variables is None else variables
         self._variables = self._variables_before.copy()
-        self._variables_of_call: contextvars.Context | None = None
+        self._variables_of_call: contextvars.Context | None = None  # As the handler is called.
         self._loop = asyncio.get_running_loop() if threads is None else threads.loop
         self._reporter = reporter = Reporter(self._loop, listener, lease)
         self._work: asyncio.Future[Any] | None = None
@@ -134,6 +134,7 @@ class HandlerRun:
         if context.cancelled.reason is not None:
             self._listener.on_outcome(context.lease_token, STOPPED)
             return
+        # Large data is fetched first. `_on_data` then calls this again, with `_work` set.
         if "data_bytes" in self._lease and self._large is not None and self._work is None:
             self._work = self._large.fetch_data(context.task_id)
             self._work.add_done_callback(self._on_data)
@@ -144,6 +145,7 @@ class HandlerRun:
             self._track(self._loop.create_task(work, context=self._variables))
             # Even a handler without a context may use steps, through `Context.current`.
             if self._steps is not None and not handler.in_process:
+                # None means not known yet. Only a handler known to use no steps is not watched.
                 uses = self._lease.get("steps") or self._steps.shared.uses_steps.get(handler.name)
                 if uses is not False:
                     self._watch(expects_steps=bool(uses))
@@ -272,6 +274,7 @@ class HandlerRun:
         return workflow
 
     def _get_link(self) -> RunLink:
+        """Return the link of the run's steps, which the first call creates, on any thread."""
         assert self._steps is not None, "only a worker runs handlers with steps"
         lease, handler = self._lease, self._handler
         if handler.in_process or handler.match_steps or handler.renamed_steps:
@@ -398,6 +401,7 @@ class HandlerRun:
             self._end_with(uploading.result() if error is None else self._failure(error))
 
     def _end_with(self, outcome: Outcome) -> None:
+        """Release all that the run holds, settle its outcome, and report that after its output."""
         # Break the reference cycles, which would keep the task's data and exception in memory.
         self.context._source, self._work = ENDED, None
         if self._activity is not None and self._steps is not None:
@@ -407,7 +411,7 @@ class HandlerRun:
                 self._steps.shared.uses_steps.setdefault(self._handler.name, False)
         if self._kill_timer is not None:
             self._kill_timer.cancel()
-            if self._is_killed and outcome is STOPPED:
+            if self._is_killed and outcome is STOPPED:  # Give the task back, to compensate.
                 outcome = Failed(STOPPED.error, is_returned=True)
         if self._link is not None:
             if "warning" in self._link.reports:
@@ -416,6 +420,7 @@ class HandlerRun:
             self.context._workflow = None
             if isinstance(outcome, Completed):
                 outcome.read = self._link.reports.get("read")
+            # If `_stop` did not set the reason, the workflow has ended through its own cancel.
             if outcome is STOPPED and self.context.cancelled.reason and not self._is_stopped:
                 outcome = CANCELLED
         if self._output is not None and (storing := self._output.close()) is not None:
@@ -424,8 +429,9 @@ class HandlerRun:
             self._report(outcome)
 
     def _report(self, outcome: Outcome) -> None:
-        """Free large garbage first, because the outcome starts the slot's next run."""
-        if self._warning is not None and not self._warning.done():  # It needs the lease.
+        """Report the outcome. Large garbage is freed first, as the slot's next run follows."""
+        # Wait for a warning that is being sent: it needs the lease, which the outcome ends.
+        if self._warning is not None and not self._warning.done():
             asyncio.wrap_future(self._warning).add_done_callback(lambda _: self._report(outcome))
             return
         # Steps and batches catch exceptions, so they may leave cycles even if the run completes.
@@ -461,6 +467,7 @@ class HandlerRun:
         return failed
 
     def _with_cause(self, failed: Failed, error: BaseException) -> Failed:
+        """Add which step failed, or that the process crashed, if steps count their attempts."""
         if self._link is None or not (failed.started and rules_of(self._lease).has_step_attempts):
             return failed
         if isinstance(error, ProcessFailedError) and failed.exception is None:
@@ -476,11 +483,12 @@ class HandlerRun:
         self._report(outcome)
 
     def _continue(self, unfinished: Unfinished) -> None:
+        """Go on with a plain handler that has returned a coroutine, on the event loop."""
         finishing = unfinished.finish(self.context)
         work = self._loop.create_task(finishing, context=self._variables)
         work.add_done_callback(lambda _work: unfinished.close(), context=self._variables)
         self._track(work)
-        if self._steps is not None:
+        if self._steps is not None:  # As in `start`.
             uses = self._lease.get("steps") or self._steps.shared.uses_steps.get(self._handler.name)
             if uses is not False:
                 self._watch(expects_steps=bool(uses))

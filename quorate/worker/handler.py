@@ -130,6 +130,7 @@ class Handler(ManyItems[R], Generic[P, R]):
         self._evaluated: dict[str, Annotation] = {}  # The copies that `using` makes share it.
 
     def _read_signature(self, first: First) -> None:
+        """Set how data is assigned to parameters. `First` in `signatures.py` explains *first*."""
         signature = signature_of(self.function)
         self.has_context = first in ("context", "open")  # Unless `open_parameter` gets data.
         if self.has_context and all(p.kind is p.VAR_KEYWORD for p in signature.parameters.values()):
@@ -203,6 +204,7 @@ class Handler(ManyItems[R], Generic[P, R]):
         warn_of_unknown(self.name, options)
         other = copy(self)
         other.options = self._declared_options | without_none({**self.options, **options})
+        # The options of `@task` that still apply. An explicit None brings one back.
         other._implicit_options = {
             name: value
             for name, value in self._declared_options.items()
@@ -285,7 +287,7 @@ class Handler(ManyItems[R], Generic[P, R]):
         submission.options = self.options.copy()  # `using` has warned of unknown ones.
         submission._implicit = self._implicit_options
         submission.argument = argument
-        if self.takes_encrypted and has_envelope(data):
+        if self.takes_encrypted and has_envelope(data):  # Mark the data. `bind` undoes this.
             fields = data if argument == ALL_ARGUMENTS else {argument: data}
             submission.data, submission.argument = {**fields, ARGUMENT: argument}, ALL_ARGUMENTS
         submission.returns, submission.reports = self.returns, self.reports
@@ -438,11 +440,13 @@ class Handler(ManyItems[R], Generic[P, R]):
         return self._encrypted(self.function(*args, **kwargs))
 
     def _prepare_encryption(self, what: str = "result") -> None:
+        """Raise `NotStarted` before the function runs, if there is no key to encrypt *what*."""
         try:
             first_key()
         except EncryptionError as error:
             raise NotStarted(f"{self.name}: the {what} cannot be encrypted: {error}") from None
-        remember(None)  # The function's local variables will have the value.
+        # Mark the run as having secrets now: the function's local variables will hold them.
+        remember(None)
 
     def _encrypted(self, result: Any) -> Any:
         if isinstance(result, CoroutineType):

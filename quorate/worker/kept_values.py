@@ -47,7 +47,7 @@ def kept_with_size(value: Any, bytes_max: int = PAYLOAD_BYTES_MAX) -> tuple[Any,
                 return decode(packed, Format.MSGPACK, around=-1), len(packed)
             except Undecodable:  # It may have keys that are not strings, such as numbers.
                 packed = msgpack.packb(plain(value))
-        if len(packed) <= bytes_max:
+        if len(packed) <= bytes_max:  # The second try, with the value that `plain` has converted.
             return decode(packed, Format.MSGPACK, around=-1), len(packed)
     except UNSENDABLE as error:
         raise explained(error, value) or error from None
@@ -62,8 +62,8 @@ def kept_result(
     If that form is lossy, a warning names the *owner*. An encrypted result is already converted.
     """
     kind = type(result)
-    is_checked = result is None or kind in returns.exact_types or returns.is_encrypted
-    is_checked = is_checked or (owner, kind) in returns.checked
+    is_exact = result is None or kind in returns.exact_types or returns.is_encrypted
+    is_checked = is_exact or (owner, kind) in returns.checked
     form = result if is_checked else returns.result_form(result, owner)
     try:
         copy = kept_with_size(form, bytes_max)

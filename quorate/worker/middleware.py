@@ -53,7 +53,7 @@ class RunMiddleware:
         Raises:
             ConfigurationError: no module has it, or only the main module.
         """
-        for module in (self.function.__module__, *sys.modules):
+        for module in (self.function.__module__, *sys.modules):  # Its own module is preferred.
             names = {} if module == "__main__" else getattr(sys.modules.get(module), "__dict__", {})
             for name, value in list(names.items()):
                 if value is self:
@@ -65,10 +65,14 @@ class RunMiddleware:
 
 
 class Scrubber(RunMiddleware):
-    """A function that removes secrets from a text. As middleware, it adds itself to each run."""
+    """A function that removes secrets from a text.
+
+    It is a `RunMiddleware` so that workers and handlers' processes find it as they find middleware.
+    """
 
     def __init__(self, function: Callable[[str], str]) -> None:
         """Raises `TypeError` if *function* is not a plain function that takes a text."""
+        # The base class's constructor is not called, because it demands a generator.
         self.name = name_of(function)
         self.number = next(_numbers)
         if inspect.iscoroutinefunction(function) or inspect.isgeneratorfunction(function):
@@ -81,11 +85,18 @@ class Scrubber(RunMiddleware):
         update_wrapper(self, function, updated=())
 
     def __call__(self, given: Context | str) -> Any:
+        """Serve both callers: the user's code passes a text, and a worker passes a run's context.
+
+        The first keeps the decorated function callable. The second is the middleware protocol.
+        """
         if isinstance(given, str):
             return self.function(given)
-        if given._secrets is not None:
-            given._secrets.scrubbers += (self.function,)
-        return None
+        self._add_to_run(given)
+        return None  # Middleware returns None if it has nothing to do around the handler.
+
+    def _add_to_run(self, context: Context) -> None:
+        if context._secrets is not None:  # A test's context has no secrets.
+            context._secrets.scrubbers += (self.function,)
 
 
 def scrubber(function: Callable[[str], str], /) -> Scrubber:
@@ -126,7 +137,11 @@ def middleware(function: Callable[[Context], Iterator[None]], /) -> RunMiddlewar
 
 
 def in_running_order(items: Iterable[RunMiddleware]) -> tuple[RunMiddleware, ...]:
-    """Return *items* without repetitions. Raises `TypeError` if one is not middleware."""
+    """Return *items* in the order to run them: scrubbers first, and without repetitions.
+
+    Raises:
+        TypeError: an item is not middleware.
+    """
     candidates = tuple(items)
     for item in candidates:
         if not isinstance(item, RunMiddleware):
@@ -145,6 +160,7 @@ class _Around:
         self._generator = generator
 
     def __enter__(self) -> None:
+        # `self` is the sentinel for a generator that has returned without yielding.
         self._has_yielded = next(self._generator, self) is not self
 
     def __exit__(self, _kind: object, error: BaseException | None, _frames: object) -> None:
@@ -157,7 +173,7 @@ class _Around:
             else:
                 self._generator.throw(error)
         except StopIteration:
-            return
+            return  # Even if the generator has caught *error*, the `with` block raises it.
         except BaseException as raised:
             if raised is error:
                 return

@@ -30,7 +30,7 @@ class OutcomeOptions:
                 f"retry_on of {name!r} must be an exception class or a list of them, not"
                 f" {short_repr(retry_on)}"
             )
-        self._retried = (*kinds, ResourceFailed)
+        self._retried = (*kinds, ResourceFailed)  # `context.get` raises it, but it is the worker's.
         self._ignores_result = ignores_result
 
     def call(

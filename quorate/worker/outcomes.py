@@ -147,7 +147,7 @@ def failure(error: BaseException, *, advises: bool = False) -> Failed:
     message = message_of(error)
     text = message if is_bare else f"{type(error).__name__}: {message}"
     if isinstance(error, BaseExceptionGroup) and is_saved(error):
-        text += f": {failure(error.exceptions[0]).error}"
+        text += f": {failure(error.exceptions[0]).error}"  # A group's own message names no step.
     if isinstance(error, NotStarted):
         return Failed(_truncated(text), started=False, is_returned=isinstance(error, GivenBack))
     if isinstance(error, UnreportableError):
@@ -214,7 +214,7 @@ def is_interruption(error: BaseException, *, is_certain: bool = False) -> bool:
     *is_certain*, the exit status 255 counts too, although programs also use it for other errors.
     """
     chain, seen = [error], {id(error)}  # An exception may be its own cause.
-    for current in chain:
+    for current in chain:  # The list grows. The first error about a process decides.
         match current:
             case ProcessFailedError():
                 return current.interrupted

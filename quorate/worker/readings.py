@@ -91,6 +91,7 @@ class Reading:
         if self.only and not self._is_variadic:
             self.positional = [self.only]  # Releases take it by position even if it follows `*`.
         self._required = {p.name for p in self.parameters if p.default is p.empty}
+        # The main parameter is the only required one, or the first if none is required.
         mains = [*self._required] or [p.name for p in declared[:1]]
         self._main = mains[0] if len(mains) == 1 else None
 
@@ -141,6 +142,7 @@ class Reading:
         kwargs = dict(arguments)
         further = kwargs.pop(self.var_positional or "", ())
         others = kwargs.pop(self.var_keyword or "", {})
+        # Values for `*args` can only follow all positional parameters.
         count = len(self.positional if further else self._of_kind(Parameter.POSITIONAL_ONLY))
         args = [kwargs.pop(p.name, p.default) for p in self.declared[:count]]
         args, kwargs = [*args, *further], {**kwargs, **others}
@@ -149,13 +151,17 @@ class Reading:
         return args, kwargs
 
     def bind(self, data: Any, argument: str | None) -> Arguments:
-        """Assign a task's data to the parameters. Raises `Mismatch`."""
+        """Assign a task's data to the parameters. Raises `Mismatch`.
+
+        *argument* names the parameter that the data is for. It is `ALL_ARGUMENTS` for an object
+        with all arguments, and None if the submitter did not say.
+        """
         if argument in self.names:
             if self.only and not self._is_variadic:
                 return {argument: data}
             return self.bind_fields({argument: data})
         if self.var_keyword and argument not in (None, ALL_ARGUMENTS) and not self._required:
-            return self.bind_fields({argument: data})
+            return self.bind_fields({argument: data})  # `**kwargs` takes the unknown name.
         if argument is None and not data and type(data) in (dict, list) and self._ignores_empty:
             return {}
         main = self._main
@@ -193,7 +199,8 @@ class Reading:
         for moved in range(len(names) + 1):
             with suppress(TypeError):
                 named = dict.fromkeys(kwargs.keys() - names[:moved])
-                wrapper.bind(*range(self.has_context + count + moved), **named)
+                positional = count + moved + (1 if self.has_context else 0)
+                wrapper.bind(*range(positional), **named)  # A trial call, with dummy values.
                 return names[:moved]
         return []
 
@@ -216,6 +223,7 @@ class Reading:
         return self._with_keywords(arguments, unknown)
 
     def _with_keywords(self, arguments: Arguments, keywords: Mapping[str, Any]) -> Arguments:
+        """Add *keywords* to *arguments* in place, unknown ones under `**`. Returns *arguments*."""
         context, others = self._context, self.var_keyword
         if context and context.name in keywords and context.kind is not context.POSITIONAL_ONLY:
             raise Mismatch(f": multiple values for argument {context.name!r}")
@@ -408,6 +416,7 @@ class TwoReadings:
         return [annotation for annotation in annotations if not annotation.is_encrypted]
 
     def _may_mean_first(self, data: Any, argument: str | None, arguments: Arguments) -> bool:
+        """Whether data that fits the released reading may be meant for the first parameter."""
         if self._looks_like_data:
             return True
         if argument is not None:  # The data does not tell which arguments were passed by position.

@@ -74,11 +74,14 @@ def role_of_first(signature: inspect.Signature) -> First:
     if first.kind in (first.KEYWORD_ONLY, *_VARIADIC):
         return "data"
     text = "Any" if first.annotation is first.empty else _text_of(first.annotation)
+    # A leading underscore marks an unused parameter, which is taken to be the context.
     if first.name in _CONTEXT_NAMES or first.name[0] == "_" or _CONTEXT_WORD.search(text):
         return "context"
     if "Context" not in text and not _ANYTHING.fullmatch(text):
         return "data"
-    if not all_have_names(others):  # Releases refused these, so no program expects the context.
+    # The annotation does not decide. Older releases passed the context here, and programs may rely
+    # on that, unless those releases refused the other parameters.
+    if not all_have_names(others):
         return "context" if first.name in _INSTANCE_NAMES else "data"
     return "open" if first.default is None or first.default is first.empty else "data now"
 
@@ -213,6 +216,7 @@ def _kinds_of(annotation: object, function: Callable[..., Any]) -> list[Any]:
 
 
 def _excludes_context(kind: Any) -> bool:
+    """Whether a `Context` is certainly no value of this type."""
     if not isinstance(kind, type):
         return kind is Literal
     is_open = kind in (Any, object, Parameter.empty) or getattr(kind, "_is_protocol", False)
@@ -220,6 +224,7 @@ def _excludes_context(kind: Any) -> bool:
 
 
 def _container_of(hint: Any, stars: str) -> Any:
+    """The type of all of `*args` or `**kwargs`, from the *hint* with which they are annotated."""
     if getattr(get_origin(hint), "_name", None) == "Unpack":  # Also that of typing_extensions.
         (hint,) = get_args(hint)
         if not isinstance(hint, TypeVarTuple):

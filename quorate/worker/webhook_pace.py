@@ -32,7 +32,8 @@ class Pace:
     def __init__(self) -> None:
         self.reason = ""  # Why the last rest began.
         self._open: list[str] = []  # The ids of the messages that are being sent.
-        self._rest_until = self._last_return = self._accepted_at = -math.inf
+        self._rest_until = self._accepted_at = -math.inf
+        self._last_return = -math.inf  # When the last of the deferred deliveries comes back.
         self._troubled_since: float | None = None  # None while the receiver is not in trouble.
         self._troubled_at = 0.0
         # Messages that have failed slowly may be the cause themselves. They take turns, and their
@@ -74,7 +75,7 @@ class Pace:
         if message_id in self._suspects:  # Let the others show first whether the receiver works.
             spread = min(len(self._suspects), SPREAD_SECONDS_MAX)
             return max(first, self._suspects_rest_until) - now + chance * spread
-        if self._last_return > first + SPREAD_SECONDS_MAX:
+        if self._last_return > first + SPREAD_SECONDS_MAX:  # The line is full: take any place.
             return first - now + chance * SPREAD_SECONDS_MAX
         self._last_return = max(self._last_return, first) + chance * 2 * GAP_SECONDS
         return self._last_return - now

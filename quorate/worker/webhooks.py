@@ -126,7 +126,8 @@ class _Receiver:
     async def _post(self, pace: Pace, message_id: str, body: bytes, seconds: float) -> Response:
         """Send the request, and tell *pace* how it ended, even if the task's timeout stops it."""
         began = time.monotonic()
-        response = Response(0, "the receiver did not answer in time")
+        # This stands if the task's timeout cancels the request.
+        response = Response(status=0, reason="the receiver did not answer in time")
         try:
             with pace.sending(message_id):
                 response = await self._endpoint.post(body, self._headers(message_id, body), seconds)
@@ -156,6 +157,7 @@ class _Receiver:
             return GiveUp(f"{reason}: it wants no more webhooks")
         if response.status // 100 == 3:
             return DeliveryFailed(f"{reason}; redirects are not followed")
+        # A receiver that works is only limiting the rate, so its refusal uses no attempt.
         is_free = pace.has_accepted_lately(now) and context.deliveries <= FREE_RUNS_MAX
         if is_free and (rest := _rest_seconds(response)) is not None:
             # If it came first after each rest, a message that is always refused would stop all.
@@ -198,11 +200,12 @@ def _rest_seconds(response: Response) -> float | None:
 def _id_of_call(context: Context, task_id: str, body: bytes) -> str:
     """The id of a message that another handler sends, which must be the same in its next attempt.
 
-    The calls are not numbered, because a retry may change their order.
+    The first message of a run or a step has the task's id or the step's key. Later ids are derived
+    from their content, and count only equal messages, because a retry may change the order.
     """
     first = task_id
     if context._workflow is not None:  # In each run, another step may make the first call.
-        with contextlib.suppress(RuntimeError):
+        with contextlib.suppress(RuntimeError):  # The caller is not the function of a step.
             first = str(uuid.UUID(context.step_key))
     text = json.dumps([first, json.loads(body) | {"timestamp": None}], sort_keys=True)
     content = uuid.uuid5(uuid.NAMESPACE_OID, text)

@@ -189,7 +189,7 @@ class Worker:
         try:
             await self.run()
         finally:
-            if signalled.done():
+            if signalled.done():  # A signal means stop, even if slots are blocked too.
                 self._runner.wants_restart = False
             signalled.cancel()
         return 0
@@ -244,7 +244,8 @@ class _Runner(SessionDriver):
         )
         self._runs: dict[int, HandlerRun] = {}  # The handlers that have not ended, by lease token.
         self._batches: dict[int, BatchRun] = {}  # The same for the items of batch handlers.
-        self._is_stopping, self._stop_requested = asyncio.Event(), asyncio.Event()
+        self._is_stopping = asyncio.Event()  # Set once the drain has a time limit, for any reason.
+        self._stop_requested = asyncio.Event()  # Set only if the program has called `stop`.
         self._blocked = BlockedRuns(settings.restart_when_blocked)
         self._timed_runs: watch_board.Rows | None = None  # Set by the first run with a timeout.
         self.wants_restart = False  # `run` has ended because too many slots are blocked.
@@ -293,6 +294,7 @@ class _Runner(SessionDriver):
             remaining = await burst.until_done(
                 self._urls,
                 self._credentials,
+                # The session has a heartbeat interval only while it is registered.
                 worker_id=lambda: session.worker_id if session.heartbeat_seconds else None,
                 is_idle=lambda: session.is_idle,
             )
@@ -447,6 +449,7 @@ class _Runner(SessionDriver):
         elif log.isEnabledFor(self._end_level):
             self._log_end(run, outcome)
         if isinstance(outcome, Failed) and outcome.interrupted and not self._session.is_draining:
+            # The signal that has ended its subprocess may be about to reach the worker too.
             self._loop.call_later(STOP_SIGNAL_SECONDS, self._finish, token, outcome)
         else:
             self._finish(token, outcome)

@@ -25,7 +25,8 @@ def _watch_django(trial: Trial, stack: ExitStack, module: Any) -> None:
     def commit(connection: Any) -> None:
         if (run := runs.current(trial)) is not None:
             # If a crash drops these callbacks, a real worker's sweep still finds the outbox's rows.
-            callbacks = (getattr(entry[1], "func", entry[1]) for entry in connection.run_on_commit)
+            registered = (callback for _savepoints, callback, *_ in connection.run_on_commit)
+            callbacks = (getattr(callback, "func", callback) for callback in registered)
             run.after_crash += filter(_is_of_outbox, callbacks)
         try:
             runs.on_commit(trial, Moment.COMMIT)
@@ -59,6 +60,7 @@ def _watch_sqlalchemy(trial: Trial, stack: ExitStack, orm: Any) -> None:
         ("before_commit", partial(on_commit, Moment.COMMIT)),
         ("after_commit", partial(on_commit, Moment.COMMITTED)),
     ):
+        # Be closest to the event: last of the listeners before it, and first of those after it.
         event.listen(orm.Session, name, listener, insert=name != "before_commit")
         stack.callback(event.remove, orm.Session, name, listener)
 

@@ -41,7 +41,8 @@ class _Plan(NamedTuple):
     scope: Scope
     failure: str | None = None
     point: Point | None = None
-    is_first_failure: bool = False  # Whether an error of that run needs no further text.
+    # Whether the trial without a fault has failed. Its error is then reported as it is.
+    is_first_failure: bool = False
     is_out_of_time: bool = False  # Whether the test must not run, because nothing would end it.
 
 
@@ -108,7 +109,9 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
         if trial.fault is not None:
             error.add_note(f"\n{trial.fault}")
         raise
-    if plan.failure is not None and not (plan.is_first_failure and item.stash[_HAS_FAILED]):
+    # Nothing was raised, but a failed subtest may already show what broke the first trial.
+    is_reported = plan.is_first_failure and item.stash[_HAS_FAILED]
+    if plan.failure is not None and not is_reported:
         _fail(plan.failure)
     if plan.point is not None and trial.fault is None:
         places = ", ".join(trial.visits) or "none"
@@ -140,7 +143,8 @@ def _plan(item: pytest.Item, marker: pytest.Mark) -> _Plan:
     try:
         scope, points_max = _read_marker(item, marker)
     except ValueError as error:
-        return _Plan(Scope(Sources(item.path, item.config.rootpath)), f"{CRASHES}: {error}")
+        default_scope = Scope(Sources(item.path, item.config.rootpath))
+        return _Plan(default_scope, failure=f"{CRASHES}: {error}")
     if (name := item.config.getoption("quorate_crash")) is not None:
         return _Plan(scope, point=Point.named(name))
     try:
@@ -151,6 +155,7 @@ def _plan(item: pytest.Item, marker: pytest.Mark) -> _Plan:
 
 
 def _run_trials(item: pytest.Item, scope: Scope, points_max: int) -> _Plan:
+    """Run the test without a fault to find its points, and then once for each chosen point."""
     first = Trial(scope)
     if (error_text := _run_trial(item, first)) is not None:
         return _Plan(scope, f"{_NOT_REPEATABLE}\n\n{error_text}", is_first_failure=True)
@@ -160,7 +165,8 @@ def _run_trials(item: pytest.Item, scope: Scope, points_max: int) -> _Plan:
         trial = Trial(scope, point)
         error_text = _run_trial(item, trial)
         report.untried |= trial.untried
-        if error_text is None and trial.dead and trial.dead_letter and not first.dead_letter:
+        has_crash_killed_task = trial.dead and trial.dead_letter and not first.dead_letter
+        if error_text is None and has_crash_killed_task:
             error_text = f"a task has become a dead letter: {trial.dead_letter!r}"
         if error_text is not None:
             # Before the first failure is blamed on a fault, the test must pass again without one.
@@ -172,9 +178,9 @@ def _run_trials(item: pytest.Item, scope: Scope, points_max: int) -> _Plan:
             report.unreached.append(point)
     item.user_properties.append((CRASHES, report.summary()))
     if not report.broken:
-        return _Plan(scope, None if report.tried else _NO_POINT)
+        return _Plan(scope, failure=None if report.tried else _NO_POINT)
     test = f"{os.path.relpath(item.path)}::{item.nodeid.partition('::')[2]}"
-    return _Plan(scope, report.failure(test), report.broken[0].point)
+    return _Plan(scope, failure=report.failure(test), point=report.broken[0].point)
 
 
 def _read_marker(item: pytest.Item, marker: pytest.Mark) -> tuple[Scope, int]:

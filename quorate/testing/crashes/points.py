@@ -16,8 +16,9 @@ from itertools import groupby
 from typing import NamedTuple
 
 POINTS_MAX = 100
-_NAMES_MAX = 8
-_LINES_MAX = 6
+_NAMES_MAX = 8  # How many points a report lists by name.
+_LINES_MAX = 6  # How many source lines it quotes for a fault.
+_END_RANK, _COMMIT_RANK, _LINE_RANK = range(3)  # The kinds of places, most important first.
 _KINDS = ("step", "task", "checkpoint", "cancel", "lost")  # Other places begin with a file.
 
 
@@ -140,10 +141,10 @@ class Report:
         ]
         ranked = _by_priority(candidates)
         chosen = set(ranked[:points_max])
+        # With more than three visits, some between the second and the last are not tried.
         repeated = [point for point in candidates if point.number > 3]
-        return cls(
-            [point for point in candidates if point in chosen], ranked[points_max:], repeated
-        )
+        points = [point for point in candidates if point in chosen]
+        return cls(points=points, left_out=ranked[points_max:], repeated=repeated)
 
     def summary(self) -> str:
         """What was tried, with a further line for each kind of thing that was not."""
@@ -196,9 +197,9 @@ def _by_priority(points: Iterable[Point]) -> list[Point]:
     """
     groups: dict[tuple[bool, int, str], list[Point]] = defaultdict(list)
     for point in sorted(points, key=lambda point: (point.line or ("", 0), point)):
-        kind, file = 0, ""
+        kind, file = _END_RANK, ""
         if point.line is not None:
-            kind = 1 if point.place.endswith(":committed") else 2
+            kind = _COMMIT_RANK if point.place.endswith(":committed") else _LINE_RANK
             file = point.line[0]
         groups[point.number > 1, kind, file].append(point)
     ranks: dict[Point, tuple[bool, int, int, str]] = {}

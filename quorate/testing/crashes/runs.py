@@ -42,8 +42,10 @@ UNWIND_SECONDS = 2.0  # After this time, a crashed async handler that has not en
 POLLS_MAX = 3  # A run that asks this often for a key of the store is polling it.
 POLLING_SECONDS = 2.0  # If it only reads the key, it must also have gone on for this long.
 
+# True in code that has no points, such as imports and log handlers.
 is_paused: ContextVar[bool] = ContextVar("quorate.is_paused", default=False)
 _run: ContextVar[WatchedRun | None] = ContextVar("quorate.crash_test_run", default=None)
+# The step whose function is being called, as opposed to the worker's code around that call.
 _called: ContextVar[Single | None] = ContextVar("quorate.called_step", default=None)
 _last_line: ContextVar[Line | None] = ContextVar("quorate.last_line", default=None)
 
@@ -89,6 +91,7 @@ def on_commit(trial: Trial, moment: Moment) -> None:
     sources, line = run.trial.sources, _last_line.get()
     for frame, number in traceback.walk_stack(sys._getframe()):
         path = frame.f_code.co_filename
+        # In the test's file, only instrumented functions count as the project's code.
         is_of_test = path == sources.test_file and OBSERVER not in frame.f_code.co_names
         if (short_path := sources.short_path(path)) and not is_of_test:
             line = Line(path, short_path, number)
@@ -132,6 +135,7 @@ class WatchedRun:
     def on_line(self, line: Line, moment: Moment) -> None:
         """Crash if this is the trial's point. After a crash, stop code that is still running."""
         if moment is Moment.EXIT:
+            # Guess from the line's text whether the block held a lock ("block" does not count).
             if self.is_dead and re.search("(?<!b)lock|mutex", line.quoted().lower()):
                 self.trial.untried.add((Untried.LOCK, line))
             return
@@ -160,8 +164,10 @@ class WatchedRun:
             self._die(Fault(f"the worker died in the {inside}, {moment.words} {line}", last, line))
 
     def _on_line_after_crash(self, line: Line, moment: Moment) -> None:
+        """Stop a dead run's code. Cleanup may run, and is noted, unless the trial skips it."""
         error = sys.exception()
-        if self.trial.skip_cleanup or (error is None and moment is not Moment.CLEANUP):
+        is_cleanup = error is not None or moment is Moment.CLEANUP
+        if self.trial.skip_cleanup or not is_cleanup:
             raise error if isinstance(error, GeneratorExit) else WorkerDied
         if moment in (Moment.STATEMENT, Moment.CLEANUP):
             self.trial.untried.add((Untried.CLEANUP, line))
@@ -175,16 +181,19 @@ class WatchedRun:
         dead = self.trial.dead
         if dead is None or name not in ("put_key", "read_keys", LOCK_WAIT):
             return
+        # `read_keys` names several keys, each with a version. The other calls name one, without.
         for key, version in (body.get("keys") or {body.get("key"): 0}).items():
             if (held := (body["bucket"], key)) not in dead._puts:
                 continue
             if name == LOCK_WAIT:
                 if self._node.outlasts(*held, dead._puts[held], body["seconds"]):
                     raise TimeoutError(f"timed out waiting for the lock {key!r} of a crashed run")
-            elif (version and body.get("wait")) or self._is_polling(held, is_put=name == "put_key"):
+            elif (version and body.get("wait")) or self._count_poll(held, is_put=name == "put_key"):
+                # This run waits for the dead run's key to go, as only its ttl can make it do.
                 self._node.expire(*held, dead._puts[held])
 
-    def _is_polling(self, key: tuple[str, str], *, is_put: bool) -> bool:
+    def _count_poll(self, key: tuple[str, str], *, is_put: bool) -> bool:
+        """Record a request for *key*, and return whether the run is now polling that key."""
         times = self._poll_times[key]
         times.append(monotonic_seconds())
         return len(times) >= POLLS_MAX and (is_put or times[-1] - times[0] >= POLLING_SECONDS)
@@ -225,7 +234,7 @@ class WatchedRun:
             raise
         except BaseException as error:
             if self.is_dead:
-                traceback.clear_frames(error.__traceback__)
+                traceback.clear_frames(error.__traceback__)  # Free its locals, as a kill does.
             raise
         finally:
             if self.is_dead:
@@ -257,6 +266,7 @@ class WatchedRun:
             self._drop_result(attempts, name, description)
 
     def _drop_result(self, attempts: object, name: str, description: str) -> None:
+        """From the trial's point on, fail each attempt of the step or child *attempts*."""
         if self.trial.is_at(f"lost:{name}"):
             what = f"the {description} had its effect and then raised, in every attempt"
             self.trial.fault, self.trial.losing = Fault(what, _last_line.get()), attempts
@@ -268,6 +278,7 @@ class WatchedRun:
         self._node.cancel(self._context.task_id)
 
     def _die(self, fault: Fault) -> NoReturn:
+        """Crash the run: cut it off from the cluster, and start to unwind it."""
         self.is_dead = True
         self.trial.dead, self.trial.fault = self, fault
         context = self._context

@@ -24,6 +24,7 @@ Modules = Sequence[ModuleType | str]
 _TESTS = re.compile(r"tests?(\.py)?|test_.*\.py|.*_test\.py|conftest\.py")
 _MIGRATIONS = {"migrations", "alembic"}
 _STANDARD_LIBRARY = (f"{Path(os.__file__).parent}{os.sep}", "<frozen ")
+_WRAPPER_DEPTH = 2  # How many objects may lie between a handler or a wrapper and its function.
 _DJANGO_TASKS = ("quorate.django.", "django.tasks.", "django_tasks.")
 
 
@@ -36,7 +37,7 @@ class Sources:
         self.test_file = str(test_file)
         self.fakes: set[str] = set()  # The test files and excluded files that were found.
         self._root = Path(os.path.realpath(root))
-        self._named = ((modules, True), (exclude, False))
+        self._named = ((modules, True), (exclude, False))  # Each list, and whether it has points.
         self._chosen: dict[str, bool] = {}  # Whether a named module or package has points.
         self._handler_files: set[str] = set()
         self._handler_packages: set[str] = set()
@@ -75,6 +76,7 @@ class Sources:
         if not (files.keys() <= self._handler_files and packages <= self._handler_packages):
             self._handler_files |= files.keys()
             self._handler_packages |= packages
+            # The files that had no points may have some now, so forget those decisions.
             self._short_paths = {path: name for path, name in self._short_paths.items() if name}
 
     def functions(self) -> Iterator[tuple[str, list[FunctionType]]]:
@@ -93,6 +95,7 @@ class Sources:
         return self._short_paths.get(path)
 
     def _name_in_points(self, path: str, module: str) -> str | None:
+        """The file's name in points, or None if it has no points. Adds test files to `fakes`."""
         chosen = [other for other in self._chosen if f"{module}.".startswith(f"{other}.")]
         has_handler = path in self._handler_files
         is_named = has_handler or chosen or module.partition(".")[0] in self._handler_packages
@@ -104,6 +107,7 @@ class Sources:
         # Another folder may be temporary, and so have a new name in each trial.
         depth = module.count(".") + 1 + (file.name == "__init__.py")
         name = file.relative_to(self._root) if is_in_root else Path(*Path(path).parts[-depth:])
+        # If `modules` and `exclude` both cover the module, the most specific entry decides.
         nearest = max(chosen, key=len, default=None)
         is_excluded = nearest is not None and not self._chosen[nearest]
         if not is_excluded and (nearest == module or has_handler):
@@ -116,6 +120,7 @@ class Sources:
         return name.as_posix() if _MIGRATIONS.isdisjoint(name.parts) else None
 
     def _is_in_environment(self, file: Path) -> bool:
+        """Whether a *file* below the root is in a library, or in a virtual environment there."""
         folders = file.parents[: len(file.parts) - len(self._root.parts) - 1]
         return _is_library(str(file)) or any((path / "pyvenv.cfg").exists() for path in folders)
 
@@ -124,7 +129,7 @@ def _user_functions(handler: Callable[..., Any]) -> Iterator[FunctionType]:
     """Yield the user's functions behind *handler*, through decorators and Quorate's wrappers."""
     seen: dict[int, int] = {}  # The greatest depth with which each object was visited.
     # The objects to visit, each with a depth: how many more objects may lie before a function.
-    pending: list[tuple[Any, int]] = [(handler, 2)]
+    pending: list[tuple[Any, int]] = [(handler, _WRAPPER_DEPTH)]
     while pending:
         value, depth = pending.pop()
         kind = type(value)  # `isinstance` would evaluate lazy objects.
@@ -132,11 +137,11 @@ def _user_functions(handler: Callable[..., Any]) -> Iterator[FunctionType]:
             continue
         seen[id(value)] = depth
         if kind is not FunctionType:
-            if kind is CellType or depth:
-                rest = depth - (kind is not CellType)
+            rest = depth if kind is CellType else depth - 1  # A closure's cell uses no depth.
+            if rest >= 0:
                 pending += [(inner, rest) for inner in gc.get_referents(value)]
         elif "__wrapped__" in vars(value):
-            pending.append((value.__wrapped__, 2))
+            pending.append((value.__wrapped__, _WRAPPER_DEPTH))
         elif _is_users(value):
             yield value
         else:

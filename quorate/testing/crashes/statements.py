@@ -33,6 +33,7 @@ _WRITES = re.compile(
     r"|extractall|urlretrieve|NamedTemporaryFile|to_(csv|excel|parquet|pickle))$"
 )
 _OPENS = re.compile(r"(open|File)$")
+# An argument that is a literal mode for writing, such as 'wb' or 'w:gz', or a mode in a variable.
 _WRITING_MODE = re.compile(
     r"(mode=)?'[rbt]*[wax+][bt+]*([:|]\w*)?'|mode=[^'].*|.*mode", re.IGNORECASE
 )
@@ -116,7 +117,7 @@ def _compiled(path: str, source: str, *, has_fakes: bool) -> dict[tuple[str, int
         _add_calls(tree, path, has_fakes=has_fakes, moment=None)
         flags = ast.PyCF_ALLOW_TOP_LEVEL_AWAIT  # As in a notebook.
         codes = [compile(tree, path, "exec", flags, dont_inherit=True)]
-    for code in codes:
+    for code in codes:  # The list grows, so this reaches nested functions at any depth.
         codes += [const for const in code.co_consts if isinstance(const, CodeType)]
     # Several lambdas may share a line, and none has statements.
     named = [code for code in codes if not code.co_name.startswith("<")]
@@ -136,15 +137,19 @@ def _add_calls(node: ast.AST, path: str, *, has_fakes: bool, moment: Moment | No
         inner = Moment.CLEANUP if moment and name == "finalbody" else moment
         for child in block:
             _add_calls(child, path, has_fakes=has_fakes, moment=inner)
-        if inner and name not in ("handlers", "cases"):
+        if inner and name not in ("handlers", "cases"):  # Those list clauses, not statements.
             block[:] = [new for statement in block for new in _observed(statement, path, inner)]
 
 
 def _observed(statement: ast.stmt, path: str, moment: Moment) -> list[ast.stmt]:
+    """Instrument *statement* in place, and return it with the observer calls that precede it."""
     if isinstance(statement, ast.With | ast.AsyncWith) and moment is Moment.STATEMENT:
+        # `with a: body` becomes `with a: with observer.inside(…): body`.
         manager = ast.withitem(_call("inside", path, statement).value)
         statement.body = [_placed(ast.With([manager], statement.body), statement)]
     elif isinstance(statement, ast.Try | ast.TryStar) and statement.finalbody:
+        # `finally: body` becomes `finally: try: observer.at(…) finally: body`, so that the body
+        # still runs if the observer raises.
         # All new code has the block's first line, so that coverage sees the original's branches.
         first = statement.finalbody[0]
         start = _call("at", path, first, Moment.FINALLY.name)
@@ -205,7 +210,8 @@ def _observe_rounds(
     once = set(ast.walk(node.generators[0].iter))
     if any(isinstance(part, ast.Call | ast.Await) for part in set(ast.walk(node)) - once):
         for loop in node.generators:
-            call = _call("at", path, node, moment.name).value  # It returns None.
+            # The call returns None, so the added filter `if not call` lets every item pass.
+            call = _call("at", path, node, moment.name).value
             loop.ifs.insert(0, _placed(ast.UnaryOp(ast.Not(), call), node))
 
 
@@ -219,6 +225,7 @@ def _call(method: str, path: str, at: ast.stmt | ast.expr, *more: str) -> ast.Ex
 
 
 def _placed(new: N, at: ast.stmt | ast.expr) -> N:
+    """Give a *new* node the source position at which *at* begins, and return the node."""
     line, column = at.lineno, at.col_offset
     vars(new).update(lineno=line, end_lineno=line, col_offset=column, end_col_offset=column)
     return new

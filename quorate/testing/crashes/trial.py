@@ -57,7 +57,7 @@ class Trial:
         self.compensating: set[str] = set()  # The ids of the workflows that undo their steps.
         self.point = point
         self._lock = threading.RLock()
-        self._waits: set[tuple[str, str]] = set()
+        self._waits: set[tuple[str, str]] = set()  # The task id and name of each step seen.
         self._unwatched = dict(WATCHERS)
         self._statements = Statements(Observer(partial(runs.on_line, self)), self.sources.test_file)
 
@@ -98,7 +98,7 @@ class Trial:
             return self.point == (place, self.visits[place])
 
     def is_new(self, task_id: str, step: str) -> bool:
-        """Whether no run has come to this step before."""
+        """Record that a run has come to this step, and return whether it is the first to do so."""
         with self._lock:
             is_new = (task_id, step) not in self._waits
             self._waits.add((task_id, step))
@@ -113,12 +113,14 @@ class Trial:
         return error is not None and self.has_caused(error.__cause__)
 
     def _observe(self) -> None:
+        """Instrument the functions, and watch the database libraries, that are new so far."""
         with self._lock:
             self.sources.find_new_functions()
             for path, functions in self.sources.functions():
                 self._statements.observe(path, functions)
             for name in [name for name in self._unwatched if name in sys.modules]:
-                self._unwatched.pop(name)(self, self._stack, sys.modules[name])
+                start_watching = self._unwatched.pop(name)
+                start_watching(self, self._stack, sys.modules[name])
 
     def _pause_in(self, owner: type, name: str, then: Callable[[], None] | None = None) -> None:
         """Patch a method so that code inside it has no points, and *then* runs after it."""

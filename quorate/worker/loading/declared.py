@@ -64,10 +64,10 @@ def declared_in(modules: Modules) -> dict[Key, Declared]:
     objects = {module: list(items) for module, items in modules.items()}
     handlers = {module: handlers_among(items) for module, items in objects.items()}
     all_handlers = [handler for group in handlers.values() for handler in group]
-    by_type(all_handlers)
+    by_type(all_handlers)  # Raises if two functions handle one type.
     schedules = schedules_of(all_handlers)
     values: dict[Key, Declaration | Stated] = {}
-    owners: dict[Key, dict[str, None]] = {}
+    owners: dict[Key, dict[str, None]] = {}  # The modules of each key, as an ordered set.
     for module, items in objects.items():
         for declaration in declarations_in(items):
             key = Key("limit" if isinstance(declaration, Limit) else "queue", declaration.name)

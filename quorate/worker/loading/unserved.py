@@ -47,7 +47,7 @@ def warn_of_overlooked(
     precedes the advice to name more modules.
     """
     modules = of_application(names) if handlers else []
-    holders: dict[int, list[str]] = {}
+    holders: dict[int, list[str]] = {}  # The modules that have each handler, by its `id`.
     for module in modules:
         for handler in handlers_among(values_in([module])):
             holders.setdefault(id(handler), []).append(module)
@@ -112,6 +112,7 @@ def _fix_in_command(modules: Collection[str]) -> str:
 
 
 def _fix_in_module(handler: Handler[..., Any]) -> str:
+    """Advice for a handler that no module holds, from what is found under its function's name."""
     function = handler.function
     home = function.__module__
     path = getattr(function, "__qualname__", "<unnamed>")

@@ -80,9 +80,9 @@ def main(descriptor: int, process_name: str, level: str) -> None:
         lock = threading.Lock()
         with closing(ProcessResources(setup.get("replaced", ()))) as resources:
             for module, name, fields, arguments in messages:
-                if fields is None:
+                if fields is None:  # A request to prepare for this handler, without a task.
                     is_prepared = _prepare((module, name), setup, resources)
-                    _Reporter(connection, lock, None).send("ready", is_prepared)
+                    _Reporter(connection, lock, token=None).send("ready", is_prepared)
                     continue
                 reporter = _Reporter(connection, lock, fields["lease_token"])
                 reporter.send("begun")
@@ -96,6 +96,8 @@ def main(descriptor: int, process_name: str, level: str) -> None:
                     around.insert(0, reporter.keep_logs)
                 inside = [reporter.send_variables] if setup.get("middleware") else []
                 outcome = _run((module, name), context, arguments, setup, around, inside)
+                # Failures, steps and batches may leave reference cycles. Drop the references to
+                # the run first, so that a collection can free them.
                 is_clean = type(outcome) is Completed and not (context._workflow or context.items)
                 replies.link = None
                 del context, arguments
@@ -109,8 +111,9 @@ def _prepare(place: Place, setup: ProcessSetup, resources: Mapping[Resource[Any]
     """Import a handler, and open the resources that its code names. Returns whether that worked."""
     # The run repeats what fails here, and reports the error.
     with suppress(BaseException):
-        for resource in named_by(_load(place, setup)[0]):
-            _ = resources[resource]
+        handler, _middleware = _load(place, setup)
+        for resource in named_by(handler):
+            _ = resources[resource]  # The first lookup opens it.
         return True
     return False
 

@@ -74,6 +74,7 @@ def exit_now(status: int) -> None:
 def note_abandoned_run() -> None:
     """Note that a worker ends although a run has not finished."""
     global _has_abandoned_runs
+    # Only a worker command has a board. A `Worker` in another program must not kill descendants.
     _has_abandoned_runs = watch_board.current is not None
 
 

@@ -141,7 +141,7 @@ class Processes:
                     await _prepare(process, place, timeout_seconds)
                 result = await process.run(place, context, arguments, output, link)
             except _DiedBeforeRun as error:
-                if not has_run:
+                if not has_run:  # A process that never worked points at the code, so do not loop.
                     raise NotStarted(str(error)) from None
                 log.warning("replacing idle handler process %d: %s", process.pid, error)
                 continue
@@ -152,7 +152,7 @@ class Processes:
                 else:
                     await asyncio.shield(process.kill())
                 raise
-            if process.is_idle:
+            if process.is_idle:  # Otherwise the run has retired it, and it is killed already.
                 self._keep(process)
             return result
 
@@ -300,7 +300,7 @@ class _Process:
         if place not in self.places:
             self.places.add(place)
             self._preparing.append(asyncio.get_running_loop().time())
-            self._send(*place, None, None)
+            self._send(*place, None, None)  # A message without a task asks it to prepare.
         while self._preparing:
             _token, kind, *values = await self._next_message()
             if kind == "ready":
@@ -398,7 +398,7 @@ class _Process:
             ProcessFailedError, _DiedBeforeRun: the process exited first.
         """
         while True:
-            for message in self._unpacker:
+            for message in self._unpacker:  # It yields nothing until a whole message is buffered.
                 return list(message)
             try:
                 chunk = await self._reader.read(_CHUNK_BYTES)
@@ -463,6 +463,7 @@ def _fields_of(context: Context) -> dict[str, Any]:
 
 
 def _exit_reason(status: int, before: str) -> str:
+    """Describe an exit that came *before* the handler "began" or "returned"."""
     if status >= 0:
         return f"the handler's process exited with status {status} before the handler {before}"
     return f"the handler's process was killed by {name_of(-status)}"

@@ -54,5 +54,6 @@ def _only_for_processes(
             # An async resource may do background work, whose failure must stop the worker.
             users |= {resource: handler for resource in named if not resource.is_async}
     at_start = [r for r in resources.declared if not (r.is_outbox or r in resources.deferred)]
+    # Only an unbroken run at the end may be left out: later resources may rely on earlier ones.
     last = set(takewhile(users.__contains__, reversed(at_start)))
     return {resource: users[resource] for resource in at_start if resource in last}

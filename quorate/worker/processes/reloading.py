@@ -51,7 +51,7 @@ class _Reloader:
         async with watched(modules) as changes:
             log.info("watching %s for changes", ", ".join(map(str, changes.directories)))
             while not self._first_signal.is_set():
-                changes.take()
+                changes.take()  # Discard the changes so far: the new worker loads them anyway.
                 if (status := await self._run_child(changes)) is not None:
                     return status
         return 0
@@ -70,7 +70,7 @@ class _Reloader:
         try:
             await asyncio.wait((ended, changed, stopped), return_when=asyncio.FIRST_COMPLETED)
             if stopped.done() or child.returncode == 0:  # The cluster may have drained the worker.
-                return max(0, await self._stop(child))
+                return max(0, await self._stop(child))  # An end by a signal counts as success.
             if not changed.done():
                 log.error("the worker has ended; it starts again when a file changes")
                 await asyncio.wait((changed, stopped), return_when=asyncio.FIRST_COMPLETED)

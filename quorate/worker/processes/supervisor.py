@@ -33,7 +33,10 @@ log = logging.getLogger(__name__)
 
 @cache
 def worker_number() -> int | None:
-    """The number of this worker, if a supervisor has started it. It then ends with that process."""
+    """The number of this worker, if a supervisor has started it. It then ends with that process.
+
+    It removes the variable, so that no child inherits it. The cache keeps the result.
+    """
     if os.environ.pop(_SUPERVISED_VARIABLE, None) is None:
         return None
     hold_on_to_parent()
@@ -80,21 +83,24 @@ class _Supervisor:
         return self._status
 
     async def _keep_running(self, number: int) -> None:
-        pause_seconds = PAUSE_SECONDS / 2
+        """Run worker *number*, and replace it until it drains. A failed first start stops all."""
+        pause_seconds = PAUSE_SECONDS / 2  # It is doubled before its first use.
         is_first = True
         while not self._stopping.is_set():
             try:
                 child = await self._start(number)
             except OSError as error:
-                has_started, how, status = False, f"got no process: {error.strerror}", 1
+                has_started, status = False, 1
+                how = f"got no process: {error.strerror}"
             else:
                 await unless_set(self._stopping, child.wait())
                 if self._stopping.is_set() or child.announcements.get("drained"):
                     await self._stop(child)
                     return
                 status = await _wait(child)
-                has_started, how = bool(child.announcements.get("session")), _describe(status)
-            if is_first and not has_started and status > 0:
+                has_started = bool(child.announcements.get("session"))  # It has registered.
+                how = _describe(status)
+            if is_first and not has_started and status > 0:  # A negative status is a signal.
                 log.error("worker %d could not start, and %s: stopping all workers", number, how)
                 self._status = status
                 self._stopping.set()

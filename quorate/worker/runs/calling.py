@@ -49,12 +49,13 @@ class Unfinished:
     def close(self) -> None:
         """End a run that was stopped. If `finish` has run, this does nothing."""
         self.work.close()
+        # Leave the middleware as if the handler had been cancelled inside it.
         with contextlib.suppress(asyncio.CancelledError, Exception), self.middleware:
             raise asyncio.CancelledError
 
 
 async def on_loop(enter: Enter, call: Callable[[], Awaitable[Any]], context: Context) -> Returned:
-    """Await the handler that *call* starts."""
+    """Await the handler that *call* starts. If it has used steps, they decide the outcome."""
     try:
         with enter():
             try:
@@ -68,7 +69,7 @@ async def on_loop(enter: Enter, call: Callable[[], Awaitable[Any]], context: Con
                 except BaseException as error:
                     if context._workflow is None or isinstance(error, GeneratorExit):
                         raise
-                    raised = error
+                    raised = error  # `engine.outcome` raises it, or something in its place.
                 if context._workflow is not None:
                     _forget_cancels()
                     engine = cast("Engine", context._engine)
@@ -93,7 +94,7 @@ async def on_loop(enter: Enter, call: Callable[[], Awaitable[Any]], context: Con
 def on_thread(enter: Enter, call: Callable[[], Any], context: Context) -> Returned | Unfinished:
     """Call a plain handler on the current thread."""
     with ExitStack() as middleware:
-        middleware.push(enter())
+        middleware.push(enter())  # `enter` has entered it already, so only its exit is pushed.
         try:
             result = call()
         except SystemExit as error:
@@ -137,6 +138,7 @@ def completed(result: Any, context: Context, bytes_max: int = LARGE_BYTES_MAX) -
     try:
         returns = context._returns
         kind = type(result)
+        # A shortcut for results that need no conversion. A float does if it is not finite.
         if result is None or returns is None or (kind in returns.exact_types and kind is not float):
             return Completed(*kept_with_size(result, bytes_max))
         return Completed(*kept_result(result, returns, bytes_max))

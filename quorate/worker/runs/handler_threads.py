@@ -76,6 +76,7 @@ class HandlerThread(threading.Thread):
         try:
             if not (is_clean and self._variables.run(job.finish, value)):
                 # An exception refers to this frame, which must not keep it alive in turn.
+                # `_settle` empties the list, so that no variable here keeps the value.
                 handed_over = [(job.future, settle, value)]
                 del job, settle, value
                 loop.call_soon_threadsafe(_settle, handed_over)
@@ -128,7 +129,8 @@ class HandlerThreads:
                 self._end_oldest()
 
     def _end_oldest(self) -> None:
-        self._remove(*next(iter(self._idle.items()))).end()
+        key, threads = next(iter(self._idle.items()))
+        self._remove(key, threads).end()
 
     def _remove(self, key: tuple[str, str | None], threads: list[HandlerThread]) -> HandlerThread:
         self._capacity += 1
@@ -141,6 +143,7 @@ def _exit_status(ended: object) -> int:
     """The status with which Python would end a program that has returned or raised *ended*."""
     if not isinstance(ended, BaseException):
         return 0
+    # The worker has replaced a `SystemExit` with an error that has it as its cause.
     code = ended.__cause__.code if isinstance(ended.__cause__, SystemExit) else 1
     if code is None:
         return 0

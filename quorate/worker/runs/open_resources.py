@@ -107,7 +107,9 @@ class WorkerResources:
                 " it at its start"
             )
         if error := opening.exception():
-            raise error if resource.is_async else _failure(resource, "could not be opened", error)
+            if resource.is_async:
+                raise error  # `_Holder` has made it a `ResourceFailed` already.
+            raise _failure(resource, "could not be opened", error)
         self.values[resource] = opening.result()
         return opening.result()
 
@@ -118,6 +120,8 @@ class WorkerResources:
         return holding if thread is None else thread.opened
 
     async def _hold(self, resource: Resource[Any], thread: _OnThread | None) -> Any:
+        """Keep a deferred resource open until the worker ends, and return its value."""
+
         def on_failure() -> None:
             if holder.has_opened:
                 self._on_failure()

@@ -98,6 +98,8 @@ def log_end(level: int, context: Context, outcome: Outcome, seconds: float) -> N
 
 
 def _handle(original: Method, logger: logging.Logger, record: logging.LogRecord) -> None:
+    """Replaces `Logger.handle`: scrubs the record, names its task, and passes it on."""
+    # `context.log` puts the secrets into the record, as its thread may lack the run's variables.
     if (secrets := vars(record).pop(SECRETS_FIELD, run_secrets.get())) is not NO_RUN:
         _scrub(record, secrets)
     if (run := current_run.get()) is not None:

@@ -21,9 +21,15 @@ Portable = tuple[str, str, str | int]  # A module, the name of a variable in it,
 def restored(
     before: contextvars.Context, during: contextvars.Context | None, after: contextvars.Context
 ) -> contextvars.Context:
-    """Return a copy of *after* in which the variables that were reset have their values again."""
+    """Return a copy of *after* in which the variables that were reset have their values again.
+
+    The arguments are the variables before the run, when its handler was called (None if it was
+    not), and now. A variable counts as reset if it is back at its value from *before*.
+    """
     variables = after.copy()
-    for variable, value in () if during is None else during.items():
+    if during is None:
+        return variables
+    for variable, value in during.items():
         if after.get(variable, _MISSING) is before.get(variable, _MISSING):
             variables.run(variable.set, value)
     return variables

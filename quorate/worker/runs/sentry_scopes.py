@@ -46,6 +46,8 @@ def modules_that_set_up() -> list[str]:
 
 
 def _scrubbed(secrets: RunSecrets, event: dict[str, Any], hint: dict[str, Any]) -> dict[str, Any]:
+    """Sentry's event processor: remove the run's *secrets* from *event*."""
+    # A plain message has no stack yet. Transactions and other special events have a "type".
     if event.keys().isdisjoint(("exception", "stacktrace", "threads", "type")):
         # The record of a scrubbed exception has only its text.
         if traceback := getattr(hint.get("log_record"), "exc_text", None):
@@ -55,12 +57,17 @@ def _scrubbed(secrets: RunSecrets, event: dict[str, Any], hint: dict[str, Any]) 
         if sdk.get_client().options["attach_stacktrace"]:
             stack = sdk.utils.current_stacktrace(include_local_variables=False)
             event["threads"] = {"values": [{"stacktrace": stack, "current": True}]}
-    # Local variables may have what was computed from a decrypted value, or will be encrypted.
-    for part in ("exception", "threads") if secrets.has_values else ():
+    if secrets.has_values:
+        _drop_local_variables(event)
+    return event | {part: secrets.scrub_value(event[part]) for part in _WITH_TEXTS if part in event}
+
+
+def _drop_local_variables(event: dict[str, Any]) -> None:
+    """They may have what was computed from a decrypted value, or what will be encrypted."""
+    for part in ("exception", "threads"):
         for entry in event.get(part, {}).get("values", ()):
             for frame in (entry.get("stacktrace") or {}).get("frames", ()):
                 frame.pop("vars", None)
-    return event | {part: secrets.scrub_value(event[part]) for part in _WITH_TEXTS if part in event}
 
 
 def _sdk() -> Any:

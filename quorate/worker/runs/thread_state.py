@@ -24,13 +24,14 @@ class ThreadState:
 
     def __init__(self) -> None:
         for use in tuple(emptied_locals):
-            use()
+            use()  # Now they are part of the first count, and so are no change later.
         self._thread = threading.current_thread()
         self._probe = threading.local()
         self._entries = _entries_getter()()
         self._sentinel = _sentinel_in(self._probe)
         self._hooks = sys.gettrace(), sys.getprofile()
         self._before = self._count()
+        # Try the method: a new `threading.local` must raise the count, and its end must lower it.
         trial = threading.local()
         is_noticed = self._count() > self._before
         del trial
@@ -42,7 +43,8 @@ class ThreadState:
         return self._is_reliable and has_same_hooks and self._count() == self._before
 
     def _count(self) -> int:
-        entries = len(self._entries) - (_HARMLESS in self._entries)
+        """Count what is tied to the thread: its C state, its attributes and weak references."""
+        entries = len(self._entries) - (1 if _HARMLESS in self._entries else 0)
         of_thread = len(vars(self._thread)) + weakref.getweakrefcount(self._thread)
         return entries + weakref.getweakrefcount(self._sentinel) + of_thread
 
@@ -59,7 +61,7 @@ def _entries_getter() -> Callable[[], dict[object, object]]:
         # It returns a borrowed reference, which ctypes would release if it were declared an object.
         address = ctypes.PYFUNCTYPE(ctypes.c_void_p)(("PyThreadState_GetDict", ctypes.pythonapi))
     except (ImportError, AttributeError):
-        return dict
+        return dict  # It returns an empty one, so the trial in `ThreadState` decides.
     return lambda: ctypes.cast(address(), ctypes.py_object).value
 
 

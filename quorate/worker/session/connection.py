@@ -83,7 +83,8 @@ class WorkerConnection:
             watches_leader=len(urls) > 1,
         )
         self._search = LeaderSearch(urls, self._open)
-        self._move_seconds = MOVE_SECONDS * (1 + zlib.crc32(name.encode()) % 100 / 50)
+        share = zlib.crc32(name.encode()) % 100 / 100  # From 0 to 1, and fixed for each name.
+        self._move_seconds = MOVE_SECONDS * (1 + 2 * share)
         self._connection: Connection | None = None
         self._leaving = asyncio.Event()
         self._postponed: dict[RepeatedCall, None] = {}  # They wait for the next connection.
@@ -145,17 +146,19 @@ class WorkerConnection:
         except Unreachable as error:
             self._rarely.warn("trying another node", error)
             return
+        # The *home* node is the one that the worker came to. `_prepare_move` fills `spare` with
+        # the connections [leader, home] if the worker can move, so that a cancel cannot leak them.
         spare: list[Connection] = []
         try:
             while True:
                 await self._use(home, partial(self._prepare_move, home, spare))
-                if len(spare) < 2:
+                if len(spare) < 2:  # The home node has failed before a move was ready.
                     return
                 leader, home = spare.pop(0), spare[0]
                 await self._use(leader, partial(_until_replaced, leader, home))
                 if home.leadership is None:
                     return
-                spare.clear()
+                spare.clear()  # Go back to the home node. `_use` closes that connection.
         finally:
             for connection in spare:
                 self._close_soon(connection)
@@ -301,7 +304,8 @@ class RepeatedCall:
         self._sent = None
         if future.exception() is None:  # Otherwise the connection has ended.
             status, value, _ = future.result()
-            self._failures += status == _FAILED
+            if status == _FAILED:  # Only internal errors count. An outage may last any time.
+                self._failures += 1
             if status < _FAILED or self._failures > FAILURES_MAX:
                 self._end(status, value)
                 return

@@ -66,10 +66,11 @@ class Description:
         types = [type_ for type_ in options if field.startswith(f"options.{type_}.")]
         if not types:
             return None
-        type_ = max(types, key=len)
+        type_ = max(types, key=len)  # The name of a type may have dots, so several may match.
         name = re.split(r"[.[]", field.removeprefix(f"options.{type_}."))[0]
         of_type = options[type_] or {}
         rest = {other: value for other, value in of_type.items() if other != name}
         is_found = len(rest) < len(of_type)
         others = {other: value for other, value in options.items() if other != type_}
+        # If the option is not found, drop all of the type's, so that the next try differs.
         return (others | {type_: rest}) if rest and is_found else others

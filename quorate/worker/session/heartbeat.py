@@ -214,7 +214,7 @@ class HeartbeatSender:
             if refusal:
                 log.error("the nodes have refused all heartbeats for a whole lease: %s", *refusal)
             self._listener.on_session_over(worker_id)
-        else:
+        else:  # The kind is "failed".
             url, why = content
             reason = f"{without_password(url)}: {why}"
             self._rarely.warn("heartbeat failed, trying the next node", reason)

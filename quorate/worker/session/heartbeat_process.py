@@ -65,6 +65,7 @@ class HeartbeatLoop:
         # The session's settings as `HeartbeatSender` sent them; None if no session is active.
         self._session: Any = None
         self._node = NodeConnection()
+        # When to ask the worker for its blocked slots, and when to beat. Infinite means never.
         self._ask_at = self._beat_at = math.inf
         self._is_reply_due = False  # The worker was asked for its blocked slots, and is silent.
         self._blocked_slots = 0  # The number of blocked slots that the worker last reported.
@@ -112,7 +113,7 @@ class HeartbeatLoop:
             self._is_reply_due = False
             self._blocked_slots = message["blocked_slots"]
             self._arriving_after = message.get("arriving_after")
-            if self._is_reported_stuck:
+            if self._is_reported_stuck:  # The worker responds again: tell the cluster at once.
                 self._beat_at = time.monotonic()
             return
         self._node.credentials = message["credentials"]
@@ -150,10 +151,11 @@ class HeartbeatLoop:
     def _beat(self, session: Any) -> None:
         """Send a heartbeat to one node after another, until one accepts it."""
         began = time.monotonic()
+        # Any end but another refusal resets the time since when heartbeats have been refused.
         refused_since, self._refused_since = self._refused_since, math.inf
         self._plan(session["interval_seconds"])
         if self._worker_pid is not None and self._is_suspended(self._worker_pid):
-            return
+            return  # A suspended worker must lose its leases.
         self._is_reported_stuck = self._is_reply_due
         blocked = session["slots"] if self._is_reply_due else self._blocked_slots
         tokens = self.tokens()
@@ -202,7 +204,7 @@ class HeartbeatLoop:
             status, reply = self._node.request(endpoint, body, seconds=session["answer_seconds"])
             if status != _INVALID or len(body) == 1:
                 return status, reply
-            body.popitem()  # Older nodes refuse the newer fields.
+            body.popitem()  # Older nodes refuse the newer fields, so drop the newest one.
 
     def _handle_reply(self, session: Any, status: int, reply: Any) -> bool:
         """Handle a response. Return False if the heartbeat must be sent to another node."""
@@ -268,6 +270,7 @@ class NodeConnection:
         self.has_other_addresses = len(order) > 1
         if not self.has_other_addresses:
             return socket.create_connection(place, seconds)
+        # Each address moves to the end of `_tried` as it is used. Only the last one may raise.
         for _ in order[1:]:
             order.append(order.pop(0))
             with contextlib.suppress(OSError):
@@ -280,6 +283,7 @@ class NodeConnection:
         path = self.credentials.get("token_file")
         if path is None:
             return self.credentials.get("token")
+        # If the file is unreadable or has not exactly one word, the last token stays.
         with contextlib.suppress(OSError, ValueError), open(path, encoding="utf-8-sig") as file:  # noqa: PTH123 - `pathlib` needs memory.
             (self._last_token,) = file.read().split()
         return self._last_token

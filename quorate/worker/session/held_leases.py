@@ -3,6 +3,9 @@
 This part of the session does no I/O: it only queues actions for the worker to perform. A *report*
 is a call that sends a task's progress or outcome to the cluster. Each lease has at most one report
 in flight, so that its reports arrive in order.
+
+There are two kinds of batches: `HeldBatch` has the tasks of one call of a batch handler, and
+`send_batch` reports the results of any tasks in one call.
 """
 
 from __future__ import annotations
@@ -103,7 +106,7 @@ class HeldLease:
         self.since = now
         # Stays None if the worker gives the task back without running it.
         self.outcome: Outcome | None = None
-        # The latest progress value, kept until the cluster confirms it.
+        # The latest progress until the cluster confirms it. It is in a tuple, as it may be None.
         self.progress: tuple[Any] | None = None
         self.is_progress_sent = False  # False if `progress` is newer than the last call.
         # True while a report waits to be sent in a batch, or waits for its response.
@@ -142,7 +145,7 @@ class HeldLeases:
         self._results: list[tuple[str, int, Any]] = []  # Task id, token and result, unsent.
         self._results_bytes = 0
         self._arriving: HeldBatch | None = None  # The batch of which more leases are expected.
-        self._batches = 0  # How many batches wait for their response.
+        self._batches = 0  # How many batches of results wait for their response.
         self._may_collect = True  # Whether the results may wait for more.
 
     def __len__(self) -> int:
@@ -206,6 +209,7 @@ class HeldLeases:
                 # The cluster refuses this call, but learns from it that the handler has stopped,
                 # sooner than from the next heartbeat. That frees the limits of a batch all at once.
                 self._calls.ask("release", {"id": held.task_id, "lease_token": token})
+        # If the waiting tasks are overdue, `return_overdue` gives them back, and returns 0.
         if self.waiting and self._free_slots and self.return_overdue(now):
             self._start_waiting(now)
         return is_valid
@@ -307,7 +311,7 @@ class HeldLeases:
             batch = held.batch
             if batch is None:
                 self._start(held, now)
-            elif batch is self._arriving:
+            elif batch is self._arriving:  # It is incomplete, so put its lease back at the front.
                 self.waiting[held.token] = held
                 self.waiting.move_to_end(held.token, last=False)
                 return
@@ -435,6 +439,7 @@ class HeldLeases:
                 return
             if (ask.name, code) != ("suspend", "lease_lost"):  # That run wanted to end anyway.
                 log.warning("task %s: the call %r was rejected: %s", held.task_id, ask.name, detail)
+            # These statuses say that the task or the lease is gone, not that the result is bad.
             if ask.name == "complete" and status not in {404, 409, 410}:
                 # Another attempt would produce the same invalid result.
                 held.outcome = failure(UnreportableError(detail))
@@ -488,6 +493,7 @@ class HeldLeases:
             self._send(held)
 
     def _send(self, held: HeldLease) -> None:
+        """Send the lease's pending progress, or else its outcome, in a call of its own."""
         outcome = held.outcome
         body: dict[str, object] = {"id": held.task_id, "lease_token": held.token}
         if held.progress is not None:

@@ -53,8 +53,14 @@ class _Kind(NamedTuple):
     unsent_bytes_max: int
 
 
-_VALUES = _Kind("output", "emit", "values", 0, 0.02, UNSENT_BYTES_MAX)
-_LINES = _Kind("logs", "keep_logs", "lines", 0.25, 0.25, 2 * LOGS_BYTES_MAX)
+_VALUES = _Kind(
+    what="output", call="emit", field="values",
+    delay_seconds=0, pause_seconds=0.02, unsent_bytes_max=UNSENT_BYTES_MAX,
+)  # fmt: skip
+_LINES = _Kind(
+    what="logs", call="keep_logs", field="lines",
+    delay_seconds=0.25, pause_seconds=0.25, unsent_bytes_max=2 * LOGS_BYTES_MAX,
+)  # fmt: skip
 
 
 class OfStep(NamedTuple):
@@ -315,14 +321,15 @@ class _Batches:
         with self._taken:
             offset, size = self._offset, 0
             while self._unsent and len(items) < BATCH_VALUES_MAX:
-                size += self._unsent[0][1]
+                _item, item_size = self._unsent[0]
+                size += item_size
                 if items and size > BATCH_BYTES_MAX:
                     break
                 items.append(self._pop())
             self._is_sending = bool(items)
             self._taken.notify_all()
         body = {"id": self._task_id, "lease_token": self._token, "offset": offset}
-        if OfStep in map(type, items):
+        if OfStep in map(type, items):  # Send the steps' names as a list beside the values.
             body["steps"], items = map(list, zip(*map(step_and_value, items), strict=True))
         return {**body, self._kind.field: items} if items else None
 

@@ -50,7 +50,7 @@ class Prefetcher:
         self.wait_seconds_max = WAIT_SECONDS_MAX  # Those types also delay the tasks behind them.
 
     def measure(self, type_: str, seconds: float, *, is_batch: bool = False) -> None:
-        """Count a run that took *seconds*."""
+        """Count a run that took *seconds*. With enough runs, compute its type's count anew."""
         if not self._is_enabled:
             return
         runs = self._runs.get(type_)
@@ -60,6 +60,7 @@ class Prefetcher:
         runs.seconds += seconds * BATCH_WEIGHT if is_batch else seconds
         before = self.counts.get(type_, 0)
         work_seconds = WORK_SECONDS * LONGER if type_ in self._longer else WORK_SECONDS
+        # Enough means as many runs as are prefetched, unless they already exceed the time for all.
         is_slower = before > 0 and runs.seconds > work_seconds * self._slots
         if not is_slower and (runs.count < before or runs.count < RUNS_MIN):
             return
@@ -87,7 +88,7 @@ class Prefetcher:
         self.wait_seconds_max = WAIT_SECONDS_MAX
 
     def _tasks_for(self, runs: _RunTimes, before: int, factor: int) -> int:
-        mean_seconds = max(runs.seconds / runs.count, 1e-6)
+        mean_seconds = max(runs.seconds / runs.count, 1e-6)  # Never 0, which it divides by.
         if mean_seconds > RUN_SECONDS_MAX * factor:
             return 0
         fitting = int(WORK_SECONDS * factor * self._slots / mean_seconds)

@@ -180,6 +180,7 @@ class Session:
             self.leases.cancel(frozenset(orders["cancel"]))
         if orders["drain"]:
             self.drain()
+        # Whether the cluster seems to know all about prefetching, so that asking again is useless.
         is_served = self._may_ask_for_timeouts or (self.leases.takes_batches and self.is_idle)
         if self._lacks_batches or (self._prefetch.counts and not is_served):
             # A cluster that has not enabled the current version's features ignores requests to
@@ -207,7 +208,7 @@ class Session:
         elif ask.name == "complete_batch":
             self.leases.batch_replied(ask, status, value)
             self._leave_if_done()
-        elif ask.token is None:
+        elif ask.token is None:  # A call about the worker: an offer, `drain` or `announce_stop`.
             self._offer_replied(ask, status, value)
         else:
             self.leases.replied(ask.token, ask, status, value)
@@ -385,6 +386,7 @@ class Session:
         self.calls.ask("offer", body, after_seconds=after_seconds)
 
     def _offer_replied(self, ask: Ask, status: int, value: Object) -> None:
+        """Handle a reply about the worker. An offer's reply shows which features the node has."""
         code = value.get("code")
         self._may_name_arriving |= "arriving_after" in value
         if code in _SESSION_OVER:
@@ -399,7 +401,7 @@ class Session:
                 self._may_ask_for_timeouts = "ahead_timeouts" in value
                 if self._may_ask_for_timeouts and "ahead_timeouts" not in ask.body:
                     self._prefetch.has_changed |= bool(self._prefetch.counts)
-            if self._has_stalled:
+            if self._has_stalled:  # All leases from before the stall have arrived by now.
                 self._has_stalled = False
                 self.leases.return_waiting()
                 self._offer_if_changed()
@@ -416,7 +418,7 @@ class Session:
         if self.heartbeat_seconds is None:
             self.has_left = True  # The worker is not registered.
         elif not self._is_leaving:
-            self._is_leaving = self.calls.is_connected
+            self._is_leaving = self.calls.is_connected  # Without a connection, nothing is sent.
             self.calls.ask("leave", {"id": self.worker_id})
 
     def _lose(self, tokens: Iterable[int]) -> tuple[int, ...]:

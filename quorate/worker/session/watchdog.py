@@ -54,7 +54,7 @@ class Watchdog:
         # Counted instead of measured, so that the time in which the host sleeps is left out.
         self._silent_seconds = 0.0
         self._is_frozen = False
-        self._locked: int | None = None
+        self._locked: int | None = None  # The liveness file's descriptor, while it is open.
 
     def run(self) -> None:
         """Watch until the worker has died or must be killed. Then kill its descendants.
@@ -78,6 +78,7 @@ class Watchdog:
         return has_parent(self._worker_pid)
 
     def _check(self) -> None:
+        """Decide whether the worker is frozen. Call it once a tick, because it counts the ticks."""
         before, self._ticks = self._ticks, self._board.ticks
         is_silent = self._ticks == before and not is_suspended(self._worker_pid)
         self._silent_seconds = self._silent_seconds + TICK_SECONDS if is_silent else 0.0

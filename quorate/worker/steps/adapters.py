@@ -204,7 +204,7 @@ class Steps:
 
     def replay_saved(self, name: str) -> Step[Any]:
         """Replay a saved child, or a function that has ended, without having its code."""
-        self._workflow._number(base_of(name))
+        self._workflow._number(base_of(name))  # Use up its number, as the code would have.
         step = Single(self._workflow, name, self.saved[name].kind)
         step.call, step.inputs = (None, (), {}), self.saved[name].inputs
         with self._workflow.lock:
@@ -252,7 +252,7 @@ class Steps:
                 return
             if replay.failure is None and not replay.matching.conflict():
                 replay.backlog.add(Note(NOTE_PREFIX + name), fields)
-                replay.patches.unsaved = NOTE_PREFIX + name
+                replay.patches.unsaved = NOTE_PREFIX + name  # No step starts until it is saved.
                 self._engine.on_patch()
 
     # Conditions.

@@ -31,7 +31,7 @@ _conditions: ContextVar[tuple[tuple[Workflow, Condition], ...]] = ContextVar(
 @contextmanager
 def applied(workflow: Workflow, condition: Condition) -> Iterator[None]:
     """Apply *condition* to the block, and to the asyncio tasks that it creates."""
-    workflow.wait = _wait
+    workflow.wait = _wait  # It stays for the rest of the run, and passes on unconditional waits.
     outer = _conditions.get()
     _conditions.set((*outer, (workflow, condition)))
     try:
@@ -56,7 +56,7 @@ class Deadline:
         free = next(key for key in names if key not in saved or saved[key].status != "cancelled")
         self.sleep = Single(workflow, free, "sleep")
         with workflow.lock:
-            for earlier_name in earlier:
+            for earlier_name in earlier:  # Count them as made, so that no replay misses them.
                 workflow.replay.matching.add(Note(earlier_name, "sleep"))
 
     @contextmanager
@@ -111,6 +111,7 @@ class _Limited(First):
 
 
 def _wait(step: Part) -> Generator[Any, None, Any]:
+    """Await *step* under the guards and the deadlines that apply to the caller."""
     workflow, replay = step.workflow, step.workflow.replay
     conditions = [condition for owner, condition in _conditions.get() if owner is workflow]
     if not conditions or step.is_settled or isinstance(step, Patch):
@@ -130,6 +131,7 @@ def _wait(step: Part) -> Generator[Any, None, Any]:
 
 
 def _race(step: Part, deadlines: list[Deadline]) -> Generator[Any, None, Any]:
+    """Await *step*, but raise the error of the first of the *deadlines* that ends before it."""
     workflow, replay = step.workflow, step.workflow.replay
     by_rival = {_Lasting(workflow, [deadline.sleep]): deadline for deadline in deadlines}
     race = _Limited(workflow, [step, *by_rival])

@@ -81,7 +81,7 @@ def advice_for(error: BaseException | None) -> str:
 def related(error: BaseException) -> Iterator[BaseException]:
     """*error*, and all exceptions that led to it."""
     pending, seen = [error], {id(error)}
-    for current in pending:
+    for current in pending:  # The list grows.
         if isinstance(current, SavedError):
             continue  # The handler is compensating for it, so it says nothing about this function.
         yield current

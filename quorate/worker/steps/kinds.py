@@ -31,6 +31,7 @@ Until = list[list[str]]  # Step names. The task wakes when all steps of any one 
 Call = tuple[Any, tuple[Any, ...], dict[str, Any]]  # A function or a child, and its arguments.
 
 next_rank = itertools.count().__next__
+_NAMED_MEMBERS = 3  # How many members a group's name lists. Saved names of timers depend on it.
 
 
 class StepsChanged(NotStarted):
@@ -63,7 +64,7 @@ class Part(Step[Any]):
     """A step as a part of a wait. `unended` and `until` rely on the latest `find_end`."""
 
     # Defaults of the class, so that a replay need not set them for each step.
-    position: int | None = None  # Where in the journal it has ended.
+    position: int | None = None  # Where in the journal it has ended. 0 is before all saved steps.
     is_settled = False  # Whether `value` or `error` is final.
     has_lost = False  # Whether another step has won a race against it.
     compensates: str | None = None  # What it reacts to, if it is part of a compensation or cleanup.
@@ -162,11 +163,13 @@ class Single(Part):
 
     def mark(self, compensates: str) -> None:
         saved = self.workflow.replay.saved.get(self.name)
+        # A step keeps the role with which it has started, in this run or in an earlier one.
         may_mark = not self.is_started if saved is None else saved.compensates
         if may_mark and self.compensates in (None, CLEANUP):
             self.compensates, self.is_protected = compensates, self.kind != "sleep"
 
     def _was_rejected(self, saved: Saved) -> bool:
+        """Whether the cluster refused this step, which was then saved as a bare failure."""
         error = saved.failure(self.name).error if saved.status == "failed" else None
         return REJECTED.matches(error)
 
@@ -206,7 +209,7 @@ class Signal(Part):
     the signal is skipped, unless it fits by then.
     """
 
-    _skipped = 0
+    _skipped = 0  # How many signals the latest `find_end` has skipped.
 
     def __init__(
         self, workflow: Workflow, signal: str, returns: ResultType, timeout: Single | None
@@ -255,6 +258,7 @@ class Signal(Part):
 
     @property
     def _rejection(self) -> str:
+        """The name of the failed step that is saved if the signal does not fit."""
         return INVALID_PREFIX + self.name.removeprefix(SIGNAL_PREFIX)
 
     def _read(self, replay: Replay) -> None:
@@ -323,13 +327,13 @@ class Group(Part):
     def __init__(self, workflow: Workflow, members: Sequence[Part]) -> None:
         self.workflow = workflow
         self._members = members
-        self.final_name()
+        self.final_name()  # This sets `name`.
         self._open = list(dict.fromkeys(members))  # The members that `find_end` must still check.
         self.is_protected = self._is_protected()
 
     def final_name(self) -> str:
-        names = [member.final_name() for member in self._members[:3]]
-        if len(self._members) > 3:
+        names = [member.final_name() for member in self._members[:_NAMED_MEMBERS]]
+        if len(self._members) > _NAMED_MEMBERS:
             names.append("…")
         self.name = f"{type(self).__name__.lower()}({', '.join(names)})"
         return self.name
@@ -372,6 +376,7 @@ class All(Group):
         still_open, positions = [], []
         for member in self._open:
             position = member.find_end(replay, claims)
+            # Only the end of a `Single` is final. Signals must claim theirs again in each call.
             if position is not None and type(member) is Single:
                 self._latest = max(self._latest, position)
                 continue
@@ -411,7 +416,7 @@ class First(Group):
             return self.position
         self.position, winner, winner_claims = None, None, claims
         for member in self._open:
-            member_claims = dict(claims)
+            member_claims = dict(claims)  # A copy, because only the winner reads its signals.
             position = member.find_end(replay, member_claims)
             if position is not None and (self.position is None or position < self.position):
                 self.position, winner, winner_claims = position, member, member_claims
@@ -427,7 +432,7 @@ class First(Group):
         return self.position
 
     def settle(self, replay: Replay) -> None:
-        (self.value,) = self._open
+        (self.value,) = self._open  # `find_end` has left only the winner.
         if not self.value.is_settled:
             self.value.settle(replay)
         self.is_settled = True

@@ -107,6 +107,11 @@ class PatchAnswers:
         return any(name not in self._made_steps or name in unawaited for name in handler_steps)
 
     def _may_have_passed(self, replay: Replay, patch: str) -> bool:
+        """Whether an earlier run may have gone past *patch* without saving a step after it.
+
+        If that is only a suspicion, this also fails the run, or warns once `CUT_OFF_STARTS_MAX`
+        starts have failed.
+        """
         seen, was_cut_off = self._journal.seen, self._lease.get("other_code_was_cut_off")
         if seen is not None and replay.shown_position <= seen:
             return True
@@ -156,14 +161,17 @@ class Patches:
         # Each run that is refused for its answers tries the next combination of them.
         self.unconfirmed = [patch for patch in self.by_name.values() if patch.is_unconfirmed]
         for place, patch in enumerate(self.unconfirmed):
-            patch.answer ^= bool(failed_starts >> place & 1)
+            if (failed_starts >> place) & 1:  # Each patch has one bit of the count.
+                patch.answer = not patch.answer
 
     def conflict(self) -> StepsChanged | None:
         """Why the run may be on another path than earlier ones, unless it makes further steps."""
         for name, patch in self.by_name.items():
             is_asked = name in self._made_steps
             if (patch.is_unconfirmed or not is_asked) and (step := self._unmade(after=patch.since)):
-                return (_other_path if is_asked else _lacking)(step, name, patch.answer)
+                if is_asked:
+                    return _other_path(step, name, patch.answer)
+                return _lacking(step, name, patch.answer)
         return None
 
     def take_notes(self) -> list[tuple[Note, bool | None]]:
@@ -178,11 +186,14 @@ class Patches:
         return notes
 
     def _read(self, name: str, saved: Saved) -> None:
+        """Add a saved step of a patch: its answer `patch:NAME`, or a later note `patch:NAME:2`."""
         noted = saved.result()
         first = PATCH_PREFIX + name.split(":")[1]
         patch = self.by_name.get(first)
-        if patch is None:  # A patch is false because of steps that were saved before it.
-            self.by_name[first] = _Patch(noted is True, saved.added if noted else 0, noted)
+        if patch is None:
+            # A patch is false because of steps that were saved before it, so all depend on it.
+            since = saved.added if noted else 0
+            self.by_name[first] = _Patch(answer=noted is True, since=since, noted=noted)
             return
         patch.noted = noted
         patch.notes += 1
@@ -190,6 +201,7 @@ class Patches:
         patch.answer = patch.answer if noted is None else noted
 
     def _unmade(self, *, after: int) -> str | None:
+        """The newest step added *after* that the run has not made. Newer ones leave `_steps`."""
         while self._steps and self._steps[-1][1].added > after:
             name, saved = self._steps[-1]
             name = name.removeprefix(BEGUN_PREFIX)
@@ -236,8 +248,9 @@ class Guesses:
         self, journal: Journal, made_steps: Mapping[str, Single], position: int, tries: int
     ) -> None:
         self.notes: list[Single] = []  # They are saved when no conflict is left.
-        self.answer = tries % 3 == 1
-        self._is_last = tries % 3 == 2
+        turn = tries % 3  # Which of the three tries this is, from 0.
+        self.answer = turn == 1
+        self._is_last = turn == 2
         self._made_steps = made_steps
         later = (name.removeprefix(BEGUN_PREFIX) for name in journal.after(position))
         self._later = [*filter(is_explicit_step, later)]

@@ -85,6 +85,7 @@ class Step(Coroutine[Any, Any, R_co]):
         """Do nothing: the end of the run ends all waits."""
 
     def _resume(self, method: str, *arguments: Any) -> Any:
+        """Drive the current task's own generator. One that ends raises, and so is not put back."""
         waits, task = self.workflow.waits_of_tasks, asyncio.current_task()
         waiting = waits.pop(task, None) or self.__await__()
         awaited = getattr(waiting, method)(*arguments)

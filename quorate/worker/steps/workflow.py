@@ -126,7 +126,7 @@ class Workflow:
             step.call = (work, args, kwargs)
             self._add(step)
         else:
-            self._number(name)  # A missing name is the likelier mistake.
+            self._number(name)  # This raises if the name was left out, the likelier mistake.
             advice = "pass the function and its arguments, without calling it"
             if isinstance(work, str):
                 advice += f". For a child of this type, pass Submission({short_repr(work)}, data)"
@@ -199,7 +199,7 @@ class Workflow:
 
     def set_options(self, step: Step[Any], options: Object) -> None:
         """Give a function or a child its own attempts."""
-        if not isinstance(step, Single) or not hasattr(step, "call"):
+        if not isinstance(step, Single) or not hasattr(step, "call"):  # Sleeps have no `call`.
             raise TypeError(f"{step!r} has no attempts: only a function or a child takes options")
         if step.is_started or step.is_settled:
             raise TypeError(f"{step!r} has started: call using() before you wait for it")
@@ -208,7 +208,7 @@ class Workflow:
             step.options = {**step.options, **plain}
             if not self.replay.rules.has_step_attempts:
                 self.replay.backlog.warn(_OPTIONS_WARNING)
-        elif hasattr(step, "request"):
+        elif hasattr(step, "request"):  # A child that is saved already has none.
             step.request["task"].update(plain)
 
     @cached_property
@@ -226,6 +226,11 @@ class Workflow:
         return key
 
     def _number(self, name: str, prefix: str = "") -> str:
+        """Count a use of *name*, and return the step's full name, such as `charge#1`.
+
+        Only a signal's timeout has a *prefix*. Any other new step may react to the failures so
+        far, so this also notes that a retry must keep them.
+        """
         check_caller(self.replay, name)
         with self.lock:
             if self.replay.unhandled and not prefix and not self.is_harmless():
@@ -257,13 +262,18 @@ class Workflow:
             self.reject(mistake)
 
     def compensation_for(self, step: Part) -> str | None:
-        """What the caller compensates for with *step*, or `CLEANUP`, or None."""
+        """What the caller compensates for with *step*, or `CLEANUP`, or None for an ordinary step.
+
+        `AFTER_FAILURE` means a saved cause, which each replay meets again. `AFTER_EXCEPTION` means
+        any other exception, which a replay may not raise.
+        """
         replay = self.replay
-        saved = replay.saved.get(step.name)  # Reading the stack would double a replay's time.
+        # Reading the stack would double a replay's time, so skip it for a step saved as ordinary.
+        saved = replay.saved.get(step.name)
         may_clean = replay.rules.protects_cleanup and (saved is None or bool(saved.compensates))
         scope = compensation.current(with_cleanup=may_clean)
         if not (scope.compensates and replay.rules.protects_compensations):
-            return CLEANUP if scope.cleanup else None
+            return None if scope.cleanup_frame_id is None else CLEANUP
         if isinstance(scope.error, asyncio.CancelledError) and replay.phases.has_shown_cancel:
             return AFTER_EXCEPTION if replay.phases.cancellation == "failed" else AFTER_FAILURE
         is_repeatable = scope.error is not None and is_saved(scope.error)
@@ -296,7 +306,7 @@ class Workflow:
             )
         if isinstance(work, Handler):
             returns = work.result_type
-        elif not isinstance(work, Submission):
+        elif not isinstance(work, Submission):  # Another `Submittable`: start over with its task.
             try:
                 return self._child(name, work.submission(*args, **kwargs), (), {})
             except EncryptionError as error:
@@ -308,6 +318,7 @@ class Workflow:
         step = Single(self, self._number(name), "task", returns)
         step.call = (work, args, kwargs)
         self._add(step)
+        # A saved child needs no request. While steps are loading, matching may still rename it.
         if step.name not in self.replay.saved or self.replay.phases.steps == "loading":
             try:
                 submission = work.submission(*args, **kwargs) if isinstance(work, Handler) else work
@@ -387,6 +398,6 @@ def _child_fields(name: str, submission: Submission[Any]) -> tuple[Object, int]:
     try:
         body["data"], size = kept_with_size(body["data"], LARGE_BYTES_MAX)
     except Exception as error:
-        check_data([submission], error)
+        check_data([submission], error)  # Raises a clearer error if the data cannot be sent.
         raise
     return {"task": body}, size

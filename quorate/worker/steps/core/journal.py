@@ -102,7 +102,7 @@ class Journal:
         self.steps: dict[str, Saved] = {}
         self.cursor: str | None = None
         self.restarts = 0
-        self.discarded: Object = {}
+        self.discarded: Object = {}  # How often retries have discarded each step, by its name.
         self.resumable: dict[str, str] = {}  # The inputs of children whose steps were discarded.
         self.size = 0  # Roughly the bytes of memory.
         self.warnings: set[str] = set()
@@ -144,7 +144,7 @@ class Journal:
             self.has_patches |= name.startswith(PATCH_PREFIX)
 
     def _note_inputs(self, name: str, inputs: str) -> None:
-        number = name.rpartition("#")[2]
+        number = name.rpartition("#")[2]  # A plain number, or `digest-count` if named by inputs.
         for digest in (inputs, number):
             if KEY_SEPARATOR in digest:
                 self.key_ids |= {digest.partition(KEY_SEPARATOR)[0]}

@@ -37,7 +37,7 @@ from quorate.worker.steps.matching.matching import Matching, base_of
 from quorate.worker.steps.step import Step
 from quorate.worker.steps.versions import rules_of
 
-AT_ONCE: Until = [[]]
+AT_ONCE: Until = [[]]  # All steps of an empty list have ended, so the task wakes at once.
 _IF_FALLBACK = ". If that block undoes nothing, put it inside `with context.compensating(False):`"
 
 
@@ -78,7 +78,8 @@ class Replay:
         self.to_begin: list[Single] = []  # Running functions whose beginning is saved now.
         self._held: list[Unsaved] = []  # Final failures, until the functions beside them end.
         self._backing_off: dict[str, Single] = {}
-        self._stopping: list[str] = []  # The children that this run has cancelled.
+        # The children that this run has cancelled. `_awaits_children` drops those that have ended.
+        self._stopping: list[str] = []
         if CANCEL in self.saved:
             self.phases.take("request cancel")
         if is_loaded:
@@ -100,6 +101,7 @@ class Replay:
             return self.phases.steps == "loading"
         if journal.seen is not None and self.shown_position <= journal.seen:
             return True
+        # Otherwise, it replays until it has made the newest saved step, or is past that one's end.
         if journal.newest is None or journal.newest in self.matching.made_steps:
             return False
         return self.shown_position < (self.saved[journal.newest].position or math.inf)
@@ -248,6 +250,7 @@ class Replay:
         until = [list(self._stopping)] if any(map(self._awaits_children, self.waits)) else []
         if not (is_cancelling or self.phases.handler == "closing"):
             return until + [names for wait in self.waits for names in self._until_of(wait)]
+        # The run is ending, so only cancelled children and the steps that must finish matter.
         children = self.journal.cancelled_children() if is_cancelling else []
         until += [children] if children else []
         for wait in filter(self._owes, self.waits):
@@ -290,6 +293,7 @@ class Replay:
             if type(step) is Single and self._is_needed(step, wait)
             if not (step.is_racing and step.kind == "function")  # It may never start.
         }
+        # The sum may count a step twice, but spares most groups the costly union.
         if len(self.saved) + len(self.backlog.steps) + len(new) <= STEPS_MAX:
             return None
         if (count := len(new.union(self.saved, self.backlog.steps))) <= STEPS_MAX:
@@ -331,6 +335,7 @@ class Replay:
         return isinstance(step, Signal) or (step.name in self.saved and self._is_needed(step, wait))
 
     def _is_needed(self, step: Single, wait: Wait) -> bool:
+        """Whether *step* may run: a compensation always, others unless the run is ending."""
         is_owed = wait.must_finish or self.phases.handler != "closing"
         return bool(step.compensates) or (is_owed and self.phases.cancellation != "cancelling")
 
@@ -463,6 +468,7 @@ class Replay:
         if self.running.pop(step, None) is not None:
             self.to_interrupt.append(step)
         elif step.name not in self.saved and (not step.is_started or self._withdraw(step)):
+            # The cluster has never heard of the step, so there is nothing to save.
             step.drop()
             self.has_changes = True
             return
@@ -471,7 +477,7 @@ class Replay:
             self._stopping.append(step.name)
         if step.kind == "sleep":
             self.backlog.needless.append(step)
-        elif queued is None or "attempt" in queued.fields:
+        elif queued is None or "attempt" in queued.fields:  # A queued outcome is not replaced.
             self.backlog.add(step, {"cancel": True})
 
     def request_cancel(self) -> bool:
@@ -484,6 +490,7 @@ class Replay:
         return True
 
     def _withdraw_queued(self) -> None:
+        """Take back the ordinary children and sleeps that are not sent yet."""
         for step, _fields, _size, wait, _ in list(self.backlog.steps.values()):
             if step.kind != "function" and wait is not None and not step.compensates:
                 del self.backlog.steps[step.name]
@@ -532,6 +539,7 @@ class Replay:
     def _withdraw(self, step: Single) -> bool:
         """Take back a started step, if it has had no effect yet."""
         if step.kind == "function":
+            # It may stay in `to_run`, because `next_function` skips a needless step.
             return any(queued_step is step for queued_step, _wait in self.to_run)
         queued = self.backlog.steps.get(step.name)
         if queued is None or queued.wait is None:
@@ -557,7 +565,7 @@ class Replay:
             self.to_interrupt += [entry.step for entry in queued if entry.is_beginning]
             self.backlog.keep_only_outcomes()
         elif len(batch) == 1:
-            self.backlog.add(batch[0].step, {"error": str(error)}, 0, batch[0].wait)
+            self.backlog.add(batch[0].step, {"error": str(error)}, wait=batch[0].wait)
 
     def put_off_unsaved(self, batch: list[Unsaved], *, continues: bool) -> list[Unsaved]:
         """Queue again what the cluster has left out of a request with `more`. Returns the rest."""
@@ -575,6 +583,7 @@ class Replay:
         for page in pages:
             self.journal.read(page)
             if self._backing_off:
+                # The cluster clears `until` when a function's backoff is over.
                 names = [step["name"] for step in page["steps"] if step["until"] is None]
                 due = [self._backing_off.pop(name) for name in names if name in self._backing_off]
                 if due:

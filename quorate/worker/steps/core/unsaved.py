@@ -35,7 +35,7 @@ class Unsaved(NamedTuple):
 class Backlog:
     """The steps and the warnings for the next requests."""
 
-    _batch_max = BATCH_STEPS_MAX
+    _batch_max = BATCH_STEPS_MAX  # `put_back` halves it, and each batch doubles it again.
 
     def __init__(self, journal: Journal) -> None:
         self.steps: dict[str, Unsaved] = {}
@@ -82,7 +82,7 @@ class Backlog:
         for entry in batch:
             del self.steps[entry.step.name]
             if entry.wait is not None and not entry.wait.continues:
-                entry.wait.continues = True
+                entry.wait.continues = True  # Only a wait's first request reacts to the failure.
                 continues = False
         return batch, continues
 

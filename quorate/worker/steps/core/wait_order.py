@@ -34,7 +34,10 @@ class Order:
         )
 
     def next_position(self) -> float:
-        """Where the next wait ends, or has a race to decide. Infinite if none does."""
+        """Bring the order up to date, and return where the next wait ends or has a race to decide.
+
+        It is infinite if no wait does. Call this before each `take`.
+        """
         replay = self._replay
         if replay.phases.cancellation == "cancelling" and self.timeouts:
             may_time_out = self.may_time_out
@@ -60,7 +63,10 @@ class Order:
     def take(self) -> Wait | None:
         """Go to `next_position`, and return the wait if it ends there."""
         position, _rank, wait = heapq.heappop(self._due)
-        limit = max(position, self._due[0][0] - 1) if self._due else math.inf
+        limit = math.inf  # Races may be decided up to here: just before the next wait's turn.
+        if self._due:
+            following, _rank, _wait = self._due[0]
+            limit = max(position, following - 1)
         if self._replay.settle(wait.step, limit):
             return wait
         self.fresh.append(wait)
@@ -75,11 +81,14 @@ class Order:
             # 1. An earlier run has got the task's cancellation, and has saved steps in reaction.
             # 2. No branch comes to those before this run gets it too, so they are not missing.
             position = min(position, replay.saved[CANCEL].position or 0)
-        return unmade[-1][1] if unmade and unmade[-1][0] < position else None
+        if not unmade:
+            return None
+        earliest_position, name = unmade[-1]
+        return name if earliest_position < position else None
 
     def skip_missing(self) -> str:
         """Stop waiting for the steps so far. Returns the name of the step that saves this."""
-        last = self._unmade[0][0]
+        last, _name = self._unmade[0]
         self._unmade.clear()
         return f"{SKIPPED_PREFIX}{last}"
 
@@ -97,10 +106,11 @@ class Order:
             heapq.heappush(self._due, (position, wait.rank, wait))
 
     def _position(self, wait: Wait) -> float:
+        """Where *wait* ends, or has its first race to decide. Infinite if it cannot go on."""
         replay = self._replay
         if wait.is_cancelled or wait.is_held or not (wait in replay.waits or wait in self.timeouts):
             return math.inf
         if wait.step.is_settled:
             return wait.step.position or 0
-        position = replay.find_end(wait.step, -1)
+        position = replay.find_end(wait.step, -1)  # Below all positions, so it decides no race.
         return min(math.inf if position is None else position, replay.next_race)

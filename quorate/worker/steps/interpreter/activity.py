@@ -89,6 +89,7 @@ class Timer:
             self._run.listener.on_timer(self)
 
     def _remove(self) -> bool:
+        """Take the timer out of the loop and the run. Returns whether it was still pending."""
         self.handle.cancel()
         self._run.new_timeouts.pop(self, None)
         return self._run.timers.pop(self, False)
@@ -108,7 +109,7 @@ class Activity:
         self.is_late = is_late  # Whether the handler may have made tasks and timers before.
         self.callbacks = 0  # If this stays equal for a turn of the loop, the run is at rest.
         self.tasks: dict[Task, Task | None] = {}  # The unfinished ones, with their creators.
-        self.timers: dict[Timer, bool] = {}
+        self.timers: dict[Timer, bool] = {}  # An ordered set of the pending ones: all are True.
         self.new_timeouts: dict[Timer, None] = {}  # The listener takes them from here.
         self.generators: Generators | None = None  # Set once the run has begun a generator.
         self._key = id(run)
@@ -116,7 +117,10 @@ class Activity:
         self._wrapper.runs[self._key] = self
 
     def when_at_rest(self, then: Callable[[bool], None], before: int = -1, turns: int = 0) -> None:
-        """Call *then* after a turn in which the run has scheduled nothing, or else with False."""
+        """Call *then* with True once the run is at rest, or with False if that takes too long.
+
+        It calls itself once a turn, with the last count of callbacks and the *turns* so far.
+        """
         turns_max = TURNS_MAX if self.expects_steps or self.listener else _PLAIN_TURNS_MAX
         if self.callbacks == before or turns >= turns_max:
             then(self.callbacks == before)
@@ -199,12 +203,14 @@ class _Wrapper:
             run.generators.collected.append(generator)
 
     def _current(self) -> Activity | None:
+        """The watched run whose code is calling. The function of a step does not count."""
         return self.runs.get(id(current_run.get())) if running_step.get() is None else None
 
     def _call_soon(
         self, callback: Any, *args: Any, context: contextvars.Context | None = None
     ) -> object:
-        if context is None:
+        """Replaces `loop.call_soon`: counts each run's callbacks, and follows its asyncio tasks."""
+        if context is None:  # The callback belongs to the caller.
             if (run := self._current()) is not None:
                 run.callbacks += 1
                 # 1. A timeout is over when its block begins, for example after a long pause.
@@ -220,8 +226,9 @@ class _Wrapper:
         ):
             run.callbacks += 1
             if isinstance(task := getattr(callback, "__self__", None), asyncio.Task):
+                # A task's own step has no arguments. Its wakeup gets the future that it awaited.
                 if not args:
-                    self._note(run, task, context)
+                    self._note_task(run, task, context)
                 elif task.cancelling() and run.listener and asyncio.isfuture(args[0]):
                     run.listener.on_wait_cancelled(task, args[0])
             elif task_groups.IS_NEEDED and isinstance(task, asyncio.TaskGroup):
@@ -230,7 +237,8 @@ class _Wrapper:
                     callback, args = task_groups.on_member_done, (callback, *args)
         return self._soon(callback, *args, context=context)
 
-    def _note(self, run: Activity, task: Task, variables: contextvars.Context) -> None:
+    def _note_task(self, run: Activity, task: Task, variables: contextvars.Context) -> None:
+        """If *task* is new, record its creator, and give it the creator's compensation scope."""
         creator = asyncio.current_task(self._loop)
         if task is not creator and task not in run.tasks:
             run.tasks[task] = creator
@@ -240,6 +248,7 @@ class _Wrapper:
     def _call_timer(
         self, time: float, callback: Any, *args: Any, context: contextvars.Context | None = None
     ) -> object:
+        """Replaces `call_at` or `call_later`: wraps a run's asyncio timers in a `Timer`."""
         run = self._current()
         is_of_asyncio = run is not None and (
             getattr(callback, "__module__", None) in _ASYNCIO_TIMEOUTS

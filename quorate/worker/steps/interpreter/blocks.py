@@ -32,7 +32,7 @@ class _Blocks:
 
     def __init__(self, code: CodeType) -> None:
         self.code = code  # Its id is a key, so it must stay alive.
-        self._depths: dict[int, int] = {}
+        self._depths: dict[int, int] = {}  # The results of `depth_at`.
         self.is_exit = code.co_name in _EXITS
         bytecode: Any = dis.Bytecode(code)
         self._entries = [(e.start, e.end, e.target) for e in bytecode.exception_entries]
@@ -41,9 +41,11 @@ class _Blocks:
         self._starts = {op.offset for op in instructions if op.opcode == _CATCHES}
         self._ends = {self._target_of(offset) for offset in self._starts}
         depths = defaultdict(set)
-        for instruction in filter(_runs_other_code, instructions if self._ends else ()):
-            line = instruction.positions and instruction.positions.lineno
-            depths[line].add(self.depth_at(instruction.offset))
+        if self._ends:  # Without handlers, no line can be in a `finally` block.
+            for instruction in filter(_runs_other_code, instructions):
+                line = instruction.positions and instruction.positions.lineno
+                depths[line].add(self.depth_at(instruction.offset))
+        # The lines in `finally` blocks: see the module's docstring.
         self._lines = {line for line, line_depths in depths.items() if len(line_depths) > 1}
 
     def cleans_up(self, frame: FrameType) -> bool:
@@ -56,7 +58,11 @@ class _Blocks:
         depth = 0
         target = self._target_of(offset) if self._ends else None
         while target is not None:  # Follow an exception on its way out of the function.
-            depth += (target in self._ends) - (target in self._starts)
+            # Each handler that it leaves counts, unless it has entered that one on the way.
+            if target in self._ends:
+                depth += 1
+            if target in self._starts:
+                depth -= 1
             target = self._target_of(target)
         self._depths[offset] = depth
         return depth
@@ -69,6 +75,7 @@ class _Blocks:
         return target is not None
 
     def _target_of(self, offset: int) -> int | None:
+        """Where an exception at *offset* jumps to, or None if it leaves the function."""
         return next((target for start, end, target in self._entries if start <= offset < end), None)
 
 
@@ -110,10 +117,11 @@ def cleaning(frames: Iterable[FrameType]) -> FrameType | None:
     """The first of *frames* that is in a `finally` block, or is `__exit__` or `__aexit__`."""
     called = None
     for frame in frames:
-        if _blocks_of(frame).cleans_up(frame) and not (
-            called and _package_of(frame) == "contextlib" and _package_of(called) in working_at_exit
-        ):
-            return frame
+        if _blocks_of(frame).cleans_up(frame):
+            # `contextlib` resumes a generator in its `__exit__`. For some, that is no cleanup.
+            is_in_contextlib = _package_of(frame) == "contextlib"
+            if not (called and is_in_contextlib and _package_of(called) in working_at_exit):
+                return frame
         called = frame
     return None
 
@@ -135,6 +143,7 @@ def may_catch() -> bool:
         module = frame.f_globals.get("__name__") or ""
         if module == _CALLER:
             return False
+        # Every second byte of the code is an opcode.
         if not module.startswith(_WORKER_PREFIX) and _CATCHES in frame.f_code.co_code[::2]:
             return True
         frame = frame.f_back
@@ -161,6 +170,6 @@ def _runs_other_code(instruction: dis.Instruction) -> bool:
     """
     name = instruction.opname
     if name == "GET_AWAITABLE":
-        return not instruction.arg
+        return not instruction.arg  # The argument is 0 for `await`, and 1 or 2 for `async with`.
     is_call = name.startswith("CALL") and not name.startswith("CALL_INTRINSIC")
     return is_call or name in ("GET_ANEXT", "FOR_ITER")

@@ -1,6 +1,8 @@
 """Tells whether the caller is undoing earlier steps, or cleaning up after them.
 
-Code counts as undoing steps inside an `except` block, or inside `context.compensating()`.
+A *compensation* undoes steps. It is the code inside an `except` block, or inside
+`context.compensating()`. A *cleanup* is the code in a `finally` block, `__exit__` or `__aexit__`.
+Only the stack shows a cleanup (`blocks.py`). That is slow, so callers ask for it by *with_cleanup*.
 """
 
 from __future__ import annotations
@@ -17,33 +19,39 @@ from quorate.worker.steps.interpreter import blocks
 
 
 class Scope(NamedTuple):
-    """A block of code that is a compensation or a cleanup, or that is declared to be none."""
+    """A block of code that is a compensation or a cleanup, or that is declared to be neither.
+
+    Scopes are compared to tell whether two waits are in the same block.
+    """
 
     compensates: bool
     error: BaseException | None  # The exception that was being handled when the block began.
     task: asyncio.Task[Any] | None  # The asyncio task that runs the block.
-    cleanup: int = 0  # The id of the innermost frame that cleans up, if any does.
+    cleanup_frame_id: int | None = None  # The `id` of the innermost frame that cleans up, if any.
 
     @property
     def is_protected(self) -> bool:
         """Whether its functions and children finish despite a cancel."""
-        return self.compensates or bool(self.cleanup)
+        return self.compensates or self.cleanup_frame_id is not None
 
 
-OUTSIDE = Scope(False, None, None)
+OUTSIDE = Scope(compensates=False, error=None, task=None)  # The scope of all ordinary code.
 _scope: ContextVar[Scope] = ContextVar("quorate.compensation", default=OUTSIDE)
-# A program may run its whole worker in an `except` block.
+# The exception that was being handled when the worker started. A program may run its whole worker
+# in an `except` block, which must not turn all steps into compensations.
 of_program: ContextVar[BaseException | None] = ContextVar("quorate.of_program", default=None)
 
 
 def current(*, with_cleanup: bool = False) -> Scope:
     """The caller's scope. An `except` block begins a new one, also inside `declared`."""
     scope, error = _scope.get(), sys.exception()
-    if not (error is None or error is scope.error or error is of_program.get()):
-        scope = Scope(True, error, _current_task(), scope.cleanup)
+    is_new_error = error is not None and error is not scope.error and error is not of_program.get()
+    if is_new_error:
+        scope = scope._replace(compensates=True, error=error, task=_current_task())
     if with_cleanup and (frame := blocks.cleaning(blocks.of_caller())) is not None:
+        # A cleanup inside a compensation belongs to the task that runs the compensation.
         task = scope.task if scope.compensates else _current_task()
-        return Scope(scope.compensates, scope.error, task, id(frame))
+        return scope._replace(task=task, cleanup_frame_id=id(frame))
     return scope
 
 
@@ -51,28 +59,35 @@ def current(*, with_cleanup: bool = False) -> Scope:
 def declared(compensates: bool) -> Iterator[None]:
     """Say whether the steps of a block are a compensation."""
     before = _scope.get()
+    # Record the exception at hand, or `current` would take it for a new `except` block.
     error = sys.exception() or before.error
-    _scope.set(Scope(compensates, error, _current_task(), before.cleanup))
+    _scope.set(before._replace(compensates=compensates, error=error, task=_current_task()))
     try:
         yield
     finally:
-        _scope.set(before)
+        _scope.set(before)  # `reset` would fail if another asyncio task closes a generator.
 
 
 def pass_on(variables: contextvars.Context, *, with_cleanup: bool) -> None:
-    """Give a new asyncio task the scope of its creator, whose blocks it cannot see."""
+    """Put the caller's scope into the context *variables* of an asyncio task that it creates.
+
+    The new task has a stack of its own, so it cannot see the blocks that its creator is in.
+    """
     scope = current(with_cleanup=with_cleanup)
     # 1. An `except` block calls a coroutine, which catches an error that asyncio throws into it.
     # 2. It creates a task in the same turn, while Python hides what its callers are handling.
     # 3. That task is part of the compensation, which only the callers' bytecode shows.
-    if with_cleanup and _scope.get() is OUTSIDE and not scope.compensates:
-        is_hidden = blocks.handling(blocks.of_caller()) is not None
-        scope = Scope(True, None, _current_task(), scope.cleanup) if is_hidden else scope
+    looks_ordinary = _scope.get() is OUTSIDE and not scope.compensates
+    if with_cleanup and looks_ordinary and blocks.handling(blocks.of_caller()) is not None:
+        scope = scope._replace(compensates=True, error=None, task=_current_task())
+    # *variables* are usually a copy of the caller's, and then have the stored scope already. But
+    # `create_task(context=…)` may give others, so inside an `except` block it is always set.
     if scope is not _scope.get() or sys.exception() is not None:
-        with contextlib.suppress(RuntimeError):  # The task shares the variables of its creator.
+        # `run` raises if the task shares the very variables of its creator, which are in use.
+        with contextlib.suppress(RuntimeError):
             variables.run(_scope.set, scope)
 
 
 def _current_task() -> asyncio.Task[Any] | None:
-    loop = asyncio._get_running_loop()
+    loop = asyncio._get_running_loop()  # Unlike the public function, it does not raise on a thread.
     return None if loop is None else asyncio.current_task(loop)

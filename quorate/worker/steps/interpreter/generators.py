@@ -28,7 +28,7 @@ class _Closer(NamedTuple):
     task: Task
     queue: deque[AsyncGenerator]
     around: tuple[Task, ...]  # That branch, its creator, and so on.
-    since: int  # It holds the waits that are newer than this.
+    since: int  # A number from `next_rank`. The closer holds back the waits with a higher one.
 
 
 class Generators:
@@ -60,7 +60,7 @@ class Generators:
         """
         left, self.collected = self.collected, []
         for key, (reference, task) in reversed(list(self.begun.items())):
-            if task not in self._creators:
+            if task not in self._creators:  # The branch has ended, or is the handler's own.
                 del self.begun[key]
                 if (generator := reference()) is not None and _has_context(generator, context):
                     left.append(generator)
@@ -90,22 +90,25 @@ class Generators:
         generator that waits for no step holds no waits, because it may depend on one of them.
         """
         self.closers = {key: item for key, item in self.closers.items() if not item.task.done()}
+        # A lineage is an asyncio task, its creator, and so on. A busy closer waits for a step.
         lineages = {wait: list(self._lineage(task)) for wait, task in waits}
         waiting = set().union(*lineages.values())
         busy = {key: item for key, item in self.closers.items() if item.task in waiting}
-        since: dict[Task, int] = {}
+        since: dict[Task, int] = {}  # For each task, the oldest busy closer in or below it.
         for closer in sorted(busy.values(), key=lambda item: -item.since):
             since |= dict.fromkeys(closer.around, closer.since)
         held = set()
         closers = {closer.task: closer for closer in busy.values()}
         for wait, lineage in lineages.items():
+            # When the closers of its branch and of those around it began, except its own closer.
             outer = (busy[task] for task in lineage if task in busy)
             stamps = [item.since for item in outer if item.task not in lineage]
             if enclosing := next((closers[task] for task in lineage if task in closers), None):
                 # 1. A branch leaves a generator, and then the code around it leaves another.
                 # 2. Each has its own closer, so the outer cleanup could overtake the inner one.
                 # 3. So the generator that was left first is closed first.
-                stamps += [since[branch] for branch in enclosing.around[:1]]
+                if enclosing.around:
+                    stamps.append(since[enclosing.around[0]])  # The branch that has left it.
                 stamps = [stamp for stamp in stamps if stamp < enclosing.since]
             _name, number = wait.rank
             if number > min([*stamps, since.get(lineage[0], math.inf)]):
@@ -130,6 +133,7 @@ class Generators:
 
 
 def _has_context(generator: AsyncGenerator, context: object) -> bool:
+    """Whether a suspended *generator* has *context* in a local variable or in one of `self`."""
     if generator.ag_frame is None or generator.ag_running:
         return False
     values = list(generator.ag_frame.f_locals.values())

@@ -37,7 +37,9 @@ async def refusal() -> str | None:
 
 
 async def _reads_blocks() -> bool:
-    task, seen = asyncio.current_task(), []
+    """Whether `blocks` tells a `try`, an `except` and a `finally` block apart."""
+    task = asyncio.current_task()
+    seen = []  # For each block: whether it handles an exception, and whether it cleans up.
 
     async def record() -> None:
         frames = [] if task is None else list(blocks.of_task(task))
@@ -54,6 +56,8 @@ async def _reads_blocks() -> bool:
 
 
 async def _sees_activity() -> bool:
+    """Whether `Activity` sees the tasks, the timers and the callbacks of a run."""
+
     async def sleep_in_timeouts() -> None:
         async with asyncio.timeout(-1), asyncio.timeout(_LONG_SECONDS):
             await sleep(_LONG_SECONDS)
@@ -73,4 +77,5 @@ async def _sees_activity() -> bool:
             await asyncio.gather(inner, outer, return_exceptions=True)
     finally:
         activity.close()
+    # The timers are the two timeouts, the sleep, and the timeout of `asyncio.wait`.
     return has_counted and tasks == [inner, outer] and sleeps == [False, False, True, False]

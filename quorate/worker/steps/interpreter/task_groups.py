@@ -16,6 +16,7 @@ from typing import Any
 
 IS_NEEDED = sys.version_info < (3, 13)
 
+# The groups that have cancelled their task at the end of the block, and owe it an `uncancel`.
 _owing: weakref.WeakSet[asyncio.TaskGroup] = weakref.WeakSet()
 
 

@@ -31,6 +31,7 @@ class Branch:
         self.owner = owner
         self.since = since  # How many names the run had used before this branch appeared.
         self.is_new = is_new  # Whether the branches that began with it may still be unknown.
+        # A marker for each branch that this one descends from, and lastly its own.
         self.lineage = (*_lineage.get()[-_DEPTH_MAX:], object())
         _lineage.set(self.lineage)
 
@@ -42,9 +43,13 @@ class Branch:
 
     def races_with(self, other: Branch, used: int) -> bool:
         """Whether this branch could have overtaken *other*, which made use number *used*."""
-        if other.lineage[-1] in self.lineage:
-            return used > self.since
-        return other.is_alive or (used > self.since and self.lineage[-1] not in other.lineage)
+        overlaps = used > self.since  # This branch existed already at that use.
+        if (
+            other.lineage[-1] in self.lineage
+        ):  # *other* is an ancestor, whose earlier uses are safe.
+            return overlaps
+        is_descendant = self.lineage[-1] in other.lineage
+        return other.is_alive or (overlaps and not is_descendant)
 
 
 class Branches:
@@ -78,23 +83,24 @@ class Branches:
         if not isinstance(name, str):
             raise TypeError(f"the first argument must be the step's name, not {short_repr(name)}")
         key = prefix + name
-        last = self._names.get(key)
-        if last is None or ":" in name:
+        count, last_branch, last_use = self._names.get(key, (0, branch, 0))
+        # A known key needs no check, unless a name with ":" only looks like a prefixed one.
+        if count == 0 or ":" in name:
             check_step_name(name, "a step's name")
-        elif last[1] is not branch and branch.races_with(other=last[1], used=last[2]):
+        elif last_branch is not branch and branch.races_with(other=last_branch, used=last_use):
             # 1. Two branches use one name, and the first to come gets the number 1.
             # 2. In a replay the other may come first, and would get that step's result.
             raise GiveUp(
                 f"two concurrent branches use the step name {name!r}, so a replay could swap their"
                 " results: give each branch its own names"
             )
-        count = 1 if last is None else last[0] + 1
+        count += 1
         self.uses += 1
         self._names[key] = (count, branch, self.uses)
         return f"{key}#{count}"
 
     def alive(self) -> set[Owner]:
-        """The owners of the root and of the other branches that have not ended."""
+        """Forget the branches that have ended. Returns the owners of the rest, and the root."""
         self.by_owner = {
             owner: branch for owner, branch in self.by_owner.items() if branch.is_alive
         }

@@ -41,10 +41,12 @@ VALUES_MAX = 128  # For each argument.
 CHARACTERS_MAX = 16_384  # From each end of a text.
 GUESSES_MAX = 64  # Of the fields that were added, for each step.
 _DEPTH_MAX = 8
-_SHORT = 100
+_SHORT = 100  # In the usual digest, a longer text is replaced by its length and a checksum.
+_USUAL_DIGEST_BYTES = 6
+_EXACT_DIGEST_BYTES = 10
 _LEFT_OUT = "?"
-_NAMED = (UUID, Decimal, PurePath, date)
-_CHANGING = (float, datetime, time, timedelta)
+_NAMED = (UUID, Decimal, PurePath, date)  # Their `str` identifies them.
+_CHANGING = (float, datetime, time, timedelta)  # Only the exact digest has these.
 
 Fields = frozenset[tuple[type, str]]  # Each is a class and the name of its field.
 NO_FIELDS: Fields = frozenset()
@@ -53,13 +55,13 @@ NO_FIELDS: Fields = frozenset()
 def digest(salt: str, call: Call, added: Fields = NO_FIELDS) -> str:
     """The usual digest, without the *added* fields. It includes the name of a function."""
     serializer = _Serializer(is_exact=False, added=added) if added else _USUAL
-    texts = [
+    texts = [  # Small integers take a shortcut to the same text.
         str(value) if type(value) is int and value.bit_length() < 64 else serializer.text(value)
         for value in values_of(call)
     ]
     work = call[0].func if type(call[0]) is partial else call[0]
     name = "" if isinstance(work, Handler) else getattr(work, "__name__", "")
-    return _hashed(f"{salt} {name}({','.join(texts)})", 6)
+    return _hashed(f"{salt} {name}({','.join(texts)})", _USUAL_DIGEST_BYTES)
 
 
 def exact_digest(salt: str, call: Call, added: Fields = NO_FIELDS) -> tuple[str, bool]:
@@ -68,7 +70,7 @@ def exact_digest(salt: str, call: Call, added: Fields = NO_FIELDS) -> tuple[str,
     texts = ",".join(map(serializer.text, values_of(call, is_exact=True)))
     hidden = (value for value in _captured(call[0]) if not _is_unchangeable(value))
     has_hidden = any(value is not None and not issubclass(type(value), Context) for value in hidden)
-    return _hashed(f"{salt} {texts}", 10), serializer.has_left_out or has_hidden
+    return _hashed(f"{salt} {texts}", _EXACT_DIGEST_BYTES), serializer.has_left_out or has_hidden
 
 
 def guess_added(call: Call, *, is_exact: bool) -> Iterator[Fields]:
@@ -78,7 +80,7 @@ def guess_added(call: Call, *, is_exact: bool) -> Iterator[Fields]:
     """
     serializer = _DefaultFinder(is_exact=is_exact)
     for value in values_of(call, is_exact=is_exact):
-        serializer.text(value)
+        serializer.text(value)  # This fills `optional`.
     fields = list(reversed(serializer.optional))  # A new field is usually the last of its class.
     last = (fields[:count] for count in range(2, len(fields) + 1))
     others = (subset for count in range(2, len(fields)) for subset in combinations(fields, count))
@@ -100,7 +102,7 @@ def values_of(call: Call, *, is_exact: bool = False) -> list[Any]:
         values += (work.data, work.type, work.options.get("tenant"), work.options.get("key"))
     elif type(work) is partial:
         values += values_of((work.func, work.args, work.keywords), is_exact=is_exact)
-    elif type(work) is not FunctionType or "<" in work.__qualname__:
+    elif type(work) is not FunctionType or "<" in work.__qualname__:  # `<lambda>` or `<locals>`.
         values += filter(_is_unchangeable, _captured(work)) if is_exact else _captured(work)
     return values
 
@@ -147,6 +149,7 @@ def _mask_arguments(step: Single) -> None:
     for name, annotation in encrypted_parameters(function).items():
         # A function's arguments are not saved, so they need not have a plain form.
         with contextlib.suppress(KeyError, TypeError, ValueError, OverflowError):
+            # The result is not needed: encrypting a value also masks it in the run's logs.
             annotation.encrypted(signature_of(function).bind(*args, **kwargs).arguments[name])
 
 
@@ -189,6 +192,7 @@ class _Serializer:
             return self._leave_out()
 
     def _text(self, value: Any, budget: float, depth: int) -> str:
+        """*budget* is how many values it may read, and *depth* how many levels of nesting."""
         kind = type(value)
         if kind in (int, bool, NoneType):
             return str(value)
@@ -216,6 +220,7 @@ class _Serializer:
     def _of_parts(self, value: Any, budget: float, depth: int) -> str:
         kind = type(value)
         if issubclass(kind, list | tuple):
+            # Of a list that exceeds the budget, read fewer items, so that each has a budget of 4.
             count = int(min(len(value), budget // 4 if budget < len(value) else budget))
             return f"{len(value)}[{','.join(self._texts(value, count, budget, depth))}]"
         if issubclass(kind, set | frozenset):

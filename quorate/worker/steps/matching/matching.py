@@ -63,6 +63,7 @@ class Matching:
         self.made_steps: dict[str, Single] = {}
         self.objections: list[Callable[[], tuple[str, str] | None]] = []  # See `conditions.py`.
         self.patches = PatchAnswers(journal, self.made_steps, lease)
+        # "inputs", "number", or None for the default: by number, but checked against the inputs.
         self.mode: str | None = lease.get("match_steps") if rules.compares_inputs else "number"
         self.renamed: Mapping[str, str] = lease.get("renamed_steps") or {}  # From old names to new.
         self._journal = journal
@@ -81,7 +82,7 @@ class Matching:
 
     def load(self) -> None:
         """Note that the journal has all steps of earlier runs. It may raise `EncryptionError`."""
-        self.lacks_key = True
+        self.lacks_key = True  # It stays so if anything below raises.
         self._keys = [key_of(key_id) for key_id in self._journal.key_ids]
         self._has_loaded = True
         if self._journal.has_compensations:
@@ -163,7 +164,10 @@ class Matching:
         return [name for name, step in saved if step and step.kind == "task" and not step.position]
 
     def mix_up(self) -> StepsChanged | None:
-        """The proof that steps of one name have come in another order, if there is one."""
+        """The proof that steps of one name have come in another order, if there is one.
+
+        It drops the mismatches that prove nothing, so that each is examined only once.
+        """
         while self._has_differences and self._mismatches:
             step, is_saved = self._mismatches[-1]
             for name in self._by_family.get((_family_of(step.name), step.inputs), ()):
@@ -208,6 +212,7 @@ class Matching:
     def id_of_child(self, task_id: str, name: str) -> str:
         """The step's key as a UUIDv8 (RFC 9562, §5.8), so a restored cluster gets the same id."""
         key = self.key_of_step(task_id, name)
+        # The literal 8 is the version, and the 9 has the bits of the variant.
         return f"{key[:8]}-{key[8:12]}-8{key[13:16]}-9{key[17:20]}-{key[20:]}"
 
     def release(self) -> None:
@@ -216,6 +221,7 @@ class Matching:
         self._mismatches.clear()
 
     def _match(self, step: Single) -> None:
+        """Give *step* the digest and the name under which it is saved, and note any mismatch."""
         if step.inputs is not None:
             step.inputs = self._form(step, step.inputs)
         if step.kind == "task" and step.inputs is not None:
@@ -259,7 +265,9 @@ class Matching:
     def _use_former_type(self, child: Single) -> None:
         """If *child* was saved with a former name of its type, compare it by that name."""
         handler, args, kwargs = child.call
-        for name in handler.former_names if isinstance(handler, Handler) else ():
+        if not isinstance(handler, Handler):
+            return
+        for name in handler.former_names:
             former = copy(handler)
             former.name = name
             if self._find_saved(child, (former, args, kwargs)):
@@ -323,6 +331,7 @@ class Matching:
         return known.get(exact, exact)
 
     def _has_unmade(self) -> bool:
+        """Whether a saved step with inputs is not made yet. Made ones are dropped on the way."""
         unmade = self._unmade
         while unmade and unmade[-1] in self.made_steps:
             unmade.pop()
@@ -342,6 +351,7 @@ class Matching:
         # 3. A new step then has the inputs of a saved one, although the order is the same.
         if inputs.share_argument(step.call, other.call) and self._has_changed(other):
             return False
+        # If several steps of the loop have the inputs of *other*, they identify no item.
         alike = (made for made in self.made_steps.values() if made.inputs == other.inputs)
         return not any(
             twin is not other and _family_of(twin.name) == _family_of(name) for twin in alike
@@ -352,6 +362,7 @@ class Matching:
         return self._former.get(digest, digest) != step.inputs
 
     def _name_by_inputs(self, step: Single) -> str:
+        """Count this call, and name it `base#digest-count`, unless it was saved by number."""
         base = base_of(step.name)
         exact, has_left_out = inputs.exact_digest(self._salt, step.call)
         exact = self._saved_exact(step, self._form(step, exact))
@@ -369,6 +380,7 @@ class Matching:
             return numbered.pop(0)
         by_number = self._saved_name(step.name)
         saved = self._saved.get(by_number)
+        # A step that was saved without inputs can be found only by its number.
         return by_number if saved is not None and saved.inputs is None else name
 
     def _inputs_by_name(self) -> dict[str, str | None]:

@@ -60,7 +60,8 @@ class Attempts:
         self._threads: set[Single] = set()  # The plain ones, without the losers.
         self._deadlines: dict[FunctionRun, float] = {}  # Of those with a timeout of their own.
         self._timed_out: list[FunctionRun] = []  # Their threads may still run.
-        self._raised: dict[Single, tuple[FunctionRun, BaseException]] = {}  # Not logged yet.
+        # The last failed attempt of each function that has attempts left, until it is logged.
+        self._raised: dict[Single, tuple[FunctionRun, BaseException]] = {}
 
     def carry_out(self) -> None:
         """Interrupt and start the functions for which the replay has decided that."""
@@ -95,7 +96,7 @@ class Attempts:
             if "timeout" in step.options:
                 self._deadlines[function] = self._loop.time() + step.options["timeout"]
             if self._must_be_announced(step):
-                replay.backlog.add(step, {"attempt": self._attempt_fields(step)}, 0, waiter)
+                replay.backlog.add(step, {"attempt": self._attempt_fields(step)}, wait=waiter)
             else:
                 self._start(function)
 
@@ -106,9 +107,11 @@ class Attempts:
     def announce_running(self) -> None:
         """Save which functions are running, because the worker may stop before they end."""
         replay = self._replay
-        for step, wait in replay.running.items() if replay.rules.keeps_one_path else ():
+        if not replay.rules.keeps_one_path:
+            return
+        for step, wait in replay.running.items():
             if self._functions[step].has_started and step.name not in replay.saved:
-                replay.backlog.add(step, {"attempt": self._attempt_fields(step)}, 0, wait)
+                replay.backlog.add(step, {"attempt": self._attempt_fields(step)}, wait=wait)
 
     def untimed_seconds(self) -> float:
         """How long the functions with a timeout of their own may still run."""
@@ -131,6 +134,7 @@ class Attempts:
             return None
         awaited = {step for wait in self._replay.waits for step in wait.step.unended()}
         failed = [step for step in self._raised if step in awaited and step.position is None]
+        # Prefer an error that pauses a limit, because only the one that ends the run can do so.
         step = max(failed, key=lambda step: _pauses(self._raised[step][1]), default=None)
         return None if step is None else (step, self._raised.pop(step)[1])
 
@@ -149,7 +153,7 @@ class Attempts:
         """Whether this run may retry a function itself. It does so only while others are running.
 
         The end of a run shows the exception to middleware, and lets the cluster replace the values
-        that the function has emitted.
+        that the function has emitted. If it may, this logs and forgets the failed attempt.
         """
         if step.has_emitted or not self._replay.running:
             return False
@@ -174,6 +178,8 @@ class Attempts:
         # 3. No compensation runs. So the start is saved if any code could compensate.
         if not replay.journal.is_of_workflow:
             return self._may_be_cut_off or blocks.may_catch()
+        # A run that is cut off would not show which function was at fault. Pay for that knowledge
+        # only after a first failure, or if there is no second attempt.
         return self._may_be_cut_off and (
             self._has_failed
             or step.name in replay.saved
@@ -196,7 +202,7 @@ class Attempts:
         """Start a function whose beginning is saved, when its limits let it."""
         step = function.step
         seconds = self._replay.saved[step.name].starts_in if step.options.get("limits") else 0
-        if seconds is None:
+        if seconds is None:  # The limits have not admitted it.
             self._forget(function)
             self._replay.waits_for_turn(step)
             self._on_change()
@@ -261,6 +267,7 @@ class Attempts:
             call_on(self._loop, later, STOP_SIGNAL_SECONDS, self._settle, function, ended)
 
     def _settle(self, function: FunctionRun, ended: Ended) -> None:
+        """Pass the end of an attempt to the replay: as a result, an interruption or an error."""
         step, replay = function.step, self._replay
         with self._lock:
             # 1. A plain function times out. Its thread goes on, but its attempt ends.
@@ -293,9 +300,11 @@ class Attempts:
                 self._on_error(function, ended)
 
     def _on_error(self, function: FunctionRun, error: BaseException) -> None:
+        """Fail the step for good, or fail the task's attempt, or let the function back off."""
         step, replay = function.step, self._replay
         if isinstance(error, asyncio.CancelledError):
             error = HandlerCancelledError(f"step {step.name!r} raised CancelledError by itself")
+        # The options of a `Retry`. They have "counts" only if it uses no attempt.
         choice = error.choice if isinstance(error, Retry) else {}
         is_last = function.view.attempt >= function.view.max_attempts and "counts" not in choice
         fields = function.variables.copy().run(failure_fields, error)

@@ -33,7 +33,7 @@ class Cancels:
         self.owed: dict[Task, None] = {}  # They were cancelled during a compensation.
         self._replay = replay
         self._activity = activity
-        self._left: list[Single] = []  # Children whose waits were cancelled.
+        self._left: list[Single] = []  # Children that go on, although their waits were cancelled.
         self._just_left: list[Single] = []  # Those that no ordinary wait has followed.
         # Once a cancellation was shown: whether it has reached each asyncio task.
         self._has_reached: dict[object, bool] = {}
@@ -96,11 +96,15 @@ class Cancels:
         for waiter in cancelled:
             self.has_begun = True
             self._left += [step for step in waiter.step.singles() if step.kind == "task"]
-            self._just_left += _children_of(waiter.step) if replay.rules.awaits_children else ()
+            if replay.rules.awaits_children:
+                self._just_left += _children_of(waiter.step)
         return cancelled
 
     def missed(self, waiters: list[Waiter]) -> list[Waiter]:
-        """The cancelled *waiters* to which no other branch has passed the task's cancellation."""
+        """The cancelled *waiters* to which no other branch has passed the task's cancellation.
+
+        If the asyncio task of one is being cancelled already, this cancels it once more.
+        """
         missed = sorted((wait for wait in waiters if wait.is_cancelled), key=lambda wait: wait.rank)
         if not self._replay.rules.keeps_cancel:
             return missed
@@ -136,7 +140,10 @@ class Cancels:
             )
 
     def _has_missed(self, waiter: Waiter) -> bool:
-        """Whether the task's cancellation found this branch, or its creator, at no step."""
+        """Whether the task's cancellation found this branch, or its creator, at no step.
+
+        Unless the wait is a cleanup, this marks the branch as reached, so it is true only once.
+        """
         # 1. A branch waits for a semaphore when the task's cancellation hits the open waits.
         # 2. The cancelled holder releases the semaphore, and the branch comes to its next step.
         # 3. New steps run by now, for compensations. So this one would run despite the cancel.
@@ -153,6 +160,7 @@ class Cancels:
         """Whether a `TaskGroup` has raised the errors of its branches in place of the cancellation.
 
         Since Python 3.13 it repeats such a cancellation, but the root no longer counts this one.
+        Only the root's first ordinary wait is checked, after which the group is forgotten.
         """
         # 1. The task is cancelled, and the compensation of a member of the group fails.
         # 2. The handler catches that failure with `except*`, and never sees `CancelledError`.
@@ -172,6 +180,7 @@ class Cancels:
         return bool((scope.task or cast("Task", waiter.owner)).cancelling())
 
     def _spares(self, waiter: OrderedWaiter) -> bool:
+        """Spare *waiter* if it compensates, and add its task to `owed`. Returns whether it did."""
         if not (waiter.step.is_protected and self._is_from_outside(waiter)):
             return False
         if waiter.scope.task is not waiter.owner:
@@ -223,4 +232,5 @@ def _is_in_group(task: Task) -> bool:
 
 
 def _children_of(step: Part) -> list[Single]:
+    """The children in *step*. A dependency has the kind "task" too, but no `call`."""
     return [part for part in step.singles() if part.kind == "task" and hasattr(part, "call")]

@@ -78,7 +78,8 @@ class Engine:
     _suspended: Set[Owner] | None = None  # All known branches, if the run has not waited for more.
     _restarter: Owner | None = None  # The branch that has asked to restart.
     _finishing: Future[None] | None = None
-    _progress: tuple[Any] | None = None  # The last progress that replayed code has reported.
+    # The last progress that replayed code has reported. It is in a tuple, as it may be None.
+    _progress: tuple[Any] | None = None
 
     def __init__(
         self, context: Context, lease: Object, root: Owner | None, link: Link, shared: Shared
@@ -225,17 +226,20 @@ class Engine:
     def unwind(self, ending: Suspended | BaseException) -> NoReturn:
         """End the run from the handler's own code."""
         with self.lock:
-            self._must_interrupt_root &= self.branches.current().owner is not self.branches.root
+            if self.branches.current().owner is self.branches.root:
+                self._must_interrupt_root = False  # It gets the `CancelledError` below.
             self._end(ending)
         raise asyncio.CancelledError
 
     def _is_new_branch(self) -> bool:
+        """Whether this is the first wait of the caller's branch. It is true only once."""
         with self.lock:
             branch = self.branches.current()
             is_new, branch.is_new = branch.is_new, False
         return is_new
 
     def _settle(self, step: Part) -> bool:
+        """Note a wait for *step*, and end it at once if possible. Returns whether it has ended."""
         if not step.is_settled:
             check_caller(self.replay, step.name)
         if step in self.replay.unawaited:
@@ -260,6 +264,7 @@ class Engine:
                 self.replay.matching.reach(single)
 
     def _begin(self, waiter: Waiter) -> None:
+        """Hand a new wait to the shell, or turn it away if the run has ended."""
         if self.phases.lease != "ended":
             self.stay.on_wait()
             if self.branches.uses:  # Reading its dependencies does not make a task a workflow.
@@ -271,6 +276,7 @@ class Engine:
             self.shell.admit(waiter)
             if waiter.is_started:
                 self.attempts.start_due()
+            # If the wait's own function has just started, its end calls `advance` anyway.
             if waiter.step not in self.replay.running or self.saver.is_busy or self._progress:
                 self.schedule()
             return
@@ -289,7 +295,8 @@ class Engine:
                 f"context.restart has skipped the cleanup {base_of(waiter.step.name)!r}: if that"
                 " must run each time, restart after the block"
             )
-        self._must_interrupt_root &= waiter.owner is not self.branches.root
+        if waiter.owner is self.branches.root:
+            self._must_interrupt_root = False
         waiter.is_cancelled = True
         waiter.wake()
 
@@ -405,6 +412,7 @@ class Engine:
                 self._finish()
 
     def _carry_out(self) -> None:
+        """End waits, start functions and send requests. If nothing then goes on, wind down."""
         replay = self.replay
         if self.saver.has_added:
             self.context.attempt = 1
@@ -458,7 +466,11 @@ class Engine:
         return is_awaited or (self.timeouts is not None and self.timeouts.needs_cluster)
 
     def _await_quiet(self, turns: int, uses: int, *, is_late: bool = False) -> None:
-        """Call `_on_quiet` once it is clear that no branch comes to another step by itself."""
+        """Call `_on_quiet` once it is clear that no branch comes to another step by itself.
+
+        That is so if the count of step names stays at *uses* for *turns* of the loop. If some
+        branch is then at no step, a second round (*is_late*) follows after `QUIET_SECONDS`.
+        """
         with self.lock:
             if self._is_scheduled or self.phases.lease == "ended" or self.replay.running:
                 return
@@ -536,7 +548,8 @@ class Engine:
         # 2. Ending the waits may not reach it, so its asyncio task is cancelled too.
         # 3. A handler that waits for a step gets `CancelledError` there, and must not get two.
         root = self.branches.root
-        self._must_interrupt_root &= all(waiter.owner is not root for waiter in self.waiters())
+        if any(waiter.owner is root for waiter in self.waiters()):
+            self._must_interrupt_root = False
         if self._must_interrupt_root:
             call_on(self.loop, self._interrupt_root)
         self._interrupt_all(ending)

@@ -25,6 +25,7 @@ running_step: ContextVar[Single | None] = ContextVar("quorate.running_step", def
 running_function: ContextVar[Attempt | None] = ContextVar("quorate.function", default=None)
 # An adapter may raise in this, if it cannot know whether a function has steps of its own.
 on_nested_step: ContextVar[Callable[[], None]] = ContextVar("quorate.nested", default=lambda: None)
+# The callbacks that get each `step_key` that is read: see `adapters.watching_key`.
 on_step_key: ContextVar[tuple[Callable[[str], None], ...]] = ContextVar("quorate.key", default=())
 
 Ended = Completed | BaseException
@@ -49,6 +50,7 @@ class Attempt:
 
 
 def _of_function(name: str) -> Any:
+    """A property that reads *name* from the calling function's `Attempt`, or else from the slot."""
     slot = vars(Context)[name]
 
     def read(context: Context) -> Any:

@@ -93,7 +93,7 @@ class Shared:
     # Whether a handler has used steps. Until its first run has ended, it may.
     uses_steps: dict[str, bool] = field(default_factory=dict)
     searched_loops: set[tuple[str, str]] = field(default_factory=set)  # See `hash_order.py`.
-    has_free_slot: Callable[[], bool] = bool  # Only a worker knows that it has one.
+    has_free_slot: Callable[[], bool] = bool  # Only a worker knows. The default returns False.
     new_replay: Callable[..., Replay] = Replay  # `node/checking` has one that starts no steps.
 
 
@@ -178,7 +178,7 @@ class Saver:
         self._untimed_seconds, self._stay = engine.attempts.untimed_seconds, engine.stay
         self._on_reply = engine.advance
         self._trace = carried()  # Children appear under the span of this run.
-        self._has_said_more = False
+        self._has_said_more = False  # Whether the last `add_steps` had the field `more`.
         self._request: Pending | None = None
         self._poll: Pending | None = None
 
@@ -207,7 +207,7 @@ class Saver:
 
     def send_last_warnings(self) -> None:
         """Send the warnings of a run that may end now, without waiting for the reply."""
-        if "warnings" in (fields := self._newer_fields()):
+        if "warnings" in (fields := self._take_newer_fields()):
             body = {"steps": [], "cursor": self._replay.journal.cursor, **fields}
             self._link.call("add_steps", body, {}, lambda _status, _page: None)
 
@@ -230,7 +230,7 @@ class Saver:
         on_end = partial(self._on_exchanged, batch, continues)
         cursor = self._replay.journal.cursor
         if not (batch or (self._backlog.warnings and self._replay.rules.is_versioned)):
-            self._newer_fields()  # The first version only logs its warnings.
+            self._take_newer_fields()  # The first version only logs its warnings.
             return _Exchange(self._link, ("steps", {"cursor": cursor}, {}), on_end)
         steps, has_children = [], False
         for step, fields, *_ in batch:
@@ -248,15 +248,16 @@ class Saver:
                     sent[_PROPOSED_ID] = matching.id_of_child(self._context.task_id, step.name)
         if has_children and self._replay.rules.is_versioned:
             self._stay.begin()
-        body = {"steps": steps, "continues": continues, "cursor": cursor, **self._newer_fields()}
+        body = {"steps": steps, "continues": continues, "cursor": cursor}
+        body.update(self._take_newer_fields())
         self._has_said_more = has_children and self._backlog.has_children_to_resume
         if self._has_said_more:
             body["more"] = True
         call = "add_steps", body, self._trace if has_children else {}
         return _Exchange(self._link, call, on_end, has_children=has_children)
 
-    def _newer_fields(self) -> Object:
-        """Log the new warnings, and return the fields that the first version of replays lacks."""
+    def _take_newer_fields(self) -> Object:
+        """Take and log the queued warnings, and return the fields that version 1 lacks."""
         fields: dict[str, Any] = {"replay": self._replay.rules.version}
         if self._backlog.warnings:
             fields["warnings"], self._backlog.warnings = self._backlog.warnings, []
@@ -264,7 +265,9 @@ class Saver:
                 log.warning(
                     "task %s of type %s: %s", self._context.task_id, self._context.type, text
                 )
-        if seconds := max(self._untimed_seconds(), self._stay.until and self._stay.seconds_left):
+        # The time that must not count towards the task's timeout.
+        stay_seconds = self._stay.seconds_left if self._stay.until else 0
+        if seconds := max(self._untimed_seconds(), stay_seconds):
             fields["untimed"] = round(seconds, 3)
         return fields if self._replay.rules.is_versioned else {}
 
@@ -281,7 +284,7 @@ class Saver:
                     batch = self._replay.put_off_unsaved(batch, continues=continues)
                 for entry in batch:
                     if "attempt" not in entry.fields:
-                        self.has_added |= entry.wait is not None
+                        self.has_added |= entry.wait is not None  # Notes and cancels have no wait.
                     elif entry.is_beginning:
                         self._replay.to_begin.append(entry.step)
                 if self._shared.replays and self.has_added:
@@ -292,7 +295,7 @@ class Saver:
 
     def _on_polled(self, pages: list[Object] | Exception) -> None:
         with self._lock:
-            if isinstance(pages, Exception):
+            if isinstance(pages, Exception):  # After a pause, an empty reply starts the next poll.
                 self._poll = self._shared.loop.call_later(RETRY_SECONDS, self._on_polled, [])
                 return
             self._replay.load(pages)

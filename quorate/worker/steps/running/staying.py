@@ -23,7 +23,7 @@ COSTLY_SECONDS = 0.025  # A shorter replay is not worth a slot.
 class Stay:
     """Measures the CPU time of the handler's code between its waits, which a replay repeats."""
 
-    until = 0.0  # By the clock of the event loop.
+    until = 0.0  # When the stay ends, by the clock of the event loop. 0 if the run does not stay.
     _cost_seconds = 0.0
 
     def __init__(self, replay: Replay, shared: Shared, lease: Object) -> None:

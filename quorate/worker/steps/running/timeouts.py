@@ -50,7 +50,8 @@ class Timeouts:
         self._order = order
         self._by_timer: dict[Timer, Timeout] = {}
         self._due: dict[Timer, None] = {}
-        self._saved: dict[Timeout, bool] = {}  # Those whose sleep is saved or queued.
+        # Those whose sleep is saved or queued. It is an ordered set: all values are True.
+        self._saved: dict[Timeout, bool] = {}
         self._uses: Counter[str] = Counter()
         self._fired = 0
 
@@ -93,12 +94,12 @@ class Timeouts:
                 self._due[timer] = None
 
     def defers(self, timer: Timer) -> bool:
-        """Whether a timer whose time has come must wait until its sleep is saved."""
+        """Hold back a due timer if it must wait for its saved sleep. Returns whether it is held."""
         replay = self._replay
         # 1. A timeout fires by the clock, and the handler takes the path for `TimeoutError`.
         # 2. A replay has other timing, so it could get the step's result and take the other path.
         # 3. So the timer waits for a saved sleep, whose position decides alike in each run.
-        if timer in self._by_timer:
+        if timer in self._by_timer:  # `name_new` has given it a sleep.
             is_deferred = bool(replay.waits) or replay.phases.cancellation != "cancelling"
         else:
             is_deferred = bool(replay.waits) and not timer.is_sleep and self._fired < FIRED_MAX
@@ -138,7 +139,7 @@ class Timeouts:
         self.forget(timeout.timer)
         if timeout.sleep.error is None:
             self._fired += 1
-            self._replay.has_shown_failure = True
+            self._replay.has_shown_failure = True  # Further steps may react to the `TimeoutError`.
             timeout.timer.fire()
         else:
             self.activity.new_timeouts[timeout.timer] = None
@@ -153,7 +154,8 @@ class Timeouts:
 
     def _save(self, timeout: Timeout, seconds: float) -> None:
         if timeout not in self._saved:
-            self._saved[timeout] = timeout.sleep.is_started = True
+            self._saved[timeout] = True
+            timeout.sleep.is_started = True
             self._replay.backlog.add(timeout.sleep, {"sleep": round(seconds, 3)})
 
     def _anchors(self, waits: Iterable[Wait]) -> dict[Task | None, str]:

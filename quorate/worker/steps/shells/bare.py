@@ -42,7 +42,7 @@ class BareShell:
         ids = [str(number + 1) for number in range(len(results))]
         lease = {"id": context.task_id, "replay": NEWEST.version, "match_steps": "number"}
         self.context, self.replay = context, Replay(Journal(), lease)
-        self.workflow = Workflow(context, self, None, ids)
+        self.workflow = Workflow(context, self, engine=None, depends_on=ids)
         self._results = results
         for step, result in zip(self.workflow.dependencies, results, strict=True):
             ended = result if isinstance(result, Exception) else Completed(kept(result))

@@ -46,6 +46,7 @@ class AsyncioShell:
         self._order = Order(self.replay)
         self._cancels = engine.cancels = Cancels(self.replay, activity)
         self._timeouts = engine.timeouts = Timeouts(self.replay, activity, self._order)
+        # While `activity.callbacks` equals this, the run is at rest. -1 never equals it.
         self._callbacks_at_rest = -1 if activity.is_late else 0
         self._patience_seconds = min(MISSING_SECONDS, (lease.get("timeout") or math.inf) / 2)
         is_loading = self.phases.steps == "loading"
@@ -95,8 +96,8 @@ class AsyncioShell:
             engine.saver.send_last_warnings()
         can_wait = caller and self.phases.lease != "ended" and not self._closes_generator(caller)
         if not (can_wait and generators and generators.may_clean_up(engine.context)):
-            engine.restart(checkpoint)
-        engine.restart_later(checkpoint, cut)
+            engine.restart(checkpoint)  # It does not return.
+        engine.restart_later(checkpoint, cut)  # There is a `caller`, so `cut` is set.
 
     def _closes_generator(self, branch: object) -> bool:
         generators = self._activity.generators
@@ -151,9 +152,12 @@ class AsyncioShell:
     # The event loop.
 
     def deliver(self) -> bool:
+        """Do the first thing that is possible. Returns whether more follows by itself."""
         replay, activity, cancels = self.replay, self._activity, self._cancels
-        if self._engine.woken or self._awaits_rest or self.phases.steps == "loading":
-            return self.phases.steps != "loading"
+        if self.phases.steps == "loading":
+            return False
+        if self._engine.woken or self._awaits_rest:
+            return True
         # 1. A wait begins before all saved steps are read, and is ranked by its step's name.
         # 2. Matching then renames the step, for example after its inputs.
         # 3. Timeouts are named after ranks, so with the old one a saved timeout would begin anew.
@@ -172,7 +176,7 @@ class AsyncioShell:
         if (cancels.requested or cancels.owed or self.phases.has_shown_cancel) and self._cancel():
             return True
         cancels.timed_out = None
-        if (
+        if (  # Each of these acts, and returns whether it has. Only the first one may.
             (self._may_have_early_patch and self._end_early_patch())
             or (activity.generators and self._hold_for_generators(activity.generators))
             or self._show_failure()
@@ -261,7 +265,10 @@ class AsyncioShell:
         return False
 
     def _awaits_missing(self, position: float) -> bool:
-        """Whether to give a branch that waits for I/O more time to come to an earlier step."""
+        """Whether to give a branch that waits for I/O more time to come to an earlier step.
+
+        If so, it sets a wakeup. Once the time is up, it saves that the step was skipped.
+        """
         # 1. A branch does I/O before its step, and that step ends before the one of another branch.
         # 2. In a replay, the run looks at rest during the I/O, so the other branch would go first.
         # 3. So the run waits, but not for ever: new code may have dropped the step.

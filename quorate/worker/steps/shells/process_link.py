@@ -48,7 +48,7 @@ class Relay:
         elif kind == "call":
             calling = self._call(number, *call)
             self._calls[number] = asyncio.create_task(calling, context=contextvars.Context())
-        elif (given_up := self._calls.pop(number, None)) is not None:
+        elif (given_up := self._calls.pop(number, None)) is not None:  # The kind is "give up".
             given_up.cancel()
 
     def close(self) -> None:
@@ -61,6 +61,7 @@ class Relay:
         del self._calls[number]
 
     def _send(self, number: int | None, content: object) -> None:
+        """Send the reply to the call *number*, or a notice if *number* is None."""
         # A stop kills the process. If it heard of the stop before, it would report an outcome.
         if content != "stop" and not self._writer.is_closing():
             self._writer.write(msgpack.packb((self._link.lease["lease_token"], number, content)))
@@ -130,7 +131,7 @@ class ProcessLink:
         """Tell the worker something about the run."""
         if kind not in self._reported:
             self._reported.add(kind)
-            self._send("tell", 0, kind, value)
+            self._send("tell", 0, kind, value)  # The 0 stands in for the number of a call.
 
     def call(self, name: str, body: Object, extras: Object, on_reply: OnReply) -> Pending:
         """Let the worker make a call."""
@@ -145,7 +146,9 @@ class ProcessLink:
         try:
             self._send("call", number, name, body, extras)
         except (TypeError, ValueError, OverflowError) as error:
-            return 422, {"detail": str(error)}
+            return 422, {
+                "detail": str(error)
+            }  # It cannot be serialized: refuse it as a node would.
         self._calls[number] = asyncio.get_running_loop().create_future()
         try:
             return await self._calls[number]
