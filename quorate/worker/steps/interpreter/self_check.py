@@ -39,7 +39,7 @@ async def refusal() -> str | None:
 async def _reads_blocks() -> bool:
     """Whether `blocks` tells a `try`, an `except` and a `finally` block apart."""
     task = asyncio.current_task()
-    seen = []  # For each block: whether it handles an exception, and whether it cleans up.
+    seen: list[tuple[bool, bool]] = []  # For each block: whether it handles, and whether it cleans.
 
     async def record() -> None:
         frames = [] if task is None else list(blocks.of_task(task))

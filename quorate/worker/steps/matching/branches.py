@@ -44,9 +44,7 @@ class Branch:
     def races_with(self, other: Branch, used: int) -> bool:
         """Whether this branch could have overtaken *other*, which made use number *used*."""
         overlaps = used > self.since  # This branch existed already at that use.
-        if (
-            other.lineage[-1] in self.lineage
-        ):  # *other* is an ancestor, whose earlier uses are safe.
+        if other.lineage[-1] in self.lineage:  # An ancestor, whose earlier uses are safe.
             return overlaps
         is_descendant = self.lineage[-1] in other.lineage
         return other.is_alive or (overlaps and not is_descendant)

@@ -249,7 +249,7 @@ class Saver:
         if has_children and self._replay.rules.is_versioned:
             self._stay.begin()
         body = {"steps": steps, "continues": continues, "cursor": cursor}
-        body.update(self._take_newer_fields())
+        body |= self._take_newer_fields()
         self._has_said_more = has_children and self._backlog.has_children_to_resume
         if self._has_said_more:
             body["more"] = True

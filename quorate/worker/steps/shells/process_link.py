@@ -145,10 +145,8 @@ class ProcessLink:
         number = next(self._numbers)
         try:
             self._send("call", number, name, body, extras)
-        except (TypeError, ValueError, OverflowError) as error:
-            return 422, {
-                "detail": str(error)
-            }  # It cannot be serialized: refuse it as a node would.
+        except (TypeError, ValueError, OverflowError) as error:  # It cannot be serialized.
+            return 422, {"detail": str(error)}  # Refuse it as a node would.
         self._calls[number] = asyncio.get_running_loop().create_future()
         try:
             return await self._calls[number]
