@@ -75,7 +75,7 @@ def serialize_lease(lease: Lease) -> types.LeasedTask:
     if lease.progress is not None:
         task["progress"] = stored(lease.progress, lease.progress_content_type)
     if lease.scheduled_for_ms is not None or SCHEDULED_FOR_META in task["meta"]:
-        # A copied task has its original's time in `meta`. An invalid time is left out.
+        # A copied task has its original's time in `meta`. An invalid time becomes null.
         due_ms = lease.scheduled_for_ms
         due_ms = timestamps.parse(task["meta"][SCHEDULED_FOR_META]) if due_ms is None else due_ms
         task["scheduled_for"] = timestamps.format_ms(due_ms)

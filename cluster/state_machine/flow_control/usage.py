@@ -85,7 +85,8 @@ def is_free(state: State, spec: SharedSpec) -> bool:
 
 def reopen(state: State, limiter: Limiter) -> None:
     """Open or close a limiter after a change. If it opens, its waiting tasks can start."""
-    # The number of `waiters` must not decide, because snapshots omit empty partitions.
+    # Snapshots omit empty partitions, so `len(waiters)` differs between nodes. Only those in a
+    # line may decide. `ready.version` is the machine's version, but 0 while a state loads.
     is_short = len(limiter.waiters) - len(limiter.unsorted) < lines.LINE_MIN
     if state.ready.version < LINES_FROM or (is_short and limiter not in state.flow.opening):
         _update(state, limiter, limiter.waiters)

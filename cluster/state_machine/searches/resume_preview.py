@@ -1,7 +1,8 @@
 """Says what a resume would do with each workflow: which steps run again, and which stay.
 
 It changes nothing. Each query examines a limited number of tasks. The caller asks again with the
-result's `next`.
+result's `next`. `ListStranded` serves the same preview: it finds the tasks that were cancelled
+because a dependency has failed.
 """
 
 from __future__ import annotations
@@ -65,11 +66,11 @@ class Candidate(NamedTuple):
     is_cancelled: bool
     overrides_cancel: bool  # See `compensations.overrides_cancel`.
     steps: StepLists
-    causes: tuple[str, ...]
+    causes: tuple[str, ...]  # See `compensations.causes_of`.
     forward_from: str | None  # See `compensations.forward_step`.
-    run: resumes.ExclusiveRun | None
-    number: int
-    root_number: int
+    run: resumes.ExclusiveRun | None  # Set if it belongs to a schedule that allows no overlap.
+    number: int  # See `Task.number`.
+    root_number: int  # The number of its topmost ancestor, or its own.
 
 
 @dataclass(frozen=True, slots=True)
@@ -211,13 +212,18 @@ def _lists(steps: Steps, start: Step | None, retry: Retry, *, goes_on: bool) -> 
         lost = dict.fromkeys(lost_steps)
     begun = dict(compensations.list_begun(steps))  # Whether each has completed, by name.
     # A workflow that starts over does not come to its compensations again.
-    repeats_them = start is None or start.compensates is not None
-    listed = [step for step in _of_handler(steps) if step.name not in begun or step in lost]
-    again = [step for step in listed if step in lost and (repeats_them or step.name not in begun)]
+    repeats_compensations = start is None or start.compensates is not None
+    again, stay = [], []
+    for step in _of_handler(steps):
+        is_compensation = step.name in begun
+        if step in lost and (repeats_compensations or not is_compensation):
+            again.append(step.name)
+        elif step not in lost and not is_compensation:  # Compensations have their own lists.
+            stay.append(step.name)
     signals = [] if start is None else later_signals.since(steps, start)
     lists = {
-        "again": [step.name for step in again],
-        "stay": [step.name for step in listed if step not in lost],
+        "again": again,
+        "stay": stay,
         "compensations": [name for name, is_completed in begun.items() if is_completed],
         "unfinished": [name for name, is_completed in begun.items() if not is_completed],
         "signals": [step.name for step in signals],

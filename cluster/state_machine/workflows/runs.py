@@ -114,7 +114,8 @@ def suspend(state: State, command: Suspend) -> Accepted | Refused:
     # If a function waits for a limit, the code that has crashed workers may not have run yet.
     if not (run.losses and _waits_for_limit(task_steps)):
         advance(state, task, run)
-    if command.seen is not None:  # Other code, or a worker that stops, may not come as far.
+    if command.seen is not None:
+        # Keep the highest: a run of other code, or on a stopping worker, may react to fewer steps.
         task_steps.seen = max(task_steps.seen or 0, command.seen)
     task_steps.was_cut_off = False
     steps.compact(state, task)
