@@ -122,7 +122,7 @@ def _choices_of(fields: FieldValues) -> dict[str, bool]:
 
 
 async def _retry_of(call: Call, task_id: str, fields: FieldValues) -> Retry:
-    retry = Retry.resuming(task_id, fields.get(FROM_STEP, None), **_choices_of(fields))
+    retry = Retry.resuming(task_id, fields.get(FROM_STEP, None), None, **_choices_of(fields))
     if retry.goes_forward:
         await call.service.check_rules(FORWARD_RESUME_FROM, "a resume with keep_keys")
     return retry

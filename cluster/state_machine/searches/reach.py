@@ -115,15 +115,15 @@ def count_reach(state: State, query: CountReach) -> Reach:
     count = _Count(state, query)
     cursor = query.place.cursor
     count.descend()  # First finish the parents that the previous query has left.
-    if not count.is_exhausted:
-        for step in count.candidates(cursor):
-            cursor = step.cursor
-            count.examined += step.examined + step.surcharge
-            if step.task is not None:
-                count.add_candidate(step.task)
-                count.descend()
-            if count.is_exhausted:
-                break
+    candidates = () if count.is_exhausted else count.candidates(cursor)
+    for step in candidates:
+        cursor = step.cursor
+        count.examined += step.examined + step.surcharge
+        if step.task is not None:
+            count.add_candidate(step.task)
+            count.descend()
+        if count.is_exhausted:
+            break
     place = Cursor(cursor, tuple(count.parents)) if count.is_exhausted else None
     return Reach(
         figures=count.figures,

@@ -37,7 +37,7 @@ def test_a_connection_whose_dial_is_cancelled_when_it_is_made_counts_as_closed()
         listener = await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0)
         port = listener.sockets[0].getsockname()[1]
         mesh = MovingPeer(
-            greeting=Handshake(WIRE_VERSION, "", "node1", "disk", "", "", NEWEST_VERSION),
+            handshake=Handshake(WIRE_VERSION, "", "node1", "disk", "", "", NEWEST_VERSION),
             bind="127.0.0.1:0",
             receiver=None,
             security=Security(),
