@@ -49,7 +49,7 @@ BASES = {
 }
 STEPS = ({"sleep": 1}, {"task": {"type": "sample"}}, {"error": "sample", "attempt": {"number": 1}})
 STRINGS = {"uuid": "NEW_ID", "date-time": "2020-01-31T12:00:00Z"}
-_VARYING = re.compile(r"[0-9a-f]{8}-[0-9a-f-]{27}|(now|ahead)_ms=\d+")
+_VARYING = re.compile(r"[0-9a-f]{8}-[0-9a-f-]{27}|(now|elapsed)_ms=\d+")
 WITH_BODY = [name for name, route in CALLS.items() if route.body is not None]
 
 
