@@ -45,6 +45,7 @@
 			// Further buttons appear for selected rows, and in opened ones.
 			if (address === "#/tasks") clickAll("thead [type=checkbox]");
 			clickAll("#main button[aria-expanded=false]:not(table.tasks *)");
+			clickAll("details.further:not([open]) > summary");
 			await settled();
 			return {
 				text: all("#main")[0].innerText,
