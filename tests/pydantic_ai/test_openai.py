@@ -88,7 +88,7 @@ async def test_the_example_streams_after_a_429(service, start_cluster, monkeypat
     cluster = await start_cluster(nodes=1, workers=1, modules=("examples.support.agent",))
 
     async with Client(cluster.urls) as client:
-        handle = await client.submit(chat.using(backoff={"initial": 0.01}))
+        handle = await client.submit(chat.using(backoff={"initial": 0.01}), "ann")
         await handle.signal(message, "Please refund order 7")
         async for value in handle.output():
             read.append(value)
