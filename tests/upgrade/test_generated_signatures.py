@@ -227,7 +227,11 @@ def correction_for(each, data):
         return "a default other than None means data"
     if each.role == "open" and {"a", *required} <= names <= {part.name for part in each.parts}:
         return "an object names the first parameter, and fits the whole signature"
-    match each.parts[each.role != "data" :]:
+    parameters = each.parts[each.role != "data" :]
+    are_optional = parameters and all(part.default for part in parameters)
+    if data in ({}, []) and are_optional and parameters[0].hint in WITHOUT_OBJECTS:
+        return "empty data leaves the defaults in place"
+    match parameters:
         case [only] if names == {only.name} and only.hint in WITHOUT_OBJECTS:
             return "the only member names the only parameter, which admits no object"
         case [only] if names == {only.name} and "Filter" in only.hint:
@@ -236,7 +240,7 @@ def correction_for(each, data):
 
 
 @with_releases("0.5.0")
-def test_data_from_http_gives_the_call_of_0_5_0_but_for_four_corrections(signatures, released):
+def test_data_from_http_gives_the_call_of_0_5_0_but_for_five_corrections(signatures, released):
     corrections = set()
     for each in signatures * 5:
         text = json.dumps([data := each.data(), None])
@@ -244,4 +248,4 @@ def test_data_from_http_gives_the_call_of_0_5_0_but_for_four_corrections(signatu
         if released(run, each.text, text) not in (run(each.text, text), None):
             corrections.add(correction_for(each, data))
             assert None not in corrections, f"def f({each.text}); {data}"
-    assert len(corrections) == 4
+    assert len(corrections) == 5
