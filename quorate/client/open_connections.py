@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import asyncio
 import atexit
-import sys
 import threading
 from typing import TYPE_CHECKING
 
 from quorate.runtime import forks
+from quorate.runtime.thread_frames import current_frames
 
 if TYPE_CHECKING:
     from quorate.client.connection import Connection
@@ -51,7 +51,7 @@ def abandon_orphans() -> None:
     for loop, connections in _open.copy().items():
         if loop.is_running():
             continue
-        other_threads = sys._current_frames().keys() - {threading.get_ident()}
+        other_threads = current_frames().keys() - {threading.get_ident()}
         for connection, thread in connections.copy().items():
             is_orphan = loop.is_closed() or (connection.is_idle and thread not in other_threads)
             if is_orphan and remove(loop, connection):

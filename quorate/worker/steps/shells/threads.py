@@ -5,9 +5,9 @@ In the first version of replays, async handlers have it too.
 
 from __future__ import annotations
 
-import sys
 import threading
 
+from quorate.runtime.thread_frames import current_frames
 from quorate.worker.steps.interpreter import blocks, compensation
 from quorate.worker.steps.matching.matching import base_of
 from quorate.worker.steps.running.engine import Engine
@@ -50,7 +50,7 @@ class ThreadShell:
         root = self._engine.branches.root
         if waiter.owner is root or not isinstance(root, threading.Thread):
             return
-        frames = blocks.of_stack(sys._current_frames().get(root.ident or 0))
+        frames = blocks.of_stack(current_frames().get(root.ident or 0))
         if compensation.current() is compensation.OUTSIDE and blocks.handling(frames):
             self.replay.backlog.warn(
                 f"another thread waits for {base_of(waiter.step.name)!r} while the handler is in an"
