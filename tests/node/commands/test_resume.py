@@ -51,12 +51,12 @@ class Shop:
             raise KeyError("street")
 
     def fail(self, *undone, is_confirmed=True):
-        """A checkout for each list of compensations. Then the bug is fixed."""
+        """Fail a checkout for each list of compensations, one after the other. Then fix the bug."""
         handles = [self.checkout.submit(each) for each in undone]
         self.cluster.run_until_idle(raise_failures=False)
         for each in handles if is_confirmed else ():
             each.signal("confirmed")
-        self.cluster.run_until_idle(raise_failures=False)
+            self.cluster.run_until_idle(raise_failures=False)
         self.broken = set()
         return handles
 
