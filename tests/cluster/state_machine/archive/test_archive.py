@@ -336,6 +336,16 @@ def test_a_full_disk_takes_from_the_largest_queue_and_dead_letters_last(driver):
     assert removed(driver) == [(id_, disk_quota.EVICTED) for id_ in order]
 
 
+def test_a_full_disk_takes_evictable_values_before_archived_dead_letters(driver):
+    end(driver, "x", "y", fails=True, payload=bytes(900_000))
+    driver.do(PutKey("b", "k", bytes(100_000), "json", is_evictable=True))
+
+    driver.do(SetDiskQuota("n1", disk_quota.used(driver.machine.state) * 3 * 8 // 7 - 1_000))
+
+    assert "key_evicted" in [event.kind for event in driver.seen]
+    assert [driver.is_archived(id_) for id_ in "xy"] == [True, True]
+
+
 @pytest.mark.slow
 def test_retries_stop_when_the_cluster_is_full(driver):
     driver.do(SetArchive(TINY._replace(block_rows=20, page_postings=64)))

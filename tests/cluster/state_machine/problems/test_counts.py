@@ -230,6 +230,16 @@ def test_a_task_is_counted_with_its_newest_error(driver):
     assert causes == ["first", "second"]
 
 
+def test_an_error_keeps_its_group_when_the_cache_of_causes_is_cleared(driver, monkeypatch):
+    monkeypatch.setattr("quorate.cluster.state_machine.problems.retrying._LINES_MAX", 1)
+    driver.worker(slots=3)
+    driver.submit(*"abc")
+    for task_id, error in zip("abc", ("down", "busy", "down"), strict=True):
+        fail(driver, task_id, error)
+
+    assert retrying(driver) == {"down": (2, 0), "busy": (1, 0)}
+
+
 def test_a_snooze_is_no_failure(driver):
     driver.start("a")
     fail(driver, "a", counts=False)

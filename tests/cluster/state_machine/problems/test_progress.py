@@ -15,6 +15,7 @@ from quorate.cluster.state_machine.scheduling.commands import (
     Leave,
     Offer,
     PauseQueue,
+    Register,
     ResumeQueue,
 )
 from quorate.cluster.state_machine.tasks.commands import Report, Submit
@@ -335,6 +336,16 @@ def test_workers_that_take_no_task_are_a_stall(site):
             " default; its workers are connected, but blocked or not asking for tasks"
         )
     ]
+
+
+def test_a_new_worker_has_two_minutes_to_ask_for_tasks():
+    site = Site()
+    site.submit(3)
+    site.run(10 * MINUTE, step=300)
+    site.do(Register("w", "w", ("default",), (), (), 5, "n1"))
+
+    assert not alarms(site.watch(100, step=20))
+    assert alarms(site.watch(20, step=20)) == {"stalled"}
 
 
 @pytest.mark.parametrize(

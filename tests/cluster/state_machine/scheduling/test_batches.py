@@ -370,6 +370,16 @@ def test_only_full_batches_are_prefetched_and_they_are_not_blamed(driver):
     assert [each for each in "defghi" if driver.task(each).error] == [*"def"]
 
 
+def test_an_item_with_a_timeout_does_not_ride_in_a_prefetched_batch(driver):
+    driver.submit(*"abcdefgh")
+    driver.submit("i", timeout_ms=100)
+    driver.batcher(ahead=(("t", 3),))
+
+    driver.finish("abc")
+
+    assert (driver.batches(), driver.status("i")) == (["def", "gh"], "pending")
+
+
 def test_items_that_return_one_by_one_make_a_batch_again(driver):
     driver.submit(*"abc")
     driver.batcher(slots=3, wait_ms=0)

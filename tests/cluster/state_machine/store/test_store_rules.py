@@ -109,6 +109,15 @@ def test_clearing_stays_within_the_budget_of_an_entry(driver, monkeypatch):
     assert driver.listed() == []
 
 
+def test_a_reader_learns_that_a_key_it_knows_was_deleted(driver):
+    known = tuple((key, driver.put(key).version) for key in ("kept", "gone"))
+
+    driver.do(DeleteKey("b", "gone", "ann"))
+
+    (view,) = driver.machine.answer(ReadKeys("b", known)).views
+    assert (view.key, view.version, view.payload) == ("gone", 0, None)
+
+
 def test_pages_follow_their_prefix_and_cursor(driver):
     driver.entry(*map(put, ["c", "bb", "b", "ba", "a"]), put("k", bucket="other"))
 

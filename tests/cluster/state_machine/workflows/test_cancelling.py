@@ -7,9 +7,9 @@ from quorate.cluster.state_machine.archive.records import Archive, ArchiveSettin
 from quorate.cluster.state_machine.archiving.part import SetArchive
 from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.scheduling.commands import Leave
-from quorate.cluster.state_machine.tasks.commands import Cancel, Fail, Release
+from quorate.cluster.state_machine.tasks.commands import Cancel, Fail, Release, Wake
 from quorate.cluster.state_machine.tasks.queries import GetTimeline
-from tests.cluster.state_machine.workflows.conftest import LEASE_MS, new, saved, sleep
+from tests.cluster.state_machine.workflows.conftest import LEASE_MS, Leader, new, saved, sleep
 
 
 def test_a_cancelled_sleeper_runs_again_to_undo_its_work(driver):
@@ -255,3 +255,25 @@ def test_a_child_is_archived_after_its_own_child(driver):
         driver.after(200)
 
     assert driver.machine.state.of(Archive).tasks == 2
+
+
+@pytest.mark.parametrize("has_ended", [False, True])
+def test_a_child_is_archived_only_if_no_descendant_runs_beside_its_plain_child(has_ended):
+    driver = Leader()
+    driver.do(SetArchive(ArchiveSettings(block_rows=1, after_ms=100)))
+    driver.block("a", new("b"), sleep("s"))
+    driver.block("b", new("c"), new("plain"))
+    driver.block("c", new("g"))
+    for task_id in ("g", "plain"):
+        driver.start(task_id)
+    for task_id in "cb":
+        driver.do(Wake(task_id))
+        driver.start(task_id)
+        driver.restart(task_id)  # Its children are no longer its steps, so they can outlast it.
+        driver.start(task_id)
+    for task_id in ("b", "c", "plain", *["g"] * has_ended):
+        driver.complete(task_id)
+
+    driver.left_after(200)
+
+    assert driver.is_archived("b") == has_ended

@@ -67,6 +67,16 @@ def test_a_cancelled_task_keeps_no_equal_one_out(driver, key):
     assert submit(driver, "new", key) == "new"
 
 
+def test_a_copied_period_replaces_that_of_a_cancelled_twin_in_the_same_memory(driver):
+    submit(driver, "twin", RECENT)
+    driver.do(Cancel("twin"))
+    before = driver.machine.bytes_used
+
+    driver.do(CopyKeys((RECENT,)))
+
+    assert (driver.machine.bytes_used, submit(driver, "new", RECENT)) == (before, "old")
+
+
 def test_a_full_cluster_refuses_keys(driver):
     driver.do(BeginTerm("node1", memory_bytes_max=1))
 

@@ -219,6 +219,36 @@ def test_a_child_that_has_gone_since_the_search_is_left_out(driver):
     assert driver.machine.answer(PlanOrphans()) is None
 
 
+def test_a_task_that_has_taken_the_id_of_a_child_since_the_search_stays():
+    driver = Leader()
+    driver.do(SetArchive(TINY._replace(block_rows=1)))
+    driver.block("a", new("b"), new("c"))
+    driver.succeed("b")
+    driver.left_after(2_000)
+    driver.succeed("c")
+    driver.delete("a")
+    commands = planned(driver.machine)
+    driver.delete("c")
+    driver.succeed("c")  # Another task, with the same id.
+
+    driver.entry(*commands)
+
+    assert driver.left_after(0) == "c"
+
+
+def test_two_deleted_workflows_with_one_id_each_lose_their_children(driver):
+    driver.block("a", new("b"))
+    driver.succeed("b")
+    driver.left_after(2_000)
+    driver.delete("a")
+    driver.block("a", new("c"))
+    driver.succeed("c")
+
+    driver.delete("a")
+
+    assert driver.left_after(0) == ""
+
+
 def test_the_log_shows_how_many_children_a_command_has_found():
     command = DeleteOrphans((("a", 1, 2),), ("b", "c"))
 

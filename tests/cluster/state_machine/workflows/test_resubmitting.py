@@ -175,6 +175,19 @@ def test_a_child_waits_again_for_its_dependency(driver):
     assert driver.status("second") == "pending"
 
 
+@pytest.mark.parametrize(("rules", "status"), [(8, "pending"), (9, "blocked")])
+def test_the_event_of_a_dependant_has_its_first_status_only_under_newer_rules(rules, status):
+    driver = Leader(rules)
+    driver.block("run", new("first"), new("second", depends_on=("first",)))
+    (part,) = backup(driver)
+    lose(driver)
+
+    driver.do(part)
+
+    submitted = {each.task_id: each.status for each in driver.events if each.kind == "submitted"}
+    assert submitted["second"] == status
+
+
 def test_a_dead_letter_keeps_its_error_and_gets_a_usual_retry(driver):
     billing(driver)
     driver.signal("run")
@@ -216,6 +229,14 @@ def test_nothing_else_is_retried_before_the_workflow_goes_on(driver):
 
     for command in (Retry("waiting"), Retry("declined"), Retry("run", from_step="paid")):
         assert "with `quorate resume run`" in driver.do(command).detail
+
+
+def test_earlier_rules_advise_a_retry_because_they_cannot_resume():
+    driver = Leader(8)
+    billing(driver)
+    resubmit(driver)
+
+    assert "with `quorate retry run --keep-keys`" in driver.do(Retry("waiting")).detail
 
 
 def test_a_cancel_that_the_retry_would_undo_is_refused(driver):

@@ -197,6 +197,22 @@ def test_a_child_that_is_gone_stops_the_retry_and_finished_work_is_saved(rules, 
     assert "is gone" in driver.task("a").error
 
 
+def test_under_earlier_rules_a_stop_waits_for_other_children_without_a_step():
+    driver = Family(6)
+    driver.fail_both()
+    driver.delete("b")
+    driver.do(Retry("a"))
+    driver.start("a")
+    driver.add("a", new("c"))
+
+    driver.replay_child()
+    assert (driver.task("a").blocked_on, "b" in driver.steps("a")) == (("c",), False)
+    driver.succeed("c")
+    driver.replay_child()
+
+    assert (driver.status("a"), "is gone" in driver.task("a").error) == ("failed", True)
+
+
 def test_a_task_that_has_reused_the_id_of_a_child_is_not_resumed(driver):
     driver.fail_both()
     driver.delete("b")
@@ -272,6 +288,21 @@ def test_a_cancelled_child_is_resumed_and_only_a_new_cancel_is_shown(driver, has
     driver.do(Cancel("b", force=True))
 
     assert ("b" in driver.steps("a")) != has_compensated
+
+
+def test_a_stop_says_how_to_go_on_without_a_child_that_a_user_has_cancelled(driver):
+    driver.block("a", new("b"))
+    driver.block("b", saved("reserve"), sleep("nap"))
+    driver.do(Cancel("b"))
+    driver.start("b")
+    driver.add("b", saved("release"))
+    driver.stop("b")
+    driver.give_up("a")
+    driver.do(Retry("a"))
+
+    driver.replay_child(type="other")
+
+    assert "To go on without it, retry it by its id: it stays cancelled" in driver.task("a").error
 
 
 @pytest.mark.parametrize("completes", [False, True])
