@@ -170,9 +170,11 @@ def _needs(task: Task, limit: str) -> bool:
 
 def _awaits(task: Task, signal: str) -> bool:
     steps = steps_of(task)
-    if steps is None or steps.wait is None:
-        return False
-    return steps.next_signal(signal) in steps.wait.lists
+    return (
+        steps is not None
+        and steps.wait is not None
+        and steps.next_signal(signal) in steps.wait.lists
+    )
 
 
 def _with_meta(tasks: Sequence[Task], meta: tuple[Pair, ...]) -> list[Task]:
