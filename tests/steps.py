@@ -24,13 +24,27 @@ class Steps:
 
 
 @contextmanager
-def counting_steps():
-    steps, before = Steps(), sys.getprofile()
-    sys.setprofile(steps.note)
+def _profiling(note):
+    """Pass this thread's calls to *note*, while the garbage collector is paused.
+
+    Python 3.11.2 can crash if it collects under a profile function (CPython's issue 101975).
+    """
+    before, was_collecting = sys.getprofile(), gc.isenabled()
+    gc.disable()
+    sys.setprofile(note)
     try:
-        yield steps
+        yield
     finally:
         sys.setprofile(before)
+        if was_collecting:
+            gc.enable()
+
+
+@contextmanager
+def counting_steps():
+    steps = Steps()
+    with _profiling(steps.note):
+        yield steps
 
 
 def most_lists_in_one_step(function, *arguments):
@@ -39,18 +53,11 @@ def most_lists_in_one_step(function, *arguments):
     Another thread can get the GIL only while Python code runs.
     """
     most, lists = 0, gc.get_count()[0]
-    before, was_collecting = sys.getprofile(), gc.isenabled()
 
     def note(_frame, _event, _argument):
         nonlocal most, lists
         now = gc.get_count()[0]  # The containers made since the last collection, minus freed ones.
         most, lists = max(most, now - lists), now
 
-    gc.disable()
-    sys.setprofile(note)
-    try:
+    with _profiling(note):
         return function(*arguments), most
-    finally:
-        sys.setprofile(before)
-        if was_collecting:
-            gc.enable()

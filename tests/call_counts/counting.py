@@ -15,6 +15,8 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import faulthandler
+import gc
 import os
 import re
 import sys
@@ -178,6 +180,9 @@ if __name__ == "__main__":
         description=__doc__, formatter_class=argparse.RawTextHelpFormatter
     )
     parser.add_argument("--record", action="store_true", help=f"write them to {RECORDED.name}")
+    faulthandler.enable()
+    # Python 3.11.2 can crash if it collects under a profile function (CPython's issue 101975).
+    gc.disable()
     if parser.parse_args().record:
         RECORDED.write_text(measure())
     else:
