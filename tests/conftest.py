@@ -136,10 +136,18 @@ def pytest_runtest_teardown(item, nextitem):
     try:
         return (yield)
     finally:
-        if item.get_closest_marker("quorate_crashes"):  # A crash test thaws all objects at its end.
-            gc.freeze()
         if nextitem and nextitem.path != item.path:
             gc.collect()
+            gc.freeze()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item):
+    """Freeze all objects again after a crash test, whose last trial thaws them."""
+    try:
+        return (yield)
+    finally:
+        if item.get_closest_marker("quorate_crashes"):
             gc.freeze()
 
 
