@@ -165,7 +165,7 @@ def _run_trials(item: pytest.Item, scope: Scope, points_max: int) -> _Plan:
         trial = Trial(scope, point)
         error_text = _run_trial(item, trial)
         report.untried |= trial.untried
-        has_crash_killed_task = trial.dead and trial.dead_letter and not first.dead_letter
+        has_crash_killed_task = trial.has_crashed and trial.dead_letter and not first.dead_letter
         if error_text is None and has_crash_killed_task:
             error_text = f"a task has become a dead letter: {trial.dead_letter!r}"
         if error_text is not None:

@@ -279,7 +279,7 @@ class WatchedRun:
 
     def _die(self, fault: Fault) -> NoReturn:
         """Crash the run: cut it off from the cluster, and start to unwind it."""
-        self.is_dead = True
+        self.is_dead = self.trial.has_crashed = True
         self.trial.dead, self.trial.fault = self, fault
         context = self._context
         context.on_progress = context.on_checkpoint = context.on_emit = ignore

@@ -10,9 +10,10 @@ import gc
 import logging
 import sys
 import threading
+import warnings
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from importlib.machinery import SourceFileLoader
 from typing import Any, ClassVar, NamedTuple, Self
@@ -50,7 +51,8 @@ class Trial:
         self.visits: Counter[str] = Counter()
         self.fault: Fault | None = None  # Set once the fault has been injected.
         self.runs: dict[str, runs.WatchedRun] = {}  # The newest run of each task.
-        self.dead: runs.WatchedRun | None = None  # The run that has crashed.
+        self.dead: runs.WatchedRun | None = None  # The run that has crashed, until the trial ends.
+        self.has_crashed = False
         self.untried: set[tuple[Untried, Line]] = set()  # Where a real kill may differ.
         self.dead_letter: Exception | None = None  # A task's error that the test has not seen.
         self.losing: object = None  # The step or the child whose results are dropped.
@@ -67,9 +69,11 @@ class Trial:
         gc.freeze()  # The collection after a crash would take seconds in a large test process.
         self._stack.callback(gc.unfreeze)
         self._stack.callback(self.sources.find_new_functions)
+        if self.point is not None:
+            self._stack.enter_context(_dropping_coroutines())
         self._stack.enter_context(checking(partial(runs.check_call, self)))
         self._stack.callback(self._statements.restore)
-        self._stack.callback(self.runs.clear)
+        self._stack.callback(self._forget_runs)
         self._stack.callback(setattr, Trial, "current", Trial.current)
         Trial.current = self
         return self
@@ -112,6 +116,10 @@ class Trial:
             return self.losing is not None
         return error is not None and self.has_caused(error.__cause__)
 
+    def _forget_runs(self) -> None:
+        self.runs.clear()
+        self.dead = None
+
     def _observe(self) -> None:
         """Instrument the functions, and watch the database libraries, that are new so far."""
         with self._lock:
@@ -135,3 +143,18 @@ class Trial:
 
         setattr(owner, name, method)
         self._stack.callback(setattr, owner, name, original)
+
+
+@contextmanager
+def _dropping_coroutines() -> Iterator[None]:
+    """Silently free the coroutines that a crash has kept from starting, as a kill does.
+
+    In `gather(a(), b())`, the worker may die after it has made `a()`. Python would warn of that
+    when it collects the coroutine, which may be in another test.
+    """
+    with warnings.catch_warnings():
+        warnings.filterwarnings("ignore", "coroutine '.*' was never awaited", RuntimeWarning)
+        try:
+            yield
+        finally:
+            gc.collect()

@@ -209,3 +209,61 @@ def test_one_crash_can_be_repeated_and_coverage_sees_it(project):
     measured = coverage.CoverageData(project / ".coverage")
     measured.read()
     assert {9, 10} <= set(measured.lines(str(project / "shop.py")))
+
+
+COROUTINES = """
+import asyncio
+import gc
+
+import pytest
+
+from quorate import Context, task
+
+
+async def book():
+    return 1
+
+
+@task
+async def gathered():
+    await asyncio.gather(*[book() for _ in range(2)], asyncio.sleep(0))
+
+
+@task
+async def assigned():
+    booking = book()
+    await booking
+
+
+@task
+async def grouped(context: Context):
+    await context.step("log in", int)
+    async with asyncio.TaskGroup() as group:
+        group.create_task(book())
+
+
+@task
+async def forgetful():
+    book()
+
+
+@pytest.mark.quorate_crashes
+@pytest.mark.parametrize("name", ["gathered", "assigned", "grouped", "forgetful"])
+def test_run(quorate_cluster, name):
+    quorate_cluster.serve(globals()[name])
+    globals()[name].submit()
+    quorate_cluster.run_until_idle()
+
+
+def test_afterwards():
+    gc.collect()
+"""
+
+
+def test_only_a_coroutine_that_the_handler_forgets_counts_as_never_awaited(tmp_path):
+    (tmp_path / "test_shop.py").write_text(COROUTINES)
+
+    errors, output = run_pytest(tmp_path, "-Werror")
+
+    assert [name for name in errors if errors[name]] == ["test_shop.test_run[forgetful]"], output
+    assert "coroutine 'book' was never awaited" in output
