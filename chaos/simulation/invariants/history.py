@@ -25,6 +25,7 @@ from quorate.chaos.simulation.workloads.archive.invariants import ArchivePromise
 from quorate.chaos.simulation.workloads.output.invariants import judge_output
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.searches.queries import TaskPage
 from quorate.cluster.state_machine.tasks.commands import Accepted, Complete, Fail
 
 
@@ -178,11 +179,21 @@ def _check_reads(reads: Sequence[Attempt], replayed: Replayed) -> Iterator[Findi
     for number, read in enumerate(reads):
         # A node that has lost bodies rightly returns less than the replay does.
         is_whole = not (read.lacks_bodies or read.may_skip_tasks)
-        if is_whole and replayed.results.get(number, read.value) != read.value:
+        expected = replayed.results.get(number, read.value)
+        if is_whole and _promised_part(expected) != _promised_part(read.value):
             yield (
                 "a read returns the state at its index",
                 f"{read.process} at {read.index} on {read.node}: {read.request}",
             )
+
+
+def _promised_part(result: object) -> object:
+    """The part of a read's result that is the same on all nodes.
+
+    A page's cursor may lie anywhere between its last task and the next match, depending on the
+    node's cache of searches. `ArchivePromises` checks that it skips and repeats no task.
+    """
+    return (result.tasks, result.next is None) if isinstance(result, TaskPage) else result
 
 
 def _check_order(attempts: Sequence[Attempt]) -> Iterator[Finding]:

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import pytest
+
 from quorate.chaos.simulation.history import Attempt, Outcome, RequestKind
 from quorate.chaos.simulation.invariants.history import judge_history, replay
 from quorate.chaos.simulation.invariants.raft import Applied
+from quorate.chaos.simulation.workloads.archive.invariants import SEARCH
 from quorate.cluster import codec
 from quorate.cluster.state_machine.new_task import NewTask
+from quorate.cluster.state_machine.searches.queries import ListTasks
 from quorate.cluster.state_machine.tasks.commands import Submit
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 
@@ -92,3 +96,14 @@ def test_a_stale_read_below_what_was_asked_for_is_broken() -> None:
     read.outcome, read.index, read.returned = Outcome.OK, 1, 2.1
 
     assert "a client never reads older state" in rules(ledger_of("a"), read)
+
+
+@pytest.mark.parametrize(("shift", "broken"), [(0, []), (-1, [SEARCH]), (1, [SEARCH])])
+def test_a_cursor_that_skips_or_repeats_a_task_is_broken(shift, broken) -> None:
+    ledger = ledger_of("a", "b", "c")
+    read = Attempt("reader", RequestKind.STALE, "node2", ListTasks(limit=1), "", 2.0)
+    read.outcome, read.index, read.returned = Outcome.OK, 4, 2.1
+    page = replay(ledger, []).machine.answer(read.request)
+    read.value = page._replace(next=page.next + shift)
+
+    assert rules(ledger, read) == broken
