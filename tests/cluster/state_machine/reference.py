@@ -303,7 +303,7 @@ class Reference(Rules):
         return BatchCompleted(tuple(refused))
 
     def fail(self, command):
-        """No task of this model has limits. `RetryPromises` is the model of pauses."""
+        """A task may name a limit, but none exists. `RetryPromises` is the model of pauses."""
         chosen_ms = command.retry_after_ms
         if self.version < 4 and (chosen_ms is not None or not command.counts or command.pause):
             return Refusal.UPGRADE_PENDING
@@ -315,7 +315,8 @@ class Reference(Rules):
         if not self.is_open(task, command.lease_token):
             return Refusal.LEASE_LOST
         if command.pause:
-            return Refusal.LIMIT_UNUSED
+            is_named = command.pause in dict(task.spec.limits)
+            return Refusal.LIMIT_UNKNOWN if is_named else Refusal.LIMIT_UNUSED
         worker = self.workers[task.worker_id] if task.status == "processing" else None
         self.end_run(task, command.lease_token)
         if not command.counts:

@@ -223,6 +223,7 @@ class Known:
                     key=extras.key,
                     replay=2 if self.version >= 5 else 1,
                     other_code_was_cut_off=task.was_cut_off,
+                    holds_units=bool(spec.limits),
                     first_attempt=self.first_attempt_of(task, worker),
                     created_at_ms=task.created_ms + self.offset_ms,  # No id here is a UUIDv7.
                 )

@@ -253,7 +253,7 @@ class Rules(Suspects):
                 self.lease(self.suspect_before(task, worker) or task, worker)
 
     def next_pair(self):
-        """No task of this model has limits, a key or a tenant: see `scheduling/test_rule.py`."""
+        """This model has no limits, keys or tenants: see `scheduling/test_rule.py`."""
         workers = [
             rule.Worker(each.id, each.queues, each.types, each.tags, True, load_of(each))
             for each in self.workers.values()

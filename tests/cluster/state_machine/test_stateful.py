@@ -28,12 +28,19 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance, EndMaintenance
 from quorate.cluster.state_machine.maintenance.refused_types import AcceptType, RefuseType
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import NO_EXTRAS, Backoff, NewTask, Policy
+from quorate.cluster.state_machine.new_task import NO_EXTRAS, Backoff, NewTask, Policy, TypeOptions
 from quorate.cluster.state_machine.operations.commands import CancelOperation
 from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.output.commands import Appended, Emit, KeepLogs
 from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES
-from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Drain, Heartbeat, Offer
+from quorate.cluster.state_machine.scheduling.commands import (
+    BeginTerm,
+    Drain,
+    Heartbeat,
+    Offer,
+    Register,
+    SetTypeOptions,
+)
 from quorate.cluster.state_machine.scheduling.queries import ListQueues, ListWorkers, WorkerLeases
 from quorate.cluster.state_machine.searches.queries import GetTask, ListDead, ListTasks
 from quorate.cluster.state_machine.tasks.commands import (
@@ -568,3 +575,17 @@ def expected_worker(worker):
 
 TestClients = Clients.TestCase
 TestClients.settings = settings(max_examples=EXAMPLES, stateful_step_count=STEPS, deadline=None)
+
+
+def test_a_task_takes_an_unknown_limit_from_its_type():
+    clients = Clients()
+    clients.begin([Register("w", "name", ("default",), (), (), 1, "n1")], version=9)
+    clients.set_type_options(SetTypeOptions((), (TypeOptions("x", limits=(("api", 1),)),)))
+    clients.submit(Submit((NewTask.of("t", "x", b"", "json", left_out=0b1111111111),)))
+    clients.all_is_as_it_should_be()
+
+    (lease,) = clients.machine.answer(WorkerLeases("w"))
+    (reply,) = clients.do(Fail("t", lease.token, "later", pause="api")).replies
+
+    assert lease.holds_units
+    assert essence_of(reply) is Refusal.LIMIT_UNKNOWN
