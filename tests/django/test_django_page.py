@@ -17,6 +17,7 @@ from quorate import BlockingClient
 from quorate.django.handlers import project_handlers
 from quorate.django.models import OutboxRow
 from tests.manual.pages import block, code
+from tests.waiting import until
 
 pytestmark = pytest.mark.slow
 
@@ -73,6 +74,8 @@ def test_its_view_knows_no_task_after_a_day(page, quorate_cluster):
     browser = Client()
     task_id = browser.post("/buy/", {"item": "tea"}).text
     quorate_cluster.serve(*project_handlers(page.confirm.get_backend()), processes=False)
+    # The relay deletes a delivered row in real time, and until then the view would find it.
+    until(lambda: not OutboxRow.objects.filter(id=task_id).exists())
 
     quorate_cluster.advance(timedelta(hours=25))
 
