@@ -125,7 +125,10 @@ class Clerk(User):
 
     async def _obey(self, command):
         """Type *command*. If it only prints another command, type that."""
-        for option in re.findall(r"--(?:keep-keys|new-keys|from|alone)", command):
+        # Nobody sends a signal twice, so the signals still hold if the preview asks about them.
+        if " --from " in command and "--signals keep" in await self._type(f"{command} --dry-run"):
+            command += " --signals keep"
+        for option in re.findall(r"--(?:keep-keys|new-keys|from|alone|signals)", command):
             self._counts[f"clerk: {option}"] += 1
         for further in _ADVICE.findall(await self._type(command))[:1]:
             await self._obey(further)
