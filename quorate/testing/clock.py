@@ -48,11 +48,17 @@ class Clock:
         return min(filter(None, [*waits, batches.next_ms(self._machine.state)]), default=None)
 
     async def skip_towards(
-        self, until_ms: int, on_skip: Callable[[int], None] = lambda _ms: None
+        self,
+        until_ms: int,
+        on_skip: Callable[[int], None] = lambda _ms: None,
+        *,
+        may_skip: Callable[[], bool] = lambda: True,
     ) -> bool:
         """Skip to the next deadline, but not beyond *until_ms*. Returns False once that is reached.
 
-        *on_skip* gets the skipped milliseconds, before any timer runs.
+        Real time also passes, so a task may start at any moment, even in this method's own tick.
+        *may_skip* is therefore asked just before the skip. *on_skip* gets the skipped milliseconds,
+        before any timer runs.
         """
         now_ms = await self.tick()
         if now_ms >= until_ms:
@@ -60,7 +66,7 @@ class Clock:
         state = self._machine.state
         deadlines = (self._machine.next_deadline().wall_ms, self._opens_ms(state.flow.timers.first))
         duration_ms = min([until_ms, *(at_ms for at_ms in deadlines if at_ms is not None)]) - now_ms
-        if duration_ms > 0:
+        if duration_ms > 0 and may_skip():
             on_skip(duration_ms)
             self._host.skip(duration_ms)
             self._replica.skip_wall_time(duration_ms)

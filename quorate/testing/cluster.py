@@ -235,10 +235,10 @@ class MemoryCluster:
         on_node = self._node_portal.run
         handlers, self._unscheduled = self._unscheduled, []
         on_node(create_schedules(self.url, handlers))
-        self._settle(on_node(self._begin_waiting(IDLE_SECONDS)), skips_long_runs=True)
+        changes = self._settle(on_node(self._begin_waiting(IDLE_SECONDS)), skips_long_runs=True)
         until_ms = on_node(self._clock.tick()) + math.ceil(duration * 1000)
-        while on_node(self._clock.skip_towards(until_ms)):
-            self._settle(on_node(self._begin_waiting(IDLE_SECONDS)), skips_long_runs=True)
+        while on_node(self._skip_if_idle(until_ms, changes)):
+            changes = self._settle(on_node(self._begin_waiting(IDLE_SECONDS)), skips_long_runs=True)
 
     def _explain(self, error: BaseException) -> None:
         """Add a note to the *error* of a test, if Django's test transaction may be its cause."""
@@ -305,8 +305,14 @@ class MemoryCluster:
             return True
         due_ms = self._clock.next_retry_ms(self._history.retried())
         if due_ms is not None:
-            await self._clock.skip_towards(due_ms)
+            await self._skip_if_idle(due_ms, changes)
         return due_ms is not None
+
+    async def _skip_if_idle(self, until_ms: int, changes: int) -> bool:
+        """`Clock.skip_towards`, unless work has begun since `_settle` returned *changes*."""
+        return await self._clock.skip_towards(
+            until_ms, may_skip=lambda: self._idleness.has_lasted(changes)
+        )
 
 
 @asynccontextmanager

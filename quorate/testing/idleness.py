@@ -65,6 +65,10 @@ class Idleness:
                 index = self._machine.applied_index + 1
                 await self._replica.wait_applied(index, timeout_seconds=_POLL_SECONDS)
 
+    def has_lasted(self, changes: int) -> bool:
+        """Whether the workers have stayed idle since `wait` returned *changes*."""
+        return changes == self._history.changes and self._work(skips_long_runs=True) is None
+
     def _check_runs(self) -> None:
         for task in self._history.retried():
             # A run in progress may be the last one.

@@ -195,6 +195,20 @@ def test_advance_runs_each_occurrence_of_a_schedule(quorate_cluster):
     assert times == [times[0] + timedelta(hours=number) for number in range(12)]
 
 
+def test_advance_does_not_skip_a_retry_that_real_time_has_made_due(quorate_cluster):
+    @schedule(every=HOUR)
+    @task("broken", max_attempts=4, backoff={"initial": 0.001})
+    def broken() -> None:
+        raise OSError
+
+    quorate_cluster.serve(broken)
+
+    quorate_cluster.advance(12 * HOUR + 1)
+
+    # If the clock jumped during a run, the next occurrence would overlap it and be left out.
+    assert statuses(quorate_cluster, broken)[:12] == ["failed"] * 12
+
+
 def test_a_handler_keeps_its_schedules_if_it_is_moved_to_a_thread(quorate_cluster):
     quorate_cluster.serve(hourly_in_process, processes=False)
 
