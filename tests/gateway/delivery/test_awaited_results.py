@@ -46,6 +46,9 @@ class Scene:
         )
         self.stack.callback(self.go.set)
         await self.worker.joined()
+        # A worker may register on a follower, which holds no result back, and then moves.
+        sessions, home = self.leader.machine.state.sessions.values(), self.leader.node_id
+        await wait_until(lambda: any(each.is_standing and each.node == home for each in sessions))
         await self.client.submit("unserved")
 
     async def is_held(self, *, is_watched=False):
