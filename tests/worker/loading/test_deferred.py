@@ -95,7 +95,9 @@ def test_an_async_handler_cannot_wait_for_an_async_one_and_is_told_what_to_do(
 
     with pytest.raises(TaskFailed, match=r"gpu\.model is not open yet.*import it by name"):
         flows.flow.submit(uses=True).result(timeout=60)
-    assert flows.flow.submit(uses=True).result(timeout=60) == "weights"
+    # The failed run has begun to open it, but a new run may come before that has ended.
+    retried = flows.flow.using(max_attempts=100, backoff={"initial": 0.01, "max": 0.1})
+    assert retried.submit(uses=True).result(timeout=60) == "weights"
 
 
 @pytest.mark.slow
