@@ -228,19 +228,24 @@ def test_a_script_without_threads_runs_once_for_longer_than_its_lease(host):
 
 
 @pytest.mark.faults
+@pytest.mark.parametrize("prefetching", ["on", "off"])
 async def test_500_tasks_complete_through_a_killed_worker_and_a_killed_leader(
-    start_cluster, command_line
+    start_cluster, command_line, prefetching
 ):
     cluster = await start_cluster(nodes=3, workers=0, lease_seconds=3)
     script = command_line.directory / "twice.sh"
-    script.write_text('read -r number; sleep 0.05; echo "$number" >> runs; echo $((2 * number))')
+    script.write_text('read -r n; sleep 0.05; echo "$FATE:$n" >> runs; echo $((2 * n))')
     arguments = ("worker", "--url", ",".join(cluster.urls), "--exec", "twice=sh twice.sh")
-    runs = command_line.directory / "runs"
+    arguments += ("--lease-ahead", prefetching)
+    log = command_line.directory / "runs"
 
     async def have_run(count):
-        await wait_until(lambda: runs.exists() and len(runs.read_text().split()) >= count)
+        await wait_until(lambda: log.exists() and len(log.read_text().split()) >= count)
 
-    with command_line.running(*arguments) as first, command_line.running(*arguments):
+    with (
+        command_line.running(*arguments, FATE="killed") as first,
+        command_line.running(*arguments, FATE="survives"),
+    ):
         async with Client(cluster.urls) as client:
             handles = await client.submit_many([Submission("twice", n) for n in range(500)])
             await have_run(100)
@@ -250,7 +255,11 @@ async def test_500_tasks_complete_through_a_killed_worker_and_a_killed_leader(
             results = [await handle.result(END_SECONDS) for handle in handles]
 
     assert results == [2 * number for number in range(500)]
-    assert len(runs.read_text().split()) <= 500 + 4  # The slots of the killed worker.
+    runs = log.read_text().split()
+    # No worker ran a task twice. So only the worker's death repeated any, and the leader's did not.
+    assert sorted(runs) == sorted(set(runs))
+    if prefetching == "off":
+        assert len(runs) <= 500 + 4  # The slots of the killed worker.
 
 
 @pytest.mark.parametrize(
