@@ -590,7 +590,7 @@ def test_what_was_never_dumped_is_refused(sections, content):
         load([*sections[:-1], (last, *content)])
 
 
-@pytest.mark.parametrize(("rules", "written"), [(rules, rules - 1) for rules in range(2, 10)])
+@pytest.mark.parametrize(("rules", "written"), [(rules, rules - 1) for rules in range(2, 11)])
 def test_released_rules_keep_the_format_that_their_release_reads(driver, rules, written):
     driver.do(RaiseVersion(rules))
 
@@ -598,5 +598,5 @@ def test_released_rules_keep_the_format_that_their_release_reads(driver, rules, 
 
 
 def test_a_dump_of_a_newer_program_is_not_guessed_at():
-    with pytest.raises(UnknownVersion, match="version 99; this program supports up to 9"):
+    with pytest.raises(UnknownVersion, match="version 99; this program supports up to 10"):
         load([(0, "header", 99, "something", "else")])
