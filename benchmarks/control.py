@@ -18,8 +18,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Self
 
-# The released name, because this file also runs with the last release.
-from quorate.node.local.child_process import PARENT_VARIABLE, hold_on_to_parent
+from quorate.runtime.child_process import PARENT_VARIABLE, hold_on_to_parent
 
 LINE_BYTES_MAX = 1024 * 1024
 

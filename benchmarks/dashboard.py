@@ -26,7 +26,7 @@ from playwright.async_api import Page, async_playwright
 
 from benchmarks.results import Result, Results, rounded, say
 from benchmarks.task_cluster.measures import TaskCluster, task_cluster
-from quorate.gateway import Client
+from quorate import Client
 
 BATCH_TASKS = 500
 CUSTOMERS = 10_000

@@ -20,7 +20,7 @@ import uvloop
 from benchmarks.results import Result, Results, rounded, say
 from benchmarks.task_cluster.client import LIMIT
 from benchmarks.task_cluster.measures import TaskCluster, task_cluster
-from quorate.gateway import Client
+from quorate import Client
 
 BATCH_TASKS = 500
 ROUND_TASKS = 5_000

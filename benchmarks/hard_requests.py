@@ -27,9 +27,9 @@ import aiohttp
 import msgpack
 
 from benchmarks.host import free_ports
+from quorate import Client
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
-from quorate.gateway import Client
 from quorate.gateway.app import create_app, open_app
 from quorate.gateway.server.listener import serve
 from quorate.gateway.server.submit_defaults import SubmitDefaults

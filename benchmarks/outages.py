@@ -27,9 +27,9 @@ from benchmarks.host import cpu_seconds_of, free_ports, scratch_directory
 from benchmarks.program import Measurement
 from benchmarks.results import Result, Results, rounded, say
 from benchmarks.task_cluster.client import DATA, WAITING
+from quorate import Client, Submission
 from quorate.chaos.targets.local import LocalTarget
 from quorate.cluster.errors import QuorateError
-from quorate.gateway import Client, Submission
 from quorate.node.local.cluster import LocalCluster, LocalSettings
 
 POLL_SECONDS = 0.005

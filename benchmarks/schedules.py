@@ -24,7 +24,7 @@ import uvloop
 from benchmarks.results import Result, Results, say
 from benchmarks.task_cluster.measures import task_cluster
 from benchmarks.task_cluster.step_timer import MARK
-from quorate.gateway import Client, Submission
+from quorate import Client, Submission
 
 ROOT = Path(__file__).resolve().parents[1]
 TYPE = "benchmark.noop"

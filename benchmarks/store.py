@@ -18,7 +18,7 @@ import uvloop
 
 from benchmarks.results import Result, Results
 from benchmarks.task_cluster.measures import task_cluster
-from quorate.gateway import Client
+from quorate import Client
 
 ROUNDS = 5
 ROUND_SECONDS = 1.0

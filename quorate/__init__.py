@@ -99,7 +99,7 @@ if _typing.TYPE_CHECKING:
 
     __version__: str
 else:  # Type checkers would accept every name if they saw `__getattr__`.
-    __all__ = _exports.starred(_exports.HOMES)  # noqa: PLE0605 - It is a list.
+    __all__ = _exports.STARRED  # noqa: PLE0605 - It is a list.
 
     def __getattr__(name: str) -> object:
         if name == "__version__":
@@ -108,7 +108,7 @@ else:  # Type checkers would accept every name if they saw `__getattr__`.
             return version("quorate")
         if name == "types":
             return _importlib.import_module("quorate.types")
-        return _exports.load(__name__, _exports.HOMES, name)
+        return _exports.load(name)
 
     def __dir__() -> list[str]:
         special = (name for name in globals() if name.startswith("__"))

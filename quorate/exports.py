@@ -8,7 +8,6 @@ and `tests/test_exports.py` compares the two.
 from __future__ import annotations
 
 import importlib
-from collections.abc import Mapping
 from typing import Any
 
 _TABLE = {
@@ -56,15 +55,11 @@ _COMMON = {
     "Encrypted", "EncryptionError", "decrypt", "scrubber", "Copied", "BlockingLock", "Lock",
     "LockLost",
 }  # fmt: skip
+STARRED = sorted(HOMES.keys() - _COMMON)
 
 
-def starred(homes: Mapping[str, str]) -> list[str]:
-    """Return `__all__` for a package that offers the names in *homes*."""
-    return sorted(homes.keys() - _COMMON)
-
-
-def load(package: str, homes: Mapping[str, str], name: str) -> Any:
-    """Import *name* from its module in *homes*, for the `__getattr__` of *package*."""
-    if name not in homes:
-        raise AttributeError(f"module {package!r} has no attribute {name!r}")
-    return getattr(importlib.import_module(f"quorate.{homes[name]}"), name)
+def load(name: str) -> Any:
+    """Import *name* from its module, for the `__getattr__` of `quorate`."""
+    if name not in HOMES:
+        raise AttributeError(f"module 'quorate' has no attribute {name!r}")
+    return getattr(importlib.import_module(f"quorate.{HOMES[name]}"), name)

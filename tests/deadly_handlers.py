@@ -9,7 +9,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from quorate.node import Context, task
+from quorate import Context, task
 
 
 @task("deadly")

@@ -13,7 +13,6 @@ from typing import NamedTuple
 import pytest
 
 from quorate.conversion.hints import syntax_of
-from quorate.former_names import current_name
 
 pytestmark = pytest.mark.scan
 
@@ -25,8 +24,8 @@ PACKAGES = (
 )  # fmt: skip
 # These are for programs, and no package imports them.
 INTEGRATIONS = ("types", "queuesync", "celery", "django", "pydantic_ai", "sentry", "sqlalchemy")
-# The tables of import names, which any package may use.
-NAMES = ("exports", "former_names", "moved_modules")
+# Tables of names, which any package may use.
+NAMES = ("exports", "exception_names")
 FUNCTION_LINES_MAX = 50
 
 # The files and folders of the state machine, in layers. Each may import only those before it, even
@@ -267,15 +266,6 @@ def test_packages_import_one_way(package: str) -> None:
     ]
 
     assert not wrong
-
-
-def test_no_module_is_imported_by_its_former_name() -> None:
-    assert not [
-        f"{module.path}:{line} imports {name}"
-        for module in (*source(), *map(read, paths_of(*INTEGRATIONS)))
-        for name, line in imports_in(module.nodes, module.path, prefix="")
-        if current_name(name) != name
-    ]
 
 
 def test_no_imports_are_circular() -> None:

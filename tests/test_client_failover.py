@@ -8,7 +8,7 @@ from contextlib import aclosing
 
 import pytest
 
-from quorate.gateway import BlockingClient, Client, Handle
+from quorate import BlockingClient, Client, Handle
 from quorate.node.local.cluster import LocalCluster
 from tests.conftest import StartCluster
 

@@ -10,7 +10,7 @@ import zlib
 import pytest
 
 from examples import images
-from quorate.node import Context, GiveUp
+from quorate import Context, GiveUp
 from quorate.testing.cluster import MemoryCluster
 from tests.manual.pages import ROOT, block
 

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 import quorate
-from quorate import Context, Worker, WorkerSettings, exports, gateway, node
+from quorate import Context, Worker, WorkerSettings, exports
 from quorate.conversion.hints import syntax_of
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -58,26 +58,18 @@ def test_completion_offers_only_members_that_exist():
     ] == []
 
 
-@pytest.mark.parametrize("package", [quorate, gateway, node])
-def test_import_star_replaces_no_common_name(package):
+def test_import_star_replaces_no_common_name():
     names = {}
 
-    exec(f"from {package.__name__} import *", names)  # noqa: S102
+    exec("from quorate import *", names)  # noqa: S102
 
-    assert names.keys() - {"__builtins__"} == set(package.__all__)
+    assert names.keys() - {"__builtins__"} == set(quorate.__all__)
     assert not names.keys() & {"Queue", "resource", "middleware", "Entry"}
 
 
-def test_the_packages_of_earlier_releases_offer_the_same_objects():
-    assert (gateway.Client, gateway.Queue) == (quorate.Client, quorate.Queue)
-    assert (node.task, node.TaskWorker) == (quorate.task, quorate.Worker)
-    assert node.Worker.__module__.startswith("quorate.node.queuesync")
-
-
-@pytest.mark.parametrize("package", [quorate, gateway, node])
-def test_an_unknown_name_is_missed_as_usual(package):
-    with pytest.raises(AttributeError, match=f"'{package.__name__}' has no attribute 'Klient'"):
-        _ = package.Klient
+def test_an_unknown_name_is_missed_as_usual():
+    with pytest.raises(AttributeError, match="'quorate' has no attribute 'Klient'"):
+        _ = quorate.Klient
 
 
 def test_the_version_is_that_of_the_project():
@@ -114,6 +106,6 @@ def test_what_a_module_of_handlers_imports_loads_neither_a_node_nor_the_worker()
     assert "quorate.worker.schedules" in loaded
     assert not re.findall(
         r"quorate\.(cluster\.(?:state_machine|raft)|gateway\.server"
-        r"|node\.worker\.(?:loading|session|runs|processes))",
+        r"|worker\.(?:loading|session|runs|processes))",
         loaded,
     )

@@ -8,7 +8,7 @@ from contextlib import aclosing
 
 import pytest
 
-from quorate.gateway import Client
+from quorate import Client
 from tests.conftest import StartCluster
 
 pytestmark = pytest.mark.faults

@@ -21,11 +21,6 @@ pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).resolve().parent.parent
 PACKAGES = {"cluster", "node", "gateway", "chaos"}
-FORMER_NAMES = {
-    path.relative_to(ROOT / "former_names").as_posix()
-    for path in (ROOT / "former_names").rglob("*.*")
-    if path.suffix != ".pyc"
-}
 
 
 @pytest.fixture(scope="module")
@@ -82,7 +77,7 @@ def unpacked_archive(source_archive, tmp_path):
 def clone_without_links(tmp_path):
     """The sources as git writes them with `core.symlinks=false`: a link is a file with its path."""
     clone = tmp_path / "clone"
-    for name in ("quorate", "former_names", *PACKAGES):
+    for name in ("quorate", *PACKAGES):
         ignored = shutil.ignore_patterns("__pycache__")
         shutil.copytree(ROOT / name, clone / name, symlinks=True, ignore=ignored)
     for name in ("pyproject.toml", "hatch_build.py", "README.md", "LICENSE", ".gitignore"):
@@ -139,7 +134,7 @@ def test_an_editable_installation_has_no_copy_of_the_sources(tmp_path, monkeypat
     with zipfile.ZipFile(wheel) as archive:
         assert not [name for name in archive.namelist() if name.startswith("quorate/")]
         paths = [archive.read(name) for name in archive.namelist() if name.endswith(".pth")]
-    assert bytes(ROOT) in paths
+    assert paths == [bytes(ROOT)]
 
 
 def test_an_editable_installation_without_links_is_refused(clone_without_links, tmp_path):
@@ -183,14 +178,26 @@ def test_the_workflows_pass_their_linter():
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def test_the_wheel_has_no_package_but_quorate(
-    wheel_names: list[str], project: dict[str, Any]
-) -> None:
-    others = {name for name in wheel_names if not name.startswith("quorate/")}
-    metadata = {name for name in others if name.startswith(f"quorate-{project['version']}.")}
+def test_the_wheel_installs_only_its_package_and_so_no_pth_file(wheel_names, project):
+    """Python would run a `.pth` or `.start` file beside the package at each of its starts."""
+    installed = {name.partition("/")[0] for name in wheel_names}
 
-    assert others - metadata == FORMER_NAMES
-    assert not PACKAGES & {name.split("/", maxsplit=1)[0] for name in others}
+    assert installed == {"quorate", f"quorate-{project['version']}.dist-info"}
+
+
+def test_a_program_may_have_packages_with_the_names_of_our_parts(built, tmp_path):
+    for name in PACKAGES:
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "mine.py").touch()
+    program = """
+import chaos.mine, cluster.mine, gateway.mine, node.mine
+from quorate import Client, Worker, task
+from quorate.queuesync import Coordinator
+"""
+
+    done = run_installed(built[0], tmp_path, program)
+
+    assert done.returncode == 0, done.stderr
 
 
 def test_the_package_is_marked_as_typed(wheel_names: list[str]) -> None:
@@ -206,7 +213,7 @@ def test_the_wheel_holds_every_source_file(wheel_names: list[str]) -> None:
 
     modules = {name for name in wheel_names if name.endswith(".py")}
     own = {path.relative_to(ROOT).as_posix() for path in (ROOT / "quorate").rglob("*.py")}
-    assert modules == source | own | {name for name in FORMER_NAMES if name.endswith(".py")}
+    assert modules == source | own
 
 
 def test_the_wheel_holds_the_dashboard(wheel_names: list[str]) -> None:

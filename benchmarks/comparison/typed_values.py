@@ -18,17 +18,9 @@ from typing import Any, Literal
 from uuid import UUID, uuid4
 
 from pydantic import BaseModel, ConfigDict, Field, TypeAdapter, field_validator
-from quorate.node.worker.kept_values import kept, kept_with_size
 
 from quorate import task
-
-try:
-    from quorate.node.worker.kept_values import kept_result
-except ImportError:  # In 0.5.0, the annotation has no say in a result.
-
-    def kept_result(value: Any, _annotation: Any, bytes_max: int) -> tuple[Any, int]:
-        return kept_with_size(value, bytes_max)
-
+from quorate.worker.kept_values import kept, kept_result
 
 BURST = 50  # Calls that are timed together.
 

@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 import uvloop
 
 from benchmarks.control import serve, settings
-from quorate.gateway import Client, Submission
+from quorate import Client, Submission
 from quorate.protocol.wire.ids import new_id
 
 WAITING = "benchmark.waiting"  # A task type that no worker serves.

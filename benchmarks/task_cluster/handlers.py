@@ -6,7 +6,7 @@ import asyncio
 import time
 from typing import Any
 
-from quorate.node import Context, task
+from quorate import Context, task
 
 
 @task("benchmark.noop")

@@ -20,7 +20,7 @@ from benchmarks.host import (
 )
 from benchmarks.program import Measurement
 from benchmarks.results import Result, Results, rounded
-from quorate.gateway import Client
+from quorate import Client
 from quorate.node.local.cluster import LocalCluster, LocalSettings, wait_until
 from quorate.runtime.child_process import QUORATE
 

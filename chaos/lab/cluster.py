@@ -105,11 +105,6 @@ class TestCluster:
     async def __aexit__(self, *_error: object) -> None:
         await self._stack.aclose()
 
-    @property
-    def lookout(self) -> Observer:
-        """An alias of `observer`, for experiments that were written for Quorate 0.1.0."""
-        return self.observer
-
     def now(self) -> float:
         """Seconds since the cluster was ready. All recorded times are from this clock."""
         return time.monotonic() - self._began

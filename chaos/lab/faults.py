@@ -21,8 +21,6 @@ from quorate.chaos.lab.tcp_proxy import Direction, Relay
 from quorate.chaos.targets.target import Kind, NetworkLink, Unsupported
 from quorate.cluster.errors import QuorateError
 
-_Links = Iterable[NetworkLink] | None
-
 
 class NotInjected(QuorateError):
     """A fault could not be injected, and nothing has changed. The message says why."""
@@ -33,32 +31,26 @@ class FaultInjector(TestCluster):
 
     @asynccontextmanager
     async def cut(
-        self, name: str, target: str, links: _Links = None, *, ways: _Links = None
+        self, name: str, target: str, links: Iterable[NetworkLink]
     ) -> AsyncIterator[None]:
         """Cut these network links while the context is open."""
-        async with self.impaired(name, target, self.target.cut(_links_or_ways(links, ways))):
+        async with self.impaired(name, target, self.target.cut(links)):
             yield
 
     @asynccontextmanager
     async def broken_off(
-        self, name: str, target: str, links: _Links = None, *, ways: _Links = None
+        self, name: str, target: str, links: Iterable[NetworkLink]
     ) -> AsyncIterator[None]:
         """Reset connections on these links and refuse new ones. Nodes notice this at once."""
-        async with self.impaired(name, target, self.target.reset(_links_or_ways(links, ways))):
+        async with self.impaired(name, target, self.target.reset(links)):
             yield
 
     @asynccontextmanager
     async def slowed(
-        self,
-        name: str,
-        target: str,
-        links: _Links = None,
-        *,
-        delay_seconds: float,
-        ways: _Links = None,
+        self, name: str, target: str, links: Iterable[NetworkLink], *, delay_seconds: float
     ) -> AsyncIterator[None]:
         """Delay everything that is sent over these links."""
-        slowing = self.target.slow(_links_or_ways(links, ways), delay_seconds)
+        slowing = self.target.slow(links, delay_seconds)
         async with self.impaired(name, target, slowing):
             yield
 
@@ -338,11 +330,3 @@ class FaultInjector(TestCluster):
         self.faults.append(Fault(name, target, injected, self.healed, effects))
         counts = ", ".join(f"{what}: {count}" for what, count in effects.items())
         self.say(f"fault ends: {name}, {target} ({counts})")
-
-
-def _links_or_ways(links: _Links, ways: _Links) -> Iterable[NetworkLink]:
-    """Return *links*, or else *ways*, which is the argument's name in Quorate 0.1.0."""
-    chosen = ways if links is None else links
-    if chosen is None:
-        raise TypeError("missing a required argument: 'links'")
-    return chosen

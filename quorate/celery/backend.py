@@ -30,7 +30,7 @@ from quorate.celery.patience import CallOptions, backend_timeouts, call_options
 from quorate.celery.settings import report_for_backend
 from quorate.celery.values import Value, Values, ttl_of
 from quorate.celery.watches import LATE_SECONDS, Watch
-from quorate.former_names import current_name, released_name
+from quorate.exception_names import current_name, released_name
 
 INTERVAL_SECONDS = 1.0  # How often `get` calls `on_interval`, which checks for failed parents.
 

@@ -33,7 +33,7 @@ from quorate.django.interface import (
 )
 from quorate.django.open_transactions import warn_of_open_transactions
 from quorate.django.threads import DatabaseThread
-from quorate.former_names import released_name
+from quorate.exception_names import released_name
 from quorate.runtime import once
 from quorate.worker.context import Context, GiveUp, NotStarted
 from quorate.worker.kept_values import kept

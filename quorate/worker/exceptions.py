@@ -18,7 +18,7 @@ from typing import Any
 import msgpack
 
 from quorate.conversion.scrubbing import run_secrets, scrubbed
-from quorate.former_names import released_name
+from quorate.exception_names import released_name
 from quorate.protocol.wire.encoding import Format, decode
 from quorate.protocol.wire.shortening import shortened
 

@@ -206,9 +206,6 @@ class Worker:
         self._runner.stop()
 
 
-TaskWorker = Worker  # Its name in Quorate 0.1.0.
-
-
 class _Runner(SessionDriver):
     """Implements `Worker`. The connection, the heartbeats and the runs call its methods."""
 

@@ -15,12 +15,10 @@ import pytest
 from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import expect
 
-from quorate import Retry
+from quorate import BlockingClient, Context, Retry, task
 from quorate.chaos.report import page as page_of
 from quorate.client.blocking import Portal
 from quorate.client.submissions import Submission
-from quorate.gateway import BlockingClient
-from quorate.node import Context, task
 from quorate.node.local.cluster import LocalCluster, LocalSettings
 from quorate.testing.cluster import MemoryCluster
 from tests.browser.visits import HOSTILE, OpenTab, take_picture

@@ -9,7 +9,7 @@ from typing import NamedTuple
 import pytest
 from playwright.sync_api import Browser, Page, expect
 
-from quorate.gateway import BlockingClient
+from quorate import BlockingClient
 from quorate.gateway.access.tokens import digest_of, format_token, new_token, token_of
 from quorate.testing.cluster import MemoryCluster
 from tests.browser.patience import PATIENCE_MS

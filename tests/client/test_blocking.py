@@ -17,15 +17,16 @@ from typing import Any
 
 import pytest
 
-from quorate.gateway import (
+from quorate import (
     BlockingClient,
     BlockingHandle,
     Client,
+    Context,
     Handle,
     TaskCancelled,
     TaskUnknown,
+    task,
 )
-from quorate.node import Context, task
 from quorate.protocol.wire.ids import new_id
 
 

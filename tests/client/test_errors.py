@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from quorate import gateway, node
+from quorate import GiveUp
 from quorate.client import errors as client_errors
 from quorate.client.errors import NoResult, RequestRefused
 from quorate.cluster import errors
@@ -26,9 +26,7 @@ TASK = {"id": "t", "type": "resize", "status": "failed", "error": "no room"}
 
 def raised() -> list[Exception]:
     """One instance of each exception class of the client and of the public API."""
-    offered = [*vars(errors).values(), *vars(client_errors).values()]
-    for package in (gateway, node):
-        offered += [getattr(package, name) for name in package.__all__]
+    offered = [*vars(errors).values(), *vars(client_errors).values(), GiveUp]
     kinds = (one for one in offered if isinstance(one, type) and issubclass(one, Exception))
     return [made(kind) for kind in dict.fromkeys(kinds)]
 

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 import pytest_asyncio
 
-from quorate.client import calls, failover, handles
-from quorate.gateway import (
+from quorate import (
     Client,
+    Context,
     Handle,
     InvalidRequest,
     NoQuorum,
@@ -22,9 +22,10 @@ from quorate.gateway import (
     TaskExpired,
     TaskFailed,
     TaskUnknown,
+    task,
 )
+from quorate.client import calls, failover, handles
 from quorate.gateway.schema.problems import Problem
-from quorate.node import Context, task
 from quorate.protocol.wire.ids import new_id
 from tests.gateway.strangers import stranger
 

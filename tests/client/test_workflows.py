@@ -6,8 +6,8 @@ from decimal import Decimal
 import pytest
 import pytest_asyncio
 
+from quorate import BlockingClient, Client, InvalidRequest, StepsFull, Submission, TaskEnded
 from quorate.client.connection import Connection
-from quorate.gateway import BlockingClient, Client, InvalidRequest, StepsFull, Submission, TaskEnded
 from quorate.protocol.wire.ids import new_id
 from quorate.worker.tasks import task
 from tests.gateway.runs import Run

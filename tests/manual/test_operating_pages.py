@@ -84,14 +84,6 @@ def test_the_example_of_several_clusters(quorate_cluster):
                 assert [each["tenant"] for each in client.tasks()] == expected
 
 
-@pytest.mark.parametrize("page", ["bugs.md", "lost-majority.md", "old-nodes.md"])
-def test_a_page_that_released_programs_name_leads_to_its_answer(page):
-    linked = set(re.findall(r"disaster-recovery\.md#([\w-]+)", prose(f"docs/operating/{page}")))
-
-    assert linked
-    assert linked <= anchors("docs/operating/disaster-recovery.md")
-
-
 @pytest.mark.scan
 def test_the_sections_that_messages_and_the_chart_name_exist():
     patterns = ("cluster/**/*.py", "node/**/*.py", "deploy/**/*.yaml")

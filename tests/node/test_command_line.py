@@ -38,7 +38,7 @@ def node_options(*, http: int, raft: int, data: Path) -> list[str]:
     ],
 )
 def test_the_version_and_the_help_load_no_command(option: str, line: str) -> None:
-    command = [sys.executable, "-X", "importtime", "-m", "node", option]
+    command = [sys.executable, "-X", "importtime", "-m", "quorate", option]
     done = subprocess.run(command, capture_output=True, text=True, check=True, timeout=60)
     loaded = {line.rpartition("|")[2].strip() for line in done.stderr.splitlines()}
 
@@ -293,10 +293,10 @@ def test_a_file_in_the_working_directory_shadows_nothing_of_ours(
     assert command_line.run_fresh("--version").returncode == 0
 
 
-def test_python_m_node_puts_the_working_directory_last_as_well(tmp_path: Path) -> None:
-    (tmp_path / "gateway.py").write_text("raise RuntimeError('shadowed')")
+def test_python_m_quorate_puts_the_working_directory_last_as_well(tmp_path: Path) -> None:
+    (tmp_path / "click.py").write_text("raise RuntimeError('shadowed')")
     done = subprocess.run(
-        [sys.executable, "-m", "node", "--version"], cwd=tmp_path, check=False, timeout=60
+        [sys.executable, "-m", "quorate", "--version"], cwd=tmp_path, check=False, timeout=60
     )
 
     assert done.returncode == 0
@@ -474,7 +474,7 @@ def test_a_worker_serves_a_module_of_the_working_directory(
     command_line: CommandLine, small_cluster: list[str], tmp_path: Path
 ) -> None:
     (tmp_path / "my_tasks.py").write_text(
-        "from node import task\n\n"
+        "from quorate import task\n\n"
         "@task('greet')\n"
         "def greet(context, name: str) -> str:\n"
         "    return f'Hello {name}'\n"

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
+from quorate import Client
 from quorate.client.errors import TaskFailed
-from quorate.gateway import Client
 from quorate.testing.cluster import MemoryCluster
 from quorate.worker.context import Context, GiveUp
 from quorate.worker.tasks import Handler, task

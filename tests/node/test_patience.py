@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.gateway import BlockingClient, NoQuorum
+from quorate import BlockingClient, NoQuorum
 from tests.conftest import CommandLine
 
 # The client's timeout plus this margin must stay below the node's own timeout of five seconds.

@@ -16,29 +16,29 @@ from typing import Any
 import aiohttp
 import pytest
 
+from quorate import Client
 from quorate.client.errors import TaskFailed
-from quorate.gateway import Client
 from quorate.testing.cluster import MemoryCluster
 from quorate.worker import executor
 from tests.node.working import working
 from tests.waiting import wait_until
 
 OLD = """
-from quorate.node import Context, task
+from quorate import Context, task
 
 @task("greet", max_attempts=1)
 async def greet(context: Context, name: str) -> str:
     return f"Hello {name}"
 """
 NEW = """
-from quorate.node import Context, task
+from quorate import Context, task
 
 @task("greet", max_attempts=1)
 async def greet(context: Context, name: str, greeting: str = "Hello") -> str:
     return f"{greeting} {name}"
 """
 RENAMED = """
-from quorate.node import Context, task
+from quorate import Context, task
 
 @task("greet", max_attempts=1)
 async def greet(context: Context, person: str, greeting: str = "Hello") -> str:
@@ -182,7 +182,7 @@ async def test_data_that_no_program_has_checked_fails_after_a_few_tries(
 async def test_a_handler_that_refuses_its_data_itself_fails_for_good(
     url: str, client: Client, load: Load
 ) -> None:
-    strict = load(OLD.replace("return", "from node import GiveUp; raise GiveUp('no'); return"))
+    strict = load(OLD.replace("return", "from quorate import GiveUp; raise GiveUp('no'); return"))
     async with working(url, strict.greet):
         handle = await client.submit(strict.greet, "World")
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.gateway import BlockingClient
+from quorate import BlockingClient
 from tests.manual.pages import ROOT
 
 IMITATION = {"PYTHONPATH": str(Path(__file__).with_name("macos")), "QUORATE_INTERPRETED": "1"}

@@ -9,8 +9,7 @@ import threading
 import pytest
 from freezegun import freeze_time
 
-from quorate.gateway import BlockingClient, Client, InvalidRequest, TaskFailed
-from quorate.node import Context, GiveUp, task
+from quorate import BlockingClient, Client, Context, GiveUp, InvalidRequest, TaskFailed, task
 from quorate.testing.cluster import MemoryCluster
 
 

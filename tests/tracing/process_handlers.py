@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from opentelemetry import baggage
 
-from quorate.node import Context, task
+from quorate import Context, task
 from quorate.tracing.active import current_ids
 
 

@@ -15,10 +15,18 @@ from opentelemetry.sdk.trace import ReadableSpan, TracerProvider
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 from opentelemetry.trace import StatusCode
 
-from quorate import Worker, WorkerSettings, batch_task
-from quorate.gateway import BlockingClient, Client, InvalidRequest, Submission
+from quorate import (
+    BlockingClient,
+    Client,
+    Context,
+    InvalidRequest,
+    Submission,
+    Worker,
+    WorkerSettings,
+    batch_task,
+    task,
+)
 from quorate.logs import JsonFormatter, LineFormatter
-from quorate.node import Context, task
 from quorate.testing.cluster import MemoryCluster
 from quorate.tracing.active import attached, current_ids
 from tests.tokens import write_tokens

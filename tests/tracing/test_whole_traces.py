@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.gateway import Client
+from quorate import Client
 from quorate.tracing import active
 from tests.conftest import StartCluster
 from tests.tracing.collector import Received, collecting

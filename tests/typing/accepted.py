@@ -8,11 +8,19 @@ from typing import Any, assert_type
 from uuid import UUID
 
 import quorate
-from quorate import Signal, Step, types
+from quorate import (
+    BlockingClient,
+    BlockingHandle,
+    Client,
+    Context,
+    Handle,
+    Signal,
+    Step,
+    Submission,
+    types,
+)
 from quorate.client.flow_control import Rate
-from quorate.gateway import BlockingClient, BlockingHandle, Client, Handle, Submission
-from quorate.node import Context
-from quorate.node.testing import MemoryCluster
+from quorate.testing import MemoryCluster
 from tests.typing.work import (
     Order,
     add,
@@ -207,7 +215,7 @@ async def plain_functions(client: Client) -> None:
     assert_type(total.submit(1, 2, 3, unit="m"), BlockingHandle[int])
 
 
-def the_fixture_by_its_released_name(cluster: MemoryCluster) -> None:
+def the_fixture(cluster: MemoryCluster) -> None:
     assert_type(cluster.url, str)
 
 

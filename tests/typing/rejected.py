@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import quorate
-from quorate.gateway import BlockingClient, Client
-from quorate.node import Context, task
+from quorate import BlockingClient, Client, Context, task
 from tests.typing.work import (
     add,
     count,

@@ -8,8 +8,7 @@ from decimal import Decimal
 from typing import Any, TypedDict
 from uuid import UUID
 
-from quorate import batch_task
-from quorate.node import Context, task
+from quorate import Context, batch_task, task
 
 
 @dataclass

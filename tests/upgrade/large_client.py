@@ -3,7 +3,7 @@
 import asyncio
 import sys
 
-from gateway import Client, RequestRefused  # All releases know these names.
+from quorate import Client, RequestRefused
 
 
 async def main(url, task_id):

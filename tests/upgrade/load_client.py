@@ -1,6 +1,6 @@
 """Clients that constantly submit and read through every node: `load_client URL,URL,URL`.
 
-They only use `gateway.Client`, of either the released or the current program. They print one JSON
+They only use `quorate.Client`, of either the released or the current program. They print one JSON
 line for each call, with times of the host's monotonic clock. After SIGTERM, they end when the open
 calls are answered.
 """
@@ -18,10 +18,8 @@ from contextlib import suppress
 from typing import Any
 from uuid import uuid4
 
-from node.lifeline import hold_on_to_parent  # type: ignore[import-not-found] # Its former name.
-
-from cluster.errors import OutcomeUnknown, QuorateError
-from gateway import Client, RequestRefused, Submission
+from quorate import Client, OutcomeUnknown, QuorateError, RequestRefused, Submission
+from quorate.runtime.child_process import hold_on_to_parent
 
 PAUSE_SECONDS = 0.2
 # A round has some thirty writes. Every restart replays them, so more would only slow the test down.

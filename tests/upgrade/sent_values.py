@@ -7,10 +7,9 @@ import socket
 import sys
 import warnings
 
-from quorate.node.worker.kept_values import kept
-
 from benchmarks.comparison.typed_values import kept_result
 from quorate import task
+from quorate.worker.kept_values import kept
 from tests.conversion.samples import SAMPLES, cases_of
 
 

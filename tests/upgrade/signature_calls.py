@@ -8,10 +8,9 @@ from datetime import date
 from functools import cache
 from typing import Any, TypedDict
 
-from quorate.node.worker.context import NotStarted
-from quorate.node.worker.kept_values import kept
-
 from quorate import Context, task
+from quorate.worker.context import NotStarted
+from quorate.worker.kept_values import kept
 
 
 class Filter(TypedDict, total=False):

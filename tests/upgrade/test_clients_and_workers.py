@@ -16,10 +16,10 @@ import aiohttp
 import pytest
 from opentelemetry.sdk.trace import TracerProvider
 
+from quorate import Client
 from quorate.client.declarations import Limit
 from quorate.client.errors import RequestRefused, TaskFailed
 from quorate.client.submissions import Submission
-from quorate.gateway import Client
 from quorate.node.applying import ApplyOptions, apply_declarations
 from quorate.protocol.wire.ids import new_id
 from quorate.runtime.child_process import QUORATE, Child

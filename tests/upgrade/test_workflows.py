@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from quorate.gateway import Client, RequestRefused
+from quorate import Client, RequestRefused
 from quorate.node.local.cluster import LocalCluster, LocalSettings
 from quorate.runtime.child_process import QUORATE
 from tests.upgrade.conftest import with_releases

@@ -2,8 +2,8 @@
 
 import asyncio
 
+from quorate import Client
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
-from quorate.gateway import Client
 from quorate.runtime.child_process import QUORATE
 from tests.upgrade import workflow_trees
 from tests.upgrade import workflows_of_0_3_0 as workflows

@@ -7,7 +7,7 @@ import asyncio
 import json
 import sys
 
-from gateway import Client  # All releases know this name.
+from quorate import Client
 
 
 async def main(url):

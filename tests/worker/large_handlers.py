@@ -1,7 +1,6 @@
 """Handlers with large data and results."""
 
-from quorate import Encrypted
-from quorate.node import Context, task
+from quorate import Context, Encrypted, task
 
 
 @task("longer")

@@ -8,7 +8,7 @@ from typing import Any
 import aiohttp
 import pytest
 
-from quorate.gateway import Client
+from quorate import Client
 from quorate.protocol.wire.ids import new_id
 from quorate.testing.cluster import MemoryCluster
 from quorate.worker.context import Context

@@ -11,8 +11,8 @@ import aiohttp
 import msgpack
 import pytest
 
+from quorate import Client
 from quorate.client.errors import TaskFailed
-from quorate.gateway import Client
 from quorate.gateway.resources.diagnostics import EXCEPTION_BYTES_MAX
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

@@ -10,14 +10,13 @@ from typing import Any
 import aiohttp
 import pytest
 
-from quorate import batch_task
+from quorate import Client, batch_task
 from quorate.client.errors import RequestRefused
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit
 from quorate.cluster.state_machine.scheduling.queries import GetTypeOptions
-from quorate.gateway import Client
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server.service import Service
 from quorate.gateway.server.submit_defaults import SubmitDefaults

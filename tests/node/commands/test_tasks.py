@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from quorate.gateway import BlockingClient
+from quorate import BlockingClient
 from quorate.testing.cluster import MemoryCluster
 from quorate.worker.context import Context
 from quorate.worker.tasks import task

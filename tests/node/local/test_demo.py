@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
+from quorate import Client
 from quorate.cluster.compiled import NOTICE
-from quorate.gateway import Client
 from quorate.node.local.demo import count_kept_results
 from quorate.node.local.narration import JsonNarrator
 from quorate.node.local.up import Reporter

@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from quorate.node import Worker
 from quorate.node.queuesync import QueryFailed
+from quorate.queuesync import Worker
 from tests.waiting import until
 
 HOST = "127.0.0.1"
@@ -25,7 +25,7 @@ SECONDS_MAX = 60.0
 # could get between them.
 PEER = """
 import json, pathlib, sys, threading
-from quorate.node import Coordinator
+from quorate.queuesync import Coordinator
 
 settings = json.loads(sys.argv[1])
 gate = pathlib.Path(settings.pop("gate"))

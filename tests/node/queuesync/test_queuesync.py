@@ -17,20 +17,20 @@ from typing import Any
 import pytest
 
 from quorate.cluster.errors import ConfigurationError
-from quorate.node import Coordinator, Worker
 from quorate.node.queuesync import CoordinatorUnreachable, QueryFailed, frames
 from quorate.node.queuesync import coordinator as coordinating
 from quorate.node.queuesync.frames import Frame, FrameKind
 from quorate.node.queuesync.leader import RequestDispatcher
 from quorate.node.queuesync.requests import Address
+from quorate.queuesync import Coordinator, Worker
 
 HOST = "127.0.0.1"
 ID = "00000000-0000-0000-0000-000000000007"
 
 # The example from QueueSync's documentation; only the two import lines differ.
 EXAMPLE_CLASSES = """
-from quorate.node import Coordinator
-from quorate.node import Worker
+from quorate.queuesync import Coordinator
+from quorate.queuesync import Worker
 
 class MyCoordinator(Coordinator):
     def handle_request(self, client_socket, client_address, received_data):

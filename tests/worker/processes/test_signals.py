@@ -30,7 +30,7 @@ async def url(start_cluster: StartCluster) -> str:
 
 @contextmanager
 def worker_process(url: str, *options: str) -> Iterator[subprocess.Popen[bytes]]:
-    command = [sys.executable, "-P", "-m", "node", "worker", "--url", url, *options]
+    command = [sys.executable, "-P", "-m", "quorate", "worker", "--url", url, *options]
     with subprocess.Popen(command) as worker:
         try:
             yield worker

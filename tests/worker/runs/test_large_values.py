@@ -2,10 +2,9 @@
 
 import pytest
 
-from quorate import BlockingClient, task
+from quorate import BlockingClient, Context, task
 from quorate.client.client import Client
 from quorate.cluster.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
-from quorate.node import Context
 from tests.node.working import working
 from tests.worker.large_handlers import album, longer
 from tests.worker.steps.trail import started

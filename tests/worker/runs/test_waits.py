@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 import pytest
 
-from quorate.gateway import BlockingClient, Client
+from quorate import BlockingClient, Client
 from quorate.worker.context import Context
 from quorate.worker.runs import waits
 from quorate.worker.tasks import task

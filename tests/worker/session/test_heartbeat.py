@@ -15,13 +15,13 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
+from quorate import BlockingClient
 from quorate.client.client import Client
 from quorate.cluster.errors import Overloaded
 from quorate.cluster.replication.admission import Backlog
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.state_machine.registry import Traffic
-from quorate.gateway import BlockingClient
 from quorate.testing.cluster import MemoryCluster
 from quorate.worker.session.heartbeat import Beat, HeartbeatSender
 from tests.cluster.state_machine.forms import sources_only

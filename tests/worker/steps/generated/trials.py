@@ -18,7 +18,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 
 from quorate import Client, Context, StepFailed, middleware, task
-from quorate.node.testing import MemoryCluster
+from quorate.testing import MemoryCluster
 from tests.worker.steps.generated import billing, probe
 from tests.worker.steps.generated.judge import (
     has_unfinished_compensation,

@@ -4,7 +4,6 @@
     python -m tests.worker.steps.transcripts --seeds 7 7 --full
 
 To see what has changed, compare the output of `--full` with and without `--released`.
-For that option, the modules here and `generated/trials.py` import ours by their released names.
 """
 
 from __future__ import annotations
@@ -19,10 +18,9 @@ import tempfile
 import warnings
 from pathlib import Path
 
-from tests.upgrade.released import unpack
+from tests.upgrade.released import LAST, unpack
 from tests.worker.steps.transcripts.virtual_time import serialize_threads
 
-RELEASE = "0.5.0"
 VERSIONS = (1, 2, 3)
 
 
@@ -48,16 +46,14 @@ def main():
     )
     parser.add_argument("--seeds", type=int, nargs=2, default=(1, 300), metavar=("FIRST", "LAST"))
     parser.add_argument("--full", action="store_true", help="print the texts, not their digests")
-    parser.add_argument(
-        "--released", nargs="?", const=RELEASE, help=f"run a release's code; by default, {RELEASE}"
-    )
+    parser.add_argument("--released", action="store_true", help="run the code of the last release")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as directory:
         if options.released:
-            sys.path.insert(0, str(unpack(options.released, Path(directory))))
+            sys.path.insert(0, str(unpack(LAST, Path(directory))))
         print_transcripts(*options.seeds, is_full=options.full)
-        executor = sys.modules["quorate.node.worker.executor"]
-        assert executor.__file__.startswith(directory) == bool(options.released)
+        executor = sys.modules["quorate.worker.executor"]
+        assert executor.__file__.startswith(directory) == options.released
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
 """The real state machine, called without Raft and HTTP, whose timing would show in a transcript.
 
-It also runs with the packages of Quorate 0.5.0, so it must use only what they have.
+It also runs with the packages of the last release, so it must use only what they have.
 """
 
 from __future__ import annotations
@@ -11,8 +11,6 @@ import uuid
 from types import SimpleNamespace
 
 import msgpack
-from quorate.gateway.wire.encoding import Format, encode
-from quorate.node.worker.outcomes import Completed, Failed
 
 from quorate.cluster.state_machine.commands import RaiseVersion, Refused, Tick
 from quorate.cluster.state_machine.machine import StateMachine
@@ -26,6 +24,8 @@ from quorate.gateway.resources import new_steps
 from quorate.gateway.responses.steps import cursor_of, serialize_page
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.submitting import submissions
+from quorate.protocol.wire.encoding import Format, encode
+from quorate.worker.outcomes import Completed, Failed
 
 RULES = 6  # Those of 0.5.0. Released rules never change.
 PACKED = Format.MSGPACK

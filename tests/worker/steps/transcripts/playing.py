@@ -1,7 +1,7 @@
 """Runs one generated program on the worker's executor, and writes down all that happens.
 
 The seed decides the delays, and what disturbs the workflow. This module judges nothing. It also
-runs with the packages of Quorate 0.5.0, so it must use only what they have.
+runs with the packages of the last release, so it must use only what they have.
 """
 
 from __future__ import annotations
@@ -15,14 +15,13 @@ import sys
 from contextlib import closing, suppress
 from types import SimpleNamespace
 
-from quorate.gateway.wire.encoding import encode
-from quorate.node.worker.executor import HandlerRun
-from quorate.node.worker.runs.large_values import without_steps
-from quorate.node.worker.worker import Shared, WorkerSteps
-
 from quorate import Context
 from quorate.cluster.state_machine.tasks.commands import Cancel, Fail, Release, Retry
 from quorate.cluster.state_machine.workflows.commands import Signal
+from quorate.protocol.wire.encoding import encode
+from quorate.worker.executor import HandlerRun
+from quorate.worker.runs.large_values import without_steps
+from quorate.worker.worker import Shared, WorkerSteps
 from tests.worker.steps.generated.probe import Code, Item
 from tests.worker.steps.generated.programs import generate
 from tests.worker.steps.generated.trials import RETRIES, Settings, Trials

@@ -24,7 +24,7 @@ def released_digests(first, last, directory):
         unpack(LAST, directory, ("pyproject.toml",))
     except NotInHistory as error:
         pytest.skip(str(error))
-    return digests(first, last, "--released", LAST)
+    return digests(first, last, "--released")
 
 
 @pytest.mark.parametrize(

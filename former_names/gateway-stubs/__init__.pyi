@@ -1,2 +1,0 @@
-from quorate.gateway import *
-from quorate.gateway import __all__ as __all__

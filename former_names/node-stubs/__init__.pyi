@@ -1,2 +1,0 @@
-from quorate.node import *
-from quorate.node import __all__ as __all__

@@ -1,5 +1,0 @@
-"""Run `quorate` as `python -m quorate.node`."""
-
-from quorate.node.cli import main
-
-main()
