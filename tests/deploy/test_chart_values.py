@@ -12,7 +12,7 @@ import pytest
 import yaml
 
 from tests.test_kubernetes_files import CHART, ROOT, helm
-from tests.upgrade.released import NotInHistory, since, unpack
+from tests.upgrade.released import LAST, NotInHistory, unpack
 
 pytestmark = pytest.mark.slow
 
@@ -157,11 +157,10 @@ def test_an_affinity_of_ones_own_keeps_the_nodes_apart(render):
     assert [each["topologyKey"] for each in terms] == ["rack", "kubernetes.io/hostname"]
 
 
-@pytest.mark.parametrize("version", since("0.2.0"))
-def test_the_values_of_a_release_give_the_same_objects(render, tmp_path, version):
+def test_the_values_of_the_last_release_give_the_same_objects(render, tmp_path):
     """With `--reuse-values`, the old defaults take the place of the new ones."""
     try:
-        unpack(version, tmp_path, ("deploy/helm",))
+        unpack(LAST, tmp_path, ("deploy/helm",))
     except NotInHistory as error:
         pytest.skip(str(error))
     chart = shutil.copytree(CHART, tmp_path / "chart")

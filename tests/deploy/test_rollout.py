@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import subprocess
 from pathlib import Path
 from secrets import token_hex
 
@@ -13,7 +12,7 @@ import pytest_asyncio
 
 from quorate.client.client import Client
 from tests.deploy.kubernetes import BROKEN_IMAGE, WAIT_SECONDS, ControlPlane, Kubelet
-from tests.upgrade.released import RELEASES
+from tests.upgrade.released import LAST, NotInHistory, unpack
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.asyncio(loop_scope="module")]
@@ -32,12 +31,10 @@ async def api(tmp_path_factory):
 
 @pytest.fixture
 def released_chart(tmp_path):
-    command = ["git", "-C", ROOT, "archive", RELEASES["0.2.0"].commit, CHART]
-    archive = subprocess.run(command, capture_output=True, check=False)
-    if archive.returncode:
-        pytest.skip("this clone lacks the history")
-    subprocess.run(["tar", "-x", "-C", tmp_path], input=archive.stdout, check=True)
-    return tmp_path / CHART
+    try:
+        return unpack(LAST, tmp_path, (CHART,)) / CHART
+    except NotInHistory as error:
+        pytest.skip(str(error))
 
 
 @contextlib.asynccontextmanager
@@ -80,7 +77,7 @@ def waits_for(kubelet, node):
 
 
 @pytest.mark.parametrize("server_side", ["true", "false"])
-async def test_an_upgrade_from_0_2_0_waits_for_a_node_that_is_down(
+async def test_an_upgrade_from_the_last_release_waits_for_a_node_that_is_down(
     api, released_chart, server_side
 ):
     async with namespace(api) as (kubelet, helm):

@@ -90,7 +90,7 @@ def call(method: str, path: str, body: Object | None = None) -> Object | None:
     host, port = os.environ["KUBERNETES_SERVICE_HOST"], int(os.environ["KUBERNETES_SERVICE_PORT"])
     headers = {
         "Authorization": f"Bearer {(ACCOUNT / 'token').read_text()}",  # Kubernetes renews the file.
-        "Content-Type": "application/merge-patch+json" if method == "PATCH" else "application/json",
+        "Content-Type": "application/json",
     }
     connection = http.client.HTTPSConnection(host, port, timeout=30, context=tls)
     try:
@@ -128,14 +128,8 @@ def answer_probes() -> None:
             server.accept()[0].close()
 
 
-def prepare(path: str, name: str) -> None:
-    """Remove the default settings of the rolling update, which the strategy OnDelete forbids."""
-    patch = {"spec": {"updateStrategy": {"rollingUpdate": None}}}
-    call("PATCH", f"/apis/apps/v1/{path}/statefulsets/{name}", patch)
-
-
 if __name__ == "__main__":
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())  # Process 1 would ignore the signal.
-    action, statefulset = sys.argv[1:]
+    (statefulset,) = sys.argv[1:]
     namespace = (ACCOUNT / "namespace").read_text()
-    {"run": run, "prepare": prepare}[action](f"namespaces/{namespace}", statefulset)
+    run(f"namespaces/{namespace}", statefulset)

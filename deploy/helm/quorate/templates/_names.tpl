@@ -108,19 +108,18 @@ securityContext:
   capabilities: {drop: [ALL]}
 {{- end }}
 
-{{/* The container that runs files/rollout.py: call with (list $ "run"). */}}
+{{/* The container that runs files/rollout.py. */}}
 {{- define "quorate.rollout" -}}
-{{- $top := index . 0 -}}
 name: rollout
-image: {{ $top.Values.image }}
+image: {{ .Values.image }}
 command:
   - python
   - -Ic
   - |
-    {{- $top.Files.Get "files/rollout.py" | trim | nindent 4 }}
-args: [{{ index . 1 }}, {{ $top.Release.Name | quote }}]
+    {{- .Files.Get "files/rollout.py" | trim | nindent 4 }}
+args: [{{ .Release.Name | quote }}]
 resources:
   requests: {cpu: 10m, memory: 32Mi}
   limits: {memory: 64Mi}
-{{ include "quorate.container" $top }}
+{{ include "quorate.container" . }}
 {{- end }}

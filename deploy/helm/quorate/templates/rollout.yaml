@@ -24,7 +24,7 @@ spec:
       serviceAccountName: {{ $name }}
       {{- include "quorate.rolloutPod" . | nindent 6 }}
       containers:
-        - {{ include "quorate.rollout" (list . "run") | indent 10 | trim }}
+        - {{ include "quorate.rollout" . | indent 10 | trim }}
           env:
             - name: PROBE_HOST
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
