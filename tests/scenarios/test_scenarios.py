@@ -15,16 +15,17 @@ from typing import Any
 import pytest
 
 from quorate.cluster.state_machine import event_history
-from quorate.cluster.state_machine.commands import Command, Refused, Tick
+from quorate.cluster.state_machine.commands import Command, RaiseVersion, Refused, Tick
 from quorate.cluster.state_machine.event_history import Entry
 from quorate.cluster.state_machine.event_queries import EventsAfter, EventsGone
 from quorate.cluster.state_machine.events import Event, Position
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.model import Lease
+from quorate.cluster.state_machine.model import HeldLease
 from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Policy
 from quorate.cluster.state_machine.operations.commands import PurgeQueue, RetryDead
 from quorate.cluster.state_machine.operations.queries import GetOperation
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import (
     BeginTerm,
     Drain,
@@ -69,7 +70,8 @@ def new_tasks(ids: list[str], options: dict[str, str]) -> Submit:
     """The submission of tasks with these ids and options.
 
     The options are `queue`, `type`, `priority`, `requires`, `delay`, `attempts`, `timeout`, `ttl`,
-    `retention`, `key`, `body` and `size`, the payload's size in bytes.
+    `retention`, `key`, `body` and `size`, the payload's size in bytes. A payload of more than 512
+    bytes is stored on disk, and takes little memory.
     """
     limits = {
         f"{name}_ms": milliseconds(options[name])
@@ -172,7 +174,7 @@ def told_value(value: Any) -> str:
     if isinstance(value, SubmittedTask):
         known = " already" if value.is_duplicate else ""
         return f"{value.task_id} {value.status or 'gone'}{known}"
-    if isinstance(value, Lease):
+    if isinstance(value, HeldLease):
         return f"{value.task_id} (lease {value.token})"
     if isinstance(value, tuple):
         return "[" + ", ".join(told_value(each) for each in value) + "]"
@@ -203,7 +205,11 @@ def told_event(event: Event) -> str:
 def play(script: str) -> Iterator[str]:
     """Run the script, and yield its lines with the state machine's results after each entry."""
     machine = StateMachine()
+    # This is entry 0, so that the first line of a script is entry 1.
     index, term, time_ms = 0, 1, 0
+    machine.apply_entry(
+        [RaiseVersion(NEWEST_VERSION)], index=0, term=1, cluster_time_ms=0, wall_time_ms=0
+    )
     for line in script.splitlines():
         if line.startswith("  "):
             continue
