@@ -6,12 +6,13 @@ from typing import Any
 
 import pytest
 
-from quorate.cluster.state_machine.commands import Command, Tick
+from quorate.cluster.state_machine.commands import Command, RaiseVersion, Tick
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import Applied, StateMachine
 from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.new_task import NewTask, Policy
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer, Register
 from quorate.cluster.state_machine.scheduling.queries import GetWorker, WorkerLeases, WorkerView
 from quorate.cluster.state_machine.searches.queries import GetTask, TaskView
@@ -19,14 +20,18 @@ from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Submit
 
 
 class Driver:
-    """Applies each command as one entry. Only `after` advances the two clocks."""
+    """Applies each command as one entry. Only `after` advances the two clocks.
 
-    def __init__(self) -> None:
+    The first entry raises the rules to *version*. Name one only to test how old logs are replayed.
+    """
+
+    def __init__(self, version: int = NEWEST_VERSION) -> None:
         self.machine = StateMachine(lease_ms=15_000, heartbeat_ms=5_000)
         self.index = 0
         self.cluster_ms = 0
         self.wall_ms = 1_000_000
         self.events: tuple[Event, ...] = ()  # The events of the newest entry.
+        self.entry(RaiseVersion(version))
 
     def entry(self, *commands: Command[Any]) -> Applied:
         self.index += 1

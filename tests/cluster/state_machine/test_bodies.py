@@ -26,6 +26,7 @@ from quorate.cluster.state_machine.payloads import (
     is_same,
 )
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import Offer
 from quorate.cluster.state_machine.scheduling.queries import HeldLeases, WorkerLeases
 from quorate.cluster.state_machine.searches.failures import ListFailures
@@ -110,13 +111,17 @@ def test_a_large_body_leaves_the_state_and_is_loaded_for_a_query(driver, send, q
 
 @pytest.mark.parametrize(
     ("version", "size", "count"),
-    [(4, INLINE_BYTES_MAX, 0), (4, INLINE_BYTES_MAX + 1, 1), (3, 9_999, 0)],
+    [
+        (NEWEST_VERSION, INLINE_BYTES_MAX, 0),
+        (NEWEST_VERSION, INLINE_BYTES_MAX + 1, 1),
+        (3, 9_999, 0),
+    ],
 )
 def test_only_large_bodies_are_stored_and_only_from_the_upgrade_on(version, size, count):
     driver = WorkflowDriver(version)
 
     driver.submit("a", payload=bytes(size))
-    driver.do(RaiseVersion(4))
+    driver.do(RaiseVersion(NEWEST_VERSION))
 
     assert driver.submit("a", payload=bytes(size)).tasks[0].is_duplicate
     assert driver.machine.newest_body == len(live(driver.machine)) == count

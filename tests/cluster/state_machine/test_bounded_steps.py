@@ -9,11 +9,13 @@ from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import Offer
 from quorate.cluster.state_machine.scheduling.queries import ListWorkers
 from quorate.cluster.state_machine.searches.failures import ListFailures
 from quorate.cluster.state_machine.searches.queries import CountTasks, ListTasks
 from quorate.cluster.state_machine.tasks.commands import Complete, Submit
+from tests.cluster.state_machine.conftest import Driver
 from tests.cluster.state_machine.forms import sources_only
 from tests.steps import counting_steps
 
@@ -53,8 +55,9 @@ def test_a_step_unpacks_few_large_payloads(driver, text, examined):
     assert 31 - (page.next or 1) == examined
 
 
-@pytest.mark.parametrize(("version", "is_finished"), [(3, True), (4, False)])
-def test_an_entry_of_a_bulk_action_unpacks_few_large_payloads(driver, version, is_finished):
+@pytest.mark.parametrize(("version", "is_finished"), [(3, True), (NEWEST_VERSION, False)])
+def test_an_entry_of_a_bulk_action_unpacks_few_large_payloads(version, is_finished):
+    driver = Driver(3)
     driver.submit(*ids(30), **NUMBERS)  # These stay inline after the upgrade.
     driver.do(RaiseVersion(version))
 

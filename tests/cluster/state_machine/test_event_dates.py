@@ -1,6 +1,6 @@
 """A task's events say when they happened and who caused them."""
 
-from quorate.cluster.state_machine.commands import RaiseVersion, SetCalendar, Signed
+from quorate.cluster.state_machine.commands import SetCalendar, Signed
 from quorate.cluster.state_machine.event_dates import LEADS_MAX
 from quorate.cluster.state_machine.tasks.commands import Cancel, Retry
 from quorate.cluster.state_machine.tasks.queries import GetTimeline
@@ -12,7 +12,6 @@ def timeline(driver):
 
 
 def test_dates_are_right_on_both_sides_of_an_outage(driver):
-    driver.do(RaiseVersion(5))
     driver.submit("a")
     driver.after(500)
     driver.do(Cancel("a"))
@@ -22,19 +21,7 @@ def test_dates_are_right_on_both_sides_of_an_outage(driver):
     assert timeline(driver).dates_ms == (1_000_007, 1_000_507, 1_060_507)
 
 
-def test_under_older_rules_a_new_leader_knows_only_the_date_of_the_submission(driver):
-    driver.submit("a")
-    driver.after(500)
-    driver.do(Cancel("a"))
-    assert timeline(driver).dates_ms == (1_000_000, 1_000_500)
-
-    driver.machine.apply_entry([], index=9, term=2, cluster_time_ms=500, wall_time_ms=2_000_000)
-
-    assert timeline(driver).dates_ms == (1_000_000, None)
-
-
 def test_only_the_newest_outages_are_remembered(driver):
-    driver.do(RaiseVersion(5))
 
     for n in range(2, LEADS_MAX + 9):
         driver.machine.apply_entry([], index=n, term=n, cluster_time_ms=0, wall_time_ms=n << 20)
@@ -43,7 +30,6 @@ def test_only_the_newest_outages_are_remembered(driver):
 
 
 def test_a_task_remembers_who_acted_on_it(driver):
-    driver.do(RaiseVersion(5))
     driver.submit("a")
     driver.do(Signed(Cancel("a"), "ann"))
     driver.worker()

@@ -5,7 +5,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorate.cluster.state_machine import event_history
-from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.event_history import START, Ring
 from quorate.cluster.state_machine.event_queries import (
     Events,
@@ -36,7 +35,6 @@ def test_before_the_first_event_all_that_comes_is_after_the_start():
 
 
 def test_an_event_without_text_stays_as_it_is_when_its_task_has_gone(driver):
-    driver.do(RaiseVersion(5))
     event = Event(0, 0, 1, 0, "completed", task_id="gone")
 
     assert as_kept(driver.machine.state, event) == event
@@ -51,10 +49,10 @@ def test_events_are_read_from_any_position_on(driver):
         return [event.task_id for event in answer.events]
 
     assert after(0, 0) == ["a", "b", "c"]
-    assert after(1, 0) == ["b", "c"]
-    assert after(1, 1) == ["c"]
-    assert after(1, 1_000) == ["c"]
-    assert after(2, 0) == after(9, 9) == []
+    assert after(2, 0) == ["b", "c"]
+    assert after(2, 1) == ["c"]
+    assert after(2, 1_000) == ["c"]
+    assert after(3, 0) == after(9, 9) == []
     assert after(0, 0, limit=2) == ["a", "b"]
 
 
@@ -81,13 +79,13 @@ def test_a_reader_that_would_miss_an_event_is_told_from_where_none_is_missing(dr
     for task_id in "abcdef":
         driver.submit(task_id)
 
-    gone = driver.machine.answer(EventsAfter(Position(1, 0)))
-    kept = driver.machine.answer(EventsAfter(Position(2, 0)))
+    gone = driver.machine.answer(EventsAfter(Position(2, 0)))
+    kept = driver.machine.answer(EventsAfter(Position(3, 0)))
 
-    assert gone == EventsGone(Position(2, 0))
+    assert gone == EventsGone(Position(3, 0))
     assert isinstance(kept, Events)
     assert [event.task_id for event in kept.events] == ["c", "d", "e", "f"]
-    assert driver.machine.answer(GetEventSpan()) == EventSpan(Position(2, 0), Position(6, 0))
+    assert driver.machine.answer(GetEventSpan()) == EventSpan(Position(3, 0), Position(7, 0))
 
 
 def test_large_errors_leave_room_for_fewer(monkeypatch):

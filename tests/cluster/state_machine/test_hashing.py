@@ -5,7 +5,7 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import RaiseVersion, Refusal, Refused
+from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.flow_control import changes as flow_changes
 from quorate.cluster.state_machine.flow_control.commands import SetLimit, SetQueue
@@ -16,19 +16,21 @@ from quorate.cluster.state_machine.new_task import Idempotency, TaskSpec
 from quorate.cluster.state_machine.operations import bulk_operations
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.schedules import changes as schedule_changes
 from quorate.cluster.state_machine.schedules.commands import PutSchedule
 from quorate.cluster.state_machine.schedules.records import Definition, Timing
 from quorate.cluster.state_machine.scheduling import paused_queues
 from quorate.cluster.state_machine.scheduling.commands import PauseQueue
 from quorate.cluster.state_machine.tasks.commands import Accepted, SubmittedTask
+from tests.cluster.state_machine.conftest import Driver
 
 EVENT = Event(1, 0, 1, 40, "failed", "a", error="broken")
 UNKNOWN = Refused(Refusal.TASK_UNKNOWN, "no such task", ("task_unknown", "a"))
 ACCEPTED = Accepted("a", TaskStatus.FAILED)
 
 
-@pytest.mark.parametrize("version", [3, 4])
+@pytest.mark.parametrize("version", [3, NEWEST_VERSION])
 def test_the_hash_tells_replies_and_events_apart(version):
     new = SubmittedTask("a", TaskStatus.PENDING, is_duplicate=False)
     outcomes = [
@@ -49,7 +51,7 @@ def test_the_hash_tells_replies_and_events_apart(version):
     assert len(hashed) == len(outcomes)
 
 
-@pytest.mark.parametrize("version", [3, 4])
+@pytest.mark.parametrize("version", [3, NEWEST_VERSION])
 def test_a_refusal_may_be_reworded(version):
     reworded = UNKNOWN._replace(detail="unknown task")
 
@@ -103,11 +105,9 @@ def test_a_refusal_that_no_old_release_gives_is_hashed_by_its_code():
         ),
     ],
 )
-def test_a_limit_is_hashed_with_its_released_message(
-    driver, monkeypatch, module, limit, command, message
-):
+def test_a_limit_is_hashed_with_its_released_message(monkeypatch, module, limit, command, message):
     monkeypatch.setattr(module, limit, 0)
-    driver.do(RaiseVersion(3))
+    driver = Driver(3)
 
     refused = driver.do(command)
 

@@ -83,12 +83,14 @@ def keep_many(state):
 
 def run_a_suspect_beside_another(state):
     task(state, "runs").run.is_suspect = True
+    give_run(state, is_suspect=True)
     worker(state).leases[9] = "waits"
 
 
 def keep_a_suspect_waiting(state):
     partition, queue = sub_queue(state).partition, sub_queue(state).queue
     suspects = partition.suspects["t", None, (), 0] = SubQueue(partition, "t", queue)
+    give_run(state, is_suspect=True, suspects_max=1)
     suspects.tasks.add(task(state, "waits"))
     state.ready.suspects[suspects] = None
     worker(state).leases.clear()
@@ -150,7 +152,7 @@ FAULTS = {
     "1 attempts, but 0 deliveries": lambda s: give_run(s, attempts=1),
     "waits has a result without": lambda s: give_run(s, result=b"r"),
     "waits has progress without": lambda s: give_run(s, progress_content_type="json"),
-    "holds 1 tasks in 0 slots": lambda s: setattr(worker(s), "slots", 0),
+    "holds 1 tasks in 1000000 slots": lambda s: setattr(worker(s), "slots", 1_000_000),
     "gone is lost, but offers 1 slots": lambda s: setattr(worker(s, "gone"), "free_slots", 1),
     "w offers 5 slots, but has 1 free": lambda s: setattr(worker(s), "free_slots", 5),
     "w offers 0 slots, expected 1": lambda s: setattr(worker(s), "asked", 2),

@@ -55,8 +55,8 @@ def test_events_have_a_place_in_the_log(driver):
     driver.submit("a")
 
     assert [(event.index, event.offset, event.term) for event in driver.events] == [
-        (3, 0, 1),
-        (3, 1, 1),
+        (driver.index, 0, 1),
+        (driver.index, 1, 1),
     ]
 
 

@@ -98,17 +98,18 @@ def test_every_filter_must_match(driver):
 
 
 def test_a_worker_reads_as_it_stands(driver):
-    driver.wall_ms = 7
+    driver.wall_ms += 7
     driver.worker(slots=2, tags=("gpu",), types=("t",))
     driver.submit("a")
-    driver.wall_ms = 9
+    driver.wall_ms += 2
     driver.heartbeat("w", 1)
 
     worker = driver.session()
 
     assert (worker.id, worker.name, worker.status, worker.slots) == ("w", "w", "active", 2)
     assert (worker.queues, worker.tags, worker.types) == (("default",), ("gpu",), ("t",))
-    assert (worker.current_tasks, worker.started_at_ms, worker.last_heartbeat_ms) == (("a",), 7, 9)
+    assert worker.current_tasks == ("a",)
+    assert (worker.started_at_ms, worker.last_heartbeat_ms) == (1_000_007, 1_000_009)
 
 
 def test_workers_are_listed_oldest_first(driver):

@@ -1,23 +1,16 @@
 """An event that was caused by a manual action records who took that action."""
 
-import pytest
-
 from quorate.cluster.state_machine import timers
-from quorate.cluster.state_machine.commands import NoteChange, RaiseVersion, Refusal, Signed
+from quorate.cluster.state_machine.commands import NoteChange, Refusal, Signed
 from quorate.cluster.state_machine.events import Event, values_of_event
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.cluster.state_machine.scheduling.commands import PauseQueue, ResumeQueue
 from quorate.cluster.state_machine.tasks.commands import Cancel, Retry
+from tests.cluster.state_machine.conftest import Driver
 
 
 def signatures(driver):
     return [(event.kind, event.by) for event in driver.events]
-
-
-@pytest.fixture
-def driver(driver):
-    driver.do(RaiseVersion(3))
-    return driver
 
 
 def test_a_signed_command_gives_the_same_reply_and_signs_its_events(driver):
@@ -60,8 +53,8 @@ def test_a_change_of_the_cluster_is_an_event(driver):
     )  # fmt: skip
 
 
-def test_earlier_rules_have_no_signatures(request):
-    driver = request.getfixturevalue("driver").__class__()
+def test_earlier_rules_have_no_signatures():
+    driver = Driver(2)
     driver.submit("a")
 
     driver.do(Signed(Cancel("a"), "ann"))

@@ -33,6 +33,7 @@ from quorate.cluster.state_machine.operations.commands import CancelOperation
 from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.output.commands import Appended, Emit, KeepLogs
 from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import (
     BeginTerm,
     Drain,
@@ -136,7 +137,7 @@ class Clients(RuleBasedStateMachine):
 
     @initialize(
         commands=st.lists(REGISTRATIONS, min_size=1, max_size=4),
-        version=st.sampled_from((1, 2, 3, 3, 4, 5, 5, 9, 9)),
+        version=st.sampled_from((*[NEWEST_VERSION] * 6, 1, 2, 3, 3, 4, 5, 9)),
     )
     def begin(self, commands, version):
         self.do(BeginTerm("n1"), RaiseVersion(version), *commands)
@@ -579,7 +580,7 @@ TestClients.settings = settings(max_examples=EXAMPLES, stateful_step_count=STEPS
 
 def test_a_task_takes_an_unknown_limit_from_its_type():
     clients = Clients()
-    clients.begin([Register("w", "name", ("default",), (), (), 1, "n1")], version=9)
+    clients.begin([Register("w", "name", ("default",), (), (), 1, "n1")], version=NEWEST_VERSION)
     clients.set_type_options(SetTypeOptions((), (TypeOptions("x", limits=(("api", 1),)),)))
     clients.submit(Submit((NewTask.of("t", "x", b"", "json", left_out=0b1111111111),)))
     clients.all_is_as_it_should_be()

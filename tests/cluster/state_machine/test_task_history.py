@@ -50,8 +50,8 @@ def test_a_waiting_task_was_submitted_and_pays_nothing_for_it(driver):
 
     now, later = (driver.machine.answer(GetTimeline(task_id)).entries for task_id in "ab")
 
-    assert now == ((1, 1, 7, "submitted", TaskStatus.PENDING, None, None, None, None),)
-    assert later == ((2, 1, 7, "submitted", TaskStatus.SCHEDULED, None, None, None, None),)
+    assert now == ((2, 1, 7, "submitted", TaskStatus.PENDING, None, None, None, None),)
+    assert later == ((3, 1, 7, "submitted", TaskStatus.SCHEDULED, None, None, None, None),)
     assert driver.machine.state.task("a").run is None
 
 

@@ -6,8 +6,9 @@ from quorate.cluster.replication.reading_planner import all_work
 from quorate.cluster.state_machine.archive.commands import ReadRows, WithRows
 from quorate.cluster.state_machine.archive.records import Archive, ArchiveSettings
 from quorate.cluster.state_machine.archiving.part import SetArchive
-from quorate.cluster.state_machine.commands import NotLookedUp, RaiseVersion
+from quorate.cluster.state_machine.commands import NotLookedUp
 from quorate.cluster.state_machine.maintenance.records import Maintenance
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from tests.cluster.state_machine.conftest import Driver
 
 TINY = ArchiveSettings(block_rows=2, after_ms=1_000, rewrite_ms=5_000, buckets=2, page_postings=2)
@@ -31,11 +32,11 @@ def planned(machine, lost=()):
 
 
 class Archiving(Driver):
-    def __init__(self, settings=TINY, *, rules=4):
-        super().__init__()
+    def __init__(self, settings=TINY, *, rules=NEWEST_VERSION):
         self.seen = []  # All events.
         self.lost = set()  # The bodies that no member has.
-        self.entry(RaiseVersion(rules), SetArchive(settings))
+        super().__init__(rules)
+        self.entry(SetArchive(settings))
 
     @property
     def archive(self):

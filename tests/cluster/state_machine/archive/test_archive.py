@@ -25,6 +25,7 @@ from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.packing import Packer
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.searches import queries
 from quorate.cluster.state_machine.searches.failures import ListFailures
@@ -405,13 +406,13 @@ def test_a_dead_letter_that_holds_its_key_stays_in_memory(driver):
 
 
 def test_the_large_bodies_of_older_rules_are_stored_apart():
-    driver = Driver()
+    driver = Driver(3)
     driver.worker()
     driver.submit("a", payload=bytes(5_000))
     driver.complete("a", result=bytes(6_000))
     before = driver.task("a")
 
-    driver.entry(RaiseVersion(4), SetArchive(TINY._replace(after_ms=0)))
+    driver.entry(RaiseVersion(NEWEST_VERSION), SetArchive(TINY._replace(after_ms=0)))
 
     assert driver.machine.state.of(Archive).blocks[1].body.size < 500
     assert driver.task("a") == before

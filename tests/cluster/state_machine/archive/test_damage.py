@@ -14,6 +14,7 @@ from quorate.cluster.state_machine.operations.commands import ActOnTasks, Cancel
 from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.searches.queries import CountTasks, ListTasks
 from quorate.protocol.wire.ids import uuid7
 from tests.cluster.state_machine.archive.archiving import TINY, Archiving, planned
@@ -22,7 +23,7 @@ DAMAGED = TaskFilter(is_damaged=True)
 IDS = [f"t{number}" for number in range(8)]
 
 
-def dead_letters(ids=IDS, *, rules=5, tenant=None, **settings):
+def dead_letters(ids=IDS, *, rules=NEWEST_VERSION, tenant=None, **settings):
     """Blocks of two dead letters. The types are a and a, then a and b, and so on."""
     driver = Archiving(TINY._replace(**settings), rules=rules)
     driver.worker(slots=100)
@@ -50,14 +51,14 @@ def left(driver):
     return [each for each in IDS if driver.find(each)]
 
 
-@pytest.mark.parametrize("rules", [4, 5])
+@pytest.mark.parametrize("rules", [4, NEWEST_VERSION])
 def test_deleting_all_tasks_drops_a_lost_block(rules):
     driver, blocks = dead_letters(rules=rules)
     lose(driver, blocks[1].body)
 
     operation = act(driver, TaskFilter())
 
-    assert (driver.archive.tasks, operation.done) == (0, {4: 6, 5: 8}[rules])
+    assert (driver.archive.tasks, operation.done) == (0, 6 if rules == 4 else 8)
 
 
 @pytest.mark.parametrize(
@@ -117,7 +118,7 @@ def test_a_cancelled_deletion_drops_no_block():
     assert (dropping.op, driver.archive.tasks) == ("drop_blocks", len(IDS))
 
 
-@pytest.mark.parametrize("rules", [4, 5])
+@pytest.mark.parametrize("rules", [4, NEWEST_VERSION])
 def test_a_lost_manifest_is_written_again(rules):
     driver, blocks = dead_letters(rules=rules)
     bodies, old = driver.machine.state.bodies, blocks[1].manifest.body

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from quorate.cluster.state_machine.commands import RaiseVersion, Refused
+from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind
@@ -121,7 +121,6 @@ def test_random_commands_have_the_same_effects(seed):
     )
     for driver in drivers:
         driver.wall_ms = workload.WALL_MS
-        driver.do(RaiseVersion(workload.VERSIONS[-1]))
 
     for index in range(400 if seed else 150):
         for command in map(without_cursor, commands(rng, index, plain)):

@@ -14,6 +14,7 @@ from quorate.cluster.state_machine.operations import archived_tasks
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.snapshot.writer import dump
 from quorate.cluster.state_machine.tasks import part
@@ -79,7 +80,7 @@ def small_commands(monkeypatch):
 
 
 def test_a_block_ends_at_its_encoded_size_and_the_other_tasks_follow():
-    driver, ids = archived(5, 3 * ROWS)
+    driver, ids = archived(NEWEST_VERSION, 3 * ROWS)
 
     limit = sealing.BLOCK_PARTS * ROWS * sealing.ROW_BYTES
     assert limit <= max(block_sizes(driver)) < limit + 2 * META_BYTES
@@ -93,7 +94,7 @@ def test_released_rules_go_on_counting_rows():
 
 
 def test_sealing_does_not_outrun_eviction():
-    driver = with_meta(5)
+    driver = with_meta(NEWEST_VERSION)
     driver.do(SetDiskQuota("n1", 1_500_000))
     end(driver, 100)
 
@@ -105,7 +106,7 @@ def test_sealing_does_not_outrun_eviction():
 
 
 def test_on_a_full_disk_large_rows_are_sealed_at_a_bounded_rate():
-    driver = with_meta(5)
+    driver = with_meta(NEWEST_VERSION)
     driver.do(SetDiskQuota("n1", 1_500_000))
     end(driver, 100)
     driver.after(2_000)
@@ -120,7 +121,7 @@ def test_on_a_full_disk_large_rows_are_sealed_at_a_bounded_rate():
 
 
 def test_a_block_that_is_smaller_than_its_tasks_causes_no_pause_on_a_full_disk():
-    driver = Archiving(TINY._replace(block_rows=ROWS), rules=5)
+    driver = Archiving(TINY._replace(block_rows=ROWS))
     driver.submit("large", payload=bytes(900_000))
     end(driver, ROWS)
     driver.after(2_000)
@@ -135,7 +136,7 @@ def test_a_block_that_is_smaller_than_its_tasks_causes_no_pause_on_a_full_disk()
 
 
 def test_a_task_is_not_archived_early_with_those_that_ended_before_it():
-    driver = Archiving(rules=5)
+    driver = Archiving()
     early = end(driver, 3, "early")
     driver.after(900)
     late = end(driver, 3, "late")
@@ -148,6 +149,7 @@ def test_a_task_is_not_archived_early_with_those_that_ended_before_it():
 def test_a_command_rewrites_one_large_block_at_a_time(monkeypatch):
     monkeypatch.setattr(removals, "BYTES_MAX", 300_000)
     driver, ids = archived(4, 4 * ROWS)
+    driver.do(RaiseVersion(NEWEST_VERSION))
     for each in ids[::ROWS]:
         driver.do(DeleteTask(each))
 
@@ -160,6 +162,7 @@ def test_a_command_rewrites_one_large_block_at_a_time(monkeypatch):
 def test_a_bulk_action_counts_the_rows_that_it_carries(monkeypatch):
     monkeypatch.setattr(archived_tasks, "ROWS_BYTES_MAX", 30_000)
     driver, _ = archived(4, 2 * ROWS)
+    driver.do(RaiseVersion(NEWEST_VERSION))
 
     driver.do(ActOnTasks("o", OperationKind.DELETE, TaskFilter()))
 
@@ -173,7 +176,7 @@ def test_an_oversized_block_waits_for_newer_rules_and_then_gives_up_rows():
     driver.after(6_000)
     assert driver.archive.to_rewrite
 
-    driver.do(RaiseVersion(5))
+    driver.do(RaiseVersion(NEWEST_VERSION))
 
     assert not driver.archive.to_rewrite
     assert max(driver.largest, *block_sizes(driver)) < 101_000
@@ -192,7 +195,7 @@ def test_tasks_expire_in_and_behind_an_oversized_block_that_waits():
 
 
 @pytest.mark.usefixtures("small_commands")
-@pytest.mark.parametrize(("rules", "evicted"), [(4, 8), (5, 1)])
+@pytest.mark.parametrize(("rules", "evicted"), [(4, 8), (NEWEST_VERSION, 1)])
 def test_only_released_rules_evict_more_of_an_oversized_block_than_they_need(rules, evicted):
     driver, ids = archived(4, 2 * ROWS)
     driver.do(RaiseVersion(rules))
@@ -219,6 +222,7 @@ def test_nothing_is_evicted_from_a_block_that_other_queues_keep_oversized():
 
 def test_the_error_at_a_block_names_it(monkeypatch):
     driver, ids = archived(4, 2 * ROWS)
+    driver.do(RaiseVersion(NEWEST_VERSION))
     driver.do(DeleteTask(ids[-1]))
     Driver.after(driver, 6_000)
     monkeypatch.setattr(blocks, "write", None)
@@ -228,7 +232,7 @@ def test_the_error_at_a_block_names_it(monkeypatch):
     assert isinstance(raised.value.__cause__, TypeError)
 
 
-@pytest.mark.parametrize(("rules", "is_refused"), [(4, False), (5, True)])
+@pytest.mark.parametrize(("rules", "is_refused"), [(4, False), (NEWEST_VERSION, True)])
 def test_a_submission_needs_room_for_the_specs_that_it_makes(rules, is_refused):
     driver = with_meta(rules)
     driver.do(SetDiskQuota("n1", 1_500_000))
@@ -251,7 +255,7 @@ def with_tenants(rules):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("rules", [4, 5])
+@pytest.mark.parametrize("rules", [4, NEWEST_VERSION])
 def test_a_section_of_a_snapshot_counts_the_specs_of_its_tasks(rules, monkeypatch):
     monkeypatch.setattr(part, "SPECS_BYTES_MAX", 20_000)
 
@@ -265,6 +269,6 @@ def test_a_section_of_a_snapshot_counts_the_specs_of_its_tasks(rules, monkeypatc
 
 
 def test_a_snapshot_has_each_spec_once():
-    snapshot = b"".join(codec.dump_state_machine(with_tenants(5).machine))
+    snapshot = b"".join(codec.dump_state_machine(with_tenants(NEWEST_VERSION).machine))
 
     assert snapshot.count(b"\xa2k0") == 8 + 1  # The tenants' specs, and the type's options.

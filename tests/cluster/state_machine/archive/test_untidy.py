@@ -43,7 +43,7 @@ class Plain(NamedTuple):
 
 def history(count):
     """Returns a driver and the plain tasks, newest first. A tenth of them is still in memory."""
-    dice, driver = Random(1), Archiving(ArchiveSettings(32, 1_000, 60_000, 4, 16), rules=8)
+    dice, driver = Random(1), Archiving(ArchiveSettings(32, 1_000, 60_000, 4, 16))
     choices = (range(150), ("open", "hidden"), ("ann", "bob", "eve"), (None, "402", "503"))
     tasks = [Plain(f"t{n}", *map(dice.choice, choices)) for n in range(count)]
     news = []
@@ -239,7 +239,7 @@ def test_tasks_that_are_archived_between_two_steps_count_once():
 @pytest.mark.parametrize("age_ms", [0, 1_000])
 @pytest.mark.parametrize("change", [DeleteTask, Retry])
 def test_an_error_leaves_the_caches_with_its_task(age_ms, change):
-    driver = Archiving(rules=8)
+    driver = Archiving()
     driver.worker(slots=2)
     driver.submit("a", "b")
     driver.fail("a", error="private", retry=False)
@@ -288,7 +288,7 @@ def test_the_dead_letters_of_another_period_are_not_read(untidy, monkeypatch):
 
 
 def test_a_notification_is_found_by_the_stored_result_in_its_data():
-    driver = Archiving(rules=8)
+    driver = Archiving()
     driver.worker()
     driver.submit("a", notify=Notify("told", ("completed",)))
     result = json.dumps({"order": 7, "note": "x" * 600}).encode()

@@ -10,12 +10,13 @@ from quorate.cluster.state_machine.audit.recording import (
     SetAuditRetention,
     record_restore,
 )
-from quorate.cluster.state_machine.commands import RaiseVersion, SetCalendar, Signed
+from quorate.cluster.state_machine.commands import SetCalendar, Signed
 from quorate.cluster.state_machine.flow_control.commands import SetLimit
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.messages.sending import Send
 from quorate.cluster.state_machine.new_task import NewTask, TypeOptions, Unique, UniqueAmong
 from quorate.cluster.state_machine.records.settings import LimitSettings
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.tasks.commands import Cancel, Retry
 from quorate.cluster.state_machine.tasks.queries import GetTimeline
@@ -23,12 +24,6 @@ from tests.cluster.state_machine.archive.archiving import TINY, Archiving
 from tests.cluster.state_machine.conftest import Driver
 
 DAY_MS = 86_400_000
-
-
-@pytest.fixture
-def driver(driver):
-    driver.do(RaiseVersion(5))
-    return driver
 
 
 def audited(command, *targets):
@@ -60,7 +55,7 @@ def test_an_action_is_recorded_once_and_a_refused_one_not_at_all(driver):
 
 
 def test_an_archived_task_keeps_its_callers_and_its_retry_is_recorded_once():
-    driver = Archiving(rules=5)
+    driver = Archiving()
     driver.submit("a", "b")
     driver.entry(Signed(Cancel("a"), "bob"), Cancel("b"))
     driver.after(TINY.after_ms + 1_000)
@@ -101,7 +96,6 @@ def test_a_flood_displaces_only_its_own_records(driver):
 
 def test_a_restarted_node_drops_the_same_records(driver):
     other = Driver()
-    other.do(RaiseVersion(5))
     for count in (1_000, 1):
         for each in (driver, other):
             each.entry(SetAuditRetention(count), *[note(by=by) for by in "abc" * count])
@@ -144,7 +138,7 @@ def test_the_restore_of_an_old_backup_is_kept_from_its_own_date(driver):
 
 
 def test_a_restore_under_older_rules_records_nothing():
-    older = Driver()
+    older = Driver(4)
 
     record_restore(older.machine.state, date_ms=1)
 
@@ -178,9 +172,9 @@ def test_the_log_shows_the_inner_command():
     assert describe(audited(Cancel("a"))).items() >= {"op": "cancel", "by": "ann"}.items()
 
 
-@pytest.mark.parametrize(("rules", "target"), [(6, "say"), (7, "first")])
-def test_a_message_is_recorded_for_the_task_that_gets_it(driver, rules, target):
-    driver.do(RaiseVersion(rules))
+@pytest.mark.parametrize(("rules", "target"), [(6, "say"), (NEWEST_VERSION, "first")])
+def test_a_message_is_recorded_for_the_task_that_gets_it(rules, target):
+    driver = Driver(rules)
     unique = Unique(b"chat", UniqueAmong.UNFINISHED, in_queue=False)
 
     for task_id in ("first", "second"):

@@ -1,20 +1,14 @@
-"""A test driver with a state machine version that supports limits, tenants and keys."""
+"""A test driver for limits, tenants and keys."""
 
 import pytest
 
-from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.flow_control.commands import SetLimit, SetQueue
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from tests.cluster.state_machine.conftest import Driver
 
 
 class FlowDriver(Driver):
     """Sets limits, and copies the machine through a snapshot when asked."""
-
-    def __init__(self, version=NEWEST_VERSION):
-        super().__init__()
-        self.do(RaiseVersion(version))
 
     def limit(self, name, **settings):
         return self.do(SetLimit(name, LimitSettings(**settings)))

@@ -86,7 +86,7 @@ def test_a_snapshot_of_version_4_keeps_a_bundle_that_has_become_small():
     assert len(waiters(copy_of(driver.machine))) == 1
 
 
-def test_bundles_begin_with_the_first_task_after_an_upgrade():
+def test_bundles_begin_with_the_first_task_after_the_upgrade_to_version_4():
     driver = FlowDriver(version=3)
     crawl(driver)
     driver.do(RaiseVersion(4))

@@ -21,6 +21,7 @@ from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.tasks.commands import Cancel, Complete, Submit
 from tests.cluster.state_machine.conftest import Driver
 from tests.cluster.state_machine.copying import copy_of
@@ -287,7 +288,7 @@ def test_limits_and_settings_are_bounded(driver, monkeypatch):
 
 
 def test_limits_need_later_rules():
-    driver = Driver()
+    driver = Driver(2)
 
     for command in (SetLimit("a", LimitSettings(1)), SetQueue("a", QueueSettings(1))):
         assert driver.do(command).refusal == "upgrade_pending"
@@ -407,7 +408,7 @@ def test_a_tenant_s_limit_counts_a_task_that_arrives_as_its_last_ones_end(driver
 
 @pytest.mark.parametrize(
     ("version", "expected"),
-    [(4, ["limited", "plain", "waiting"]), (5, ["plain", "waiting", "limited"])],
+    [(4, ["limited", "plain", "waiting"]), (NEWEST_VERSION, ["plain", "waiting", "limited"])],
 )
 def test_a_copy_agrees_although_it_has_not_seen_a_large_task(version, expected):
     driver = FlowDriver(version)
@@ -443,7 +444,7 @@ def test_an_upgrade_restores_a_tenant_s_limiter_that_version_3_has_lost():
         driver.entry(Complete("running", driver.token("running"), b""), Cancel("waiting"), new)
     assert "a waiter has a limiter that is not stored" in check(driver.machine)
 
-    driver.do(RaiseVersion(4))
+    driver.do(RaiseVersion(NEWEST_VERSION))
     driver.complete("x")
 
     assert driver.running() == ["other", "y"]

@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
+from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.new_task import Policy
 from quorate.cluster.state_machine.schedules.commands import PutSchedule
 from quorate.cluster.state_machine.schedules.records import Overlap
@@ -192,7 +192,6 @@ def test_a_limit_that_is_set_after_the_timeout_counts_the_run(driver, name):
 def schedule_with_a_timeout(overlap, max_attempts):
     """A schedule whose first task has timed out under lease 1, one due time ago."""
     planner = Planner()
-    planner.do(RaiseVersion(4))
     planner.worker(slots=4)
     wanted = definition(overlap=overlap)
     policy = Policy(timeout_ms=TIMEOUT_MS, max_attempts=max_attempts)

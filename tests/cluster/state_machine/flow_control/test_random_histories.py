@@ -22,7 +22,6 @@ from quorate.cluster.state_machine.model import PENDING
 from quorate.cluster.state_machine.new_task import NewTask, Policy, Unique, UniqueAmong
 from quorate.cluster.state_machine.records.ready.sub_queues import SubQueue
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
-from quorate.cluster.state_machine.rule_versions import SAVINGS_FROM
 from quorate.cluster.state_machine.scheduling.commands import (
     Heartbeat,
     Leave,
@@ -108,8 +107,6 @@ class Judge(FlowPromises):
 
     def _saved_max(self, limit, task):
         """The most units of *limit* that may be saved for a task other than *task*."""
-        if self._version < SAVINGS_FROM:
-            return 0
         others = [self._tasks[task_id] for task_id in self._pending if task_id != task.id]
         shares = [share for other in others if other.spec.limits for share in self._shares(other)]
         return max((share.units for share in shares if share.limit == limit), default=0)

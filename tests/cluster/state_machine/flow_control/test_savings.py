@@ -7,6 +7,7 @@ from quorate.cluster.state_machine.flow_control import lines
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.records.ready import bundles
 from quorate.cluster.state_machine.records.settings import Rate
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import Leave, PauseQueue, SuspendNode
 from quorate.cluster.state_machine.tasks.commands import Cancel, Submit
 from tests.cluster.state_machine.copying import copy_of
@@ -56,7 +57,7 @@ def test_version_3_saves_nothing_until_the_upgrade():
     driver.complete("s0")
     assert "s4" in driver.running()
 
-    driver.do(RaiseVersion(4))
+    driver.do(RaiseVersion(NEWEST_VERSION))
 
     assert ends_until_start(driver, "big") == 3
 

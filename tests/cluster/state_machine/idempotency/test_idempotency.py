@@ -133,9 +133,10 @@ def test_without_room_for_its_key_a_submission_is_refused(driver, monkeypatch):
 
     refused = submit(driver, keyed("b", key="b"), keyed("c", key="c"))
 
-    assert refused[:2] == (
-        Refusal.IDEMPOTENCY_FULL,
-        "2 idempotency keys are remembered, which is the limit: try again later, or without one",
+    assert refused.refusal is Refusal.IDEMPOTENCY_FULL
+    assert refused.detail == (
+        "2 idempotency keys are remembered, which is the limit: try again later, or without one, "
+        "or keep keys for less than 86,400 s (--idempotency-seconds)"
     )
     assert driver.find("b") is None
 

@@ -5,6 +5,7 @@ import pytest
 from quorate.cluster.state_machine.idempotency import idempotency_keys
 from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Unique, UniqueAmong
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.tasks.commands import SetKeyRetention, Submit
 from tests.cluster.state_machine.copying import copy_of
@@ -47,7 +48,7 @@ def test_the_retention_applies_to_keys_that_are_stored_already(hours):
     assert not is_duplicate(driver, keyed("b", "k"))
 
 
-@pytest.mark.parametrize(("version", "hours"), [(3, 1), (4, 24)])
+@pytest.mark.parametrize(("version", "hours"), [(3, 1), (NEWEST_VERSION, 24)])
 def test_version_3_and_the_same_retention_change_nothing(version, hours):
     assert not FlowDriver(version).do(SetKeyRetention(hours * HOUR_MS)).is_news
 

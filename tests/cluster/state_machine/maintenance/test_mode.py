@@ -5,7 +5,7 @@ import pytest
 from quorate.cluster.state_machine import new_cluster
 from quorate.cluster.state_machine.archiving.awaited import EndAwaited
 from quorate.cluster.state_machine.archiving.removals import PlanRemovals
-from quorate.cluster.state_machine.commands import Noted, RaiseVersion, Refusal, Signed
+from quorate.cluster.state_machine.commands import Noted, Refusal, Signed
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import Deadline
@@ -16,6 +16,7 @@ from quorate.cluster.state_machine.new_task import Notify
 from quorate.cluster.state_machine.operations.commands import CancelOperation, PurgeQueue
 from quorate.cluster.state_machine.operations.queries import GetOperation, ListOperations
 from quorate.cluster.state_machine.operations.records import Operations
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.schedules.commands import RunSchedule
 from quorate.cluster.state_machine.scheduling.commands import Offer
 from quorate.cluster.state_machine.tasks.commands import Cancel, SubmitEach
@@ -191,7 +192,6 @@ def test_an_operation_that_is_held_outside_the_mode_breaks_an_invariant():
 
 def test_a_schedule_waits_and_then_catches_up():
     planner = Planner()
-    planner.do(RaiseVersion(5))
     planner.put()
     planner.do(BEGIN)
 
@@ -207,7 +207,6 @@ def test_a_schedule_waits_and_then_catches_up():
 
 def test_what_the_leader_had_planned_before_the_mode_has_no_effect():
     driver = Archiving()
-    driver.do(RaiseVersion(5))
     driver.submit("a", "b", retention_ms=60_000)
     driver.entry(Cancel("a"), Cancel("b"))
     driver.after(2_000)
@@ -220,17 +219,16 @@ def test_what_the_leader_had_planned_before_the_mode_has_no_effect():
     assert driver.is_archived("a")
 
 
-@pytest.mark.parametrize("version", [1, 2, 3, 4, 5])
+@pytest.mark.parametrize("version", [1, 2, 3, 4, 5, NEWEST_VERSION])
 def test_the_state_of_a_backup_is_held_whatever_its_version(version):
-    driver = Driver()
-    driver.do(RaiseVersion(version))
+    driver = Driver(version)
     driver.submit("a", delay_ms=100)
     driver.worker()
 
     new_cluster.hold(driver.machine, "restored", date_ms=7)
     driver.machine, driver.index = copy_of(driver.machine), driver.index + 1
 
-    assert driver.machine.version == 5
+    assert driver.machine.version == max(version, 5)
     assert driver.machine.answer(GetMaintenance()).mode == Restriction(7, "restored", None)
     assert driver.after(60_000).events == ()
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import Noted, RaiseVersion, Refusal
+from quorate.cluster.state_machine.commands import Noted, Refusal
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance, EndMaintenance
 from quorate.cluster.state_machine.maintenance.part import GetMaintenance
 from quorate.cluster.state_machine.maintenance.records import REFUSED_TYPES_MAX
@@ -25,9 +25,7 @@ def driver():
 
 @pytest.fixture
 def planner():
-    planner = Planner()
-    planner.do(RaiseVersion(5))
-    return planner
+    return Planner()
 
 
 def test_a_type_stays_refused_through_the_mode_until_it_is_accepted(driver):

@@ -7,10 +7,8 @@ from itertools import pairwise
 
 import pytest
 
-from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.records.task_index import PAGE_BITS
-from quorate.cluster.state_machine.rule_versions import SUSPECTS_FROM
 from quorate.cluster.state_machine.scheduling.commands import Leave
 from quorate.cluster.state_machine.sorted_records import BLOCK_RECORDS
 from quorate.cluster.state_machine.tasks.commands import Cancel
@@ -45,7 +43,6 @@ def test_nothing_of_what_was_replaced_is_kept(driver):
 
 
 def test_no_suspect_of_what_was_replaced_is_kept(driver):
-    driver.do(RaiseVersion(SUSPECTS_FROM))
     driver.worker("lost", slots=2)
     driver.submit("a", "b")
     driver.after(15_000)

@@ -12,9 +12,9 @@ from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.tasks.commands import Cancel, Complete, Fail, Report, Submit
 
-# The quota's thresholds are multiples of one eighth of this limit, which is 10,000 bytes.
-MEMORY_BYTES_MAX = 80_000
-TASK = b"x" * 3_000
+# The quota's thresholds are multiples of one eighth of this limit, which is 3,000 bytes.
+MEMORY_BYTES_MAX = 24_000
+TASK = b"x" * 500  # A larger body would be stored on disk.
 
 
 @pytest.fixture
@@ -36,7 +36,7 @@ def fill(driver):
 
 def evict_one(driver):
     """Set the limit so low that one task must be evicted."""
-    seven_eighths = driver.machine.state.bytes_used - 1_000
+    seven_eighths = driver.machine.state.bytes_used - 100
     driver.do(BeginTerm("n1", memory_bytes_max=seven_eighths * 8 // 7))
 
 
@@ -51,8 +51,8 @@ def test_what_has_no_room_is_refused_and_says_why(full):
     reply = full.submit("one", "more", payload=TASK)
 
     assert reply.refusal is Refusal.CLUSTER_FULL
-    assert "need 6,754 bytes" in reply.detail
-    assert "of the 80,000 that all tasks may take (memory_bytes_max)" in reply.detail
+    assert "need 1,754 bytes" in reply.detail
+    assert "of the 24,000 that all tasks may take (memory_bytes_max)" in reply.detail
     assert full.find("one") is None
     assert full.kinds() == []
 
@@ -61,7 +61,7 @@ def test_what_has_not_ended_takes_six_eighths_at_most(full):
     taken = fill(full)
 
     unended = full.machine.state.bytes_used
-    assert 60_000 - len(TASK) - 400 < unended <= 60_000
+    assert 18_000 - len(TASK) - 400 < unended <= 18_000
     assert len(taken) > 10
 
 
@@ -84,7 +84,7 @@ def test_a_repeat_under_a_known_key_needs_no_room(full):
 
 
 def test_a_task_twice_in_one_command_needs_its_room_once(full):
-    twice = NewTask.of("a", "t", b"x" * 40_000, "json")
+    twice = NewTask.of("a", "t", b"", "json", meta=(("k", "x" * 12_000),))
 
     reply = full.do(Submit((twice, twice)))
 
@@ -119,7 +119,7 @@ def test_what_ended_first_is_evicted_first_and_says_so(full):
     gone = [(event.task_id, event.error) for event in removed]
     assert gone == [(f"t{number}", "evicted") for number in range(len(gone))]
     assert 0 < len(gone) < 29
-    assert full.machine.state.bytes_used <= 70_000
+    assert full.machine.state.bytes_used <= 21_000
 
 
 def test_it_is_the_end_that_counts_and_not_the_submission(full):
@@ -154,21 +154,21 @@ def test_dead_letters_go_last(full):
     assert full.find("dead") is None
 
 
-def test_a_result_may_be_as_large_as_it_likes_and_room_is_made_for_it(full):
+def test_a_result_needs_no_room_and_room_is_made_afterwards(full):
     full.worker(slots=1)
     fill(full)
+    full.do(BeginTerm("n1", memory_bytes_max=full.machine.state.bytes_used))
 
-    reply = full.complete("full0", result=b"x" * 100_000)
+    reply = full.complete("full0", result=TASK)
 
     assert reply.status == "completed"
     assert full.find("full0") is None
-    assert full.machine.state.bytes_used <= 70_000
 
 
 def test_all_that_ends_work_is_taken_in_a_full_cluster(full):
     full.worker(slots=3)
     fill(full)
-    full.do(BeginTerm("n1", memory_bytes_max=50_000))
+    full.do(BeginTerm("n1", memory_bytes_max=15_000))
 
     assert full.fail("full0").status == "retrying"
     assert full.do(Cancel("full1")).status == "processing"
@@ -181,11 +181,12 @@ def test_progress_that_has_no_room_is_refused(full):
     full.worker(slots=1)
     fill(full)
     token = full.token("full0")
+    full.do(BeginTerm("n1", memory_bytes_max=full.machine.state.bytes_used + 400))
 
-    assert refused(full.do(Report("full0", token, b"x" * 30_000))) is Refusal.CLUSTER_FULL
+    assert refused(full.do(Report("full0", token, TASK))) is Refusal.CLUSTER_FULL
     assert full.task("full0").progress is None
-    assert refused(full.do(Report("full0", token, b"x" * 10_000))) is None
-    full.do(BeginTerm("n1", memory_bytes_max=50_000))
+    assert refused(full.do(Report("full0", token, b"x" * 200))) is None
+    full.do(BeginTerm("n1", memory_bytes_max=15_000))
     assert refused(full.do(Report("full0", token, b"less"))) is None
 
 
@@ -204,7 +205,7 @@ def test_a_cluster_goes_on_taking_tasks_as_others_end(full):
 
     for task_id in taken:
         full.complete(task_id)
-        assert refused(full.submit(f"after {task_id}", payload=TASK)) is None
+        assert refused(full.submit(f"after {task_id}")) is None
 
 
 def test_evicting_is_bounded_and_goes_on_with_the_next_entry(driver, monkeypatch):

@@ -1,9 +1,7 @@
 """Bulk actions on all tasks that match a filter. Each log entry processes a few of the tasks."""
 
-import pytest
-
 from quorate.cluster.state_machine import timers
-from quorate.cluster.state_machine.commands import RaiseVersion, Refusal, SetCalendar, Tick
+from quorate.cluster.state_machine.commands import Refusal, SetCalendar, Tick
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations import filtered_actions
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
@@ -18,12 +16,6 @@ from tests.cluster.state_machine.operations.test_bulk_operations import finish
 from tests.cluster.state_machine.records.test_dead_letters import die
 
 RETRY, CANCEL, DELETE = OperationKind.RETRY, OperationKind.CANCEL, OperationKind.DELETE
-
-
-@pytest.fixture
-def driver(driver):
-    driver.do(RaiseVersion(3))
-    return driver
 
 
 def act(driver, action, operation_id="o", **wanted):
@@ -127,7 +119,7 @@ def test_times_are_those_of_the_calendar(driver):
 
 
 def test_an_action_needs_the_third_version_of_the_rules():
-    reply = Driver().do(ActOnTasks("o", RETRY, TaskFilter(type="t")))
+    reply = Driver(2).do(ActOnTasks("o", RETRY, TaskFilter(type="t")))
 
     assert reply.refusal is Refusal.UPGRADE_PENDING
     assert "need version 3" in reply.detail

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
+from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.output.commands import (
@@ -28,7 +28,6 @@ THIRD = bytes(OUTPUT_BYTES_MAX // 3)
 def running_task():
     """A driver whose task `a` runs with the lease token 1."""
     driver = Driver()
-    driver.do(RaiseVersion(4))
     driver.worker()
     driver.submit("a", retention_ms=1_000)
     return driver
@@ -97,7 +96,7 @@ def test_a_lost_worker_whose_result_would_count_can_still_emit(driver):
 
 @BOTH
 def test_earlier_rules_have_no_output(append):
-    assert Driver().do(append("a", 1, 0, (b"x",))).refusal is Refusal.UPGRADE_PENDING
+    assert Driver(3).do(append("a", 1, 0, (b"x",))).refusal is Refusal.UPGRADE_PENDING
 
 
 def test_a_new_lease_replaces_the_output_before_it_emits_anything(driver):

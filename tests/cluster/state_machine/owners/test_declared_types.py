@@ -2,18 +2,15 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import Noted, RaiseVersion, Refusal
+from quorate.cluster.state_machine.commands import Noted, Refusal
 from quorate.cluster.state_machine.owners.declared_types import DeclareTypes, ListDeclaredTypes
-from quorate.cluster.state_machine.rule_versions import DECLARED_TYPES_FROM
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from tests.cluster.state_machine.workflows.conftest import WorkflowDriver
 
 
 @pytest.fixture
 def driver():
-    made = WorkflowDriver()
-    made.do(RaiseVersion(DECLARED_TYPES_FROM))
-    return made
+    return WorkflowDriver()
 
 
 def test_the_types_outlast_registrations_and_snapshots(driver):

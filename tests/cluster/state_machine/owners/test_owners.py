@@ -14,6 +14,7 @@ from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.owners.disowning import Disown, Disowned, Kind
 from quorate.cluster.state_machine.owners.records import OWNERS_MAX
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS, LimitSettings, QueueSettings
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.schedules.commands import DeleteSchedule, PutSchedule
 from quorate.cluster.state_machine.schedules.queries import GetSchedule
 from quorate.cluster.state_machine.scheduling.queries import GetQueue
@@ -27,7 +28,7 @@ from tests.cluster.state_machine.schedules.schedules import definition
 class Item:
     """The item `a` of one kind, whose settings are a number."""
 
-    def __init__(self, kind, version=4):
+    def __init__(self, kind, version=NEWEST_VERSION):
         self.kind = kind
         self.driver = FlowDriver(version)
 

@@ -2,9 +2,7 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.records.durations import BOUNDS_MS, OTHER, TYPES_MAX
-from quorate.cluster.state_machine.rule_versions import DURATIONS_FROM
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.tasks.commands import Release
 from quorate.cluster.state_machine.tasks.queries import ListDurations
@@ -13,9 +11,8 @@ from tests.cluster.state_machine.copying import copy_of
 
 @pytest.fixture
 def driver(driver):
-    """A driver whose state machine records durations, and whose workers need no heartbeats."""
+    """A driver whose workers need no heartbeats."""
     driver.do(BeginTerm(lease_ms=100_000_000, heartbeat_ms=5_000, memory_bytes_max=1 << 30))
-    driver.do(RaiseVersion(DURATIONS_FROM))
     return driver
 
 

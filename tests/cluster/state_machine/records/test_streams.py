@@ -12,6 +12,7 @@ from quorate.cluster.state_machine.records.streams import (
     stream_of_values,
     values_of_stream,
 )
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 
 
 def change(rng, stream, values):
@@ -41,7 +42,7 @@ def change(rng, stream, values):
 @pytest.mark.parametrize("seed", range(3))
 def test_a_stream_keeps_its_values_and_only_the_bodies_that_they_need(seed):
     rng, state = random.Random(seed), StateMachine().state
-    state.machine_version = 4
+    state.machine_version = NEWEST_VERSION
     stream, values = Stream(1), []
     stream.sources = Sources(1)
 

@@ -5,7 +5,6 @@ import json
 import msgpack
 import pytest
 
-from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.payloads import JSON, MSGPACK
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.searches.queries import ListTasks
@@ -65,7 +64,6 @@ def test_bytes_are_not_searched(driver):
 
 
 def test_results_and_errors_are_searched_too(driver):
-    driver.do(RaiseVersion(3))
     driver.worker(slots=3)
     driver.submit("completes", "fails", "runs")
     driver.complete("completes", result=b"a result")

@@ -1,7 +1,8 @@
 """A test driver that computes the due times of schedules, as the leader of a cluster does."""
 
-from quorate.cluster.state_machine.commands import RaiseVersion, Refused, Tick
+from quorate.cluster.state_machine.commands import Refused, Tick
 from quorate.cluster.state_machine.new_task import TaskSpec
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.schedules.commands import Plan, PlanSchedules, PutSchedule
 from quorate.cluster.state_machine.schedules.queries import GetSchedule, ListUnplanned
 from quorate.cluster.state_machine.schedules.records import (
@@ -26,10 +27,10 @@ def definition(name="s", every_ms=MINUTE_MS, queue="default", payload=b"{}", **f
 class Planner(Driver):
     """A driver that plans due times at whole multiples of a schedule's interval from the start."""
 
-    def __init__(self):
-        super().__init__()
+    def __init__(self, version=NEWEST_VERSION):
+        super().__init__(version)
         # With such long leases, workers are not lost when a test lets minutes pass.
-        self.do(BeginTerm("n1", lease_ms=24 * 60 * MINUTE_MS), RaiseVersion(3))
+        self.do(BeginTerm("n1", lease_ms=24 * 60 * MINUTE_MS))
 
     def do(self, *commands):
         return self.entry(*commands).replies[0]

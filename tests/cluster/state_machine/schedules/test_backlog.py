@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import RaiseVersion
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.schedules.commands import PauseSchedule, ResumeSchedule
 from quorate.cluster.state_machine.schedules.records import CatchUp, Overlap
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
@@ -10,9 +10,8 @@ from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.schedules.schedules import MINUTE_MS, Planner
 
 
-def after_outage(minutes, *, version=4, **fields):
-    planner = Planner()
-    planner.do(RaiseVersion(version))
+def after_outage(minutes, *, version=NEWEST_VERSION, **fields):
+    planner = Planner(version)
     planner.put(catch_up=CatchUp.ALL, **fields)
     planner.worker(slots=9)
     planner.leave_alone(int(minutes * MINUTE_MS))

@@ -2,9 +2,10 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
+from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.new_task import TypeOptions
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.schedules import changes
 from quorate.cluster.state_machine.schedules.commands import (
     DeleteSchedule,
@@ -85,7 +86,7 @@ def test_a_moment_of_the_former_timing_waits_no_longer(planner):
 
 
 def test_earlier_rules_have_no_schedules():
-    driver = Driver()
+    driver = Driver(2)
 
     assert driver.do(PutSchedule("s", definition())).refusal is Refusal.UPGRADE_PENDING
 
@@ -269,11 +270,12 @@ def test_schedules_and_moments_are_counted(planner):
 
 
 @pytest.mark.parametrize(
-    ("version", "left_out", "queue"), [(3, 1, "default"), (4, 1, "payroll"), (4, 0, "default")]
+    ("version", "left_out", "queue"),
+    [(3, 1, "default"), (NEWEST_VERSION, 1, "payroll"), (NEWEST_VERSION, 0, "default")],
 )
 def test_from_version_4_events_have_the_queue_of_the_type(version, left_out, queue):
-    driver = Planner()
-    driver.do(RaiseVersion(version), SetTypeOptions(("t",), (TypeOptions("t", "payroll"),)))
+    driver = Planner(version)
+    driver.do(SetTypeOptions(("t",), (TypeOptions("t", "payroll"),)))
     following = definition()._replace(spec=definition().spec._replace(left_out=left_out))
 
     applied = driver.entry(PutSchedule("s", following), DeleteSchedule("s"))

@@ -4,8 +4,7 @@ import pytest
 
 from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.archiving.part import SetArchive
-from quorate.cluster.state_machine.commands import RaiseVersion, SetCalendar
-from quorate.cluster.state_machine.rule_versions import SET_BACKS_FROM
+from quorate.cluster.state_machine.commands import SetCalendar
 from quorate.cluster.state_machine.schedules.records import CatchUp, Overlap, Schedules
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask
 from tests.cluster.state_machine.archive.archiving import TINY, with_rows
@@ -18,7 +17,6 @@ DAY_MS = 24 * 60 * MINUTE_MS
 @pytest.fixture
 def planner():
     planner = Planner()
-    planner.do(RaiseVersion(SET_BACKS_FROM))
     planner.leave_alone(DAY_MS)
     return planner
 

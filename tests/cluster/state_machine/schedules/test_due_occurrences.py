@@ -332,8 +332,8 @@ def test_the_last_moment_has_jitter_too(planner):
 
 
 def test_when_the_memory_is_full_the_moment_waits(planner):
-    planner.put(payload=b"x" * 10_000)
-    planner.do(BeginTerm("n1", memory_bytes_max=24_000))
+    planner.put()
+    planner.do(BeginTerm("n1", memory_bytes_max=1_000))
     planner.pass_time(MINUTE_MS)
     full = planner.minutes()
     waits_until_ms = planner.machine.next_deadline().wall_ms
@@ -356,11 +356,11 @@ def test_when_the_queue_is_full_the_moment_waits(planner):
 
 
 def test_when_the_memory_is_full_a_queued_moment_waits_too(planner):
-    planner.put(payload=b"x" * 10_000, overlap=Overlap.QUEUE)
+    planner.put(overlap=Overlap.QUEUE)
     planner.worker()
     planner.pass_time(MINUTE_MS)
     planner.pass_time(MINUTE_MS)
-    planner.do(BeginTerm("n1", memory_bytes_max=24_000))
+    planner.do(BeginTerm("n1", memory_bytes_max=1_000))
     planner.work_off()
     planner.tick()
     queued_ms = planner.schedule().queued_ms

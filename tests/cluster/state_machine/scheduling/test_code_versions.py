@@ -2,7 +2,6 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.scheduling.commands import Leave
 from quorate.cluster.state_machine.tasks.commands import Fail
 
@@ -10,7 +9,6 @@ from quorate.cluster.state_machine.tasks.commands import Fail
 @pytest.fixture
 def deploying(driver):
     """A driver with one worker of each version."""
-    driver.do(RaiseVersion(3))
     driver.worker("old", code_version="v1")
     driver.worker("new", code_version="v2")
     return driver

@@ -2,17 +2,12 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.rule_versions import DROPPED_LEASES_FROM
 from quorate.cluster.state_machine.scheduling.commands import Drain, Heartbeat, Leave, Offer
 from quorate.cluster.state_machine.tasks.commands import Cancel, Release, Retry
+from tests.cluster.state_machine.conftest import Driver
 
 HEARTBEAT_MS = 5_000
-
-
-@pytest.fixture(autouse=True)
-def _newest_rules(driver, request):
-    driver.do(RaiseVersion(getattr(request, "param", DROPPED_LEASES_FROM)))
 
 
 def drop(driver, times=1, task_id="a", worker_id="w", named=()):
@@ -42,10 +37,12 @@ def test_the_tenth_dropped_lease_makes_a_dead_letter_that_says_why(driver):
     assert task.error.startswith("workers dropped 10 leases of this task in a row")
 
 
-@pytest.mark.parametrize("_newest_rules", [DROPPED_LEASES_FROM - 1], indirect=True)
-@pytest.mark.usefixtures("_nine_dropped")
-def test_earlier_rules_count_no_drops(driver):
-    drop(driver, 2)
+def test_earlier_rules_count_no_drops():
+    driver = Driver(DROPPED_LEASES_FROM - 1)
+    driver.worker()
+    driver.submit("a")
+
+    drop(driver, 11)
 
     assert driver.task("a").status == "processing"
 

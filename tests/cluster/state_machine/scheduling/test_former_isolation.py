@@ -19,6 +19,7 @@ from quorate.cluster.state_machine.scheduling.commands import (
     SuspendNode,
 )
 from quorate.cluster.state_machine.tasks.commands import Cancel, Release, Retry
+from tests.cluster.state_machine.conftest import Driver
 
 LEASE_MS = 15_000
 BACKOFF_MS = 10_000
@@ -26,9 +27,8 @@ BOTH = ("default", "q")
 
 
 @pytest.fixture
-def driver(driver):
-    driver.do(RaiseVersion(SUSPECTS_FROM))
-    return driver
+def driver():
+    return Driver(SUSPECTS_FROM)
 
 
 def make_suspects(driver, *task_ids, **fields):
@@ -87,8 +87,8 @@ def test_a_task_that_was_alone_is_charged(driver):
     ]
 
 
-def test_losses_under_the_former_rules_do_not_count(driver):
-    driver.machine.state.machine_version = SUSPECTS_FROM - 1
+def test_losses_under_the_former_rules_do_not_count():
+    driver = Driver(SUSPECTS_FROM - 1)
     driver.submit("a")
     lose_with_what_they_get(driver, "u", "v")
     driver.do(RaiseVersion(SUSPECTS_FROM))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.flow_control.commands import SetLimit, SetQueue
 from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings
@@ -23,7 +22,6 @@ def join(driver: Driver, worker_id: str = "w", ahead: int = 2) -> None:
 
 @pytest.fixture
 def busy(driver: Driver) -> Driver:
-    driver.do(RaiseVersion(3))
     join(driver)
     return driver
 
@@ -40,7 +38,8 @@ def test_a_worker_gets_tasks_ahead_only_when_it_reports_an_outcome(busy: Driver)
     assert (session.current_tasks, session.leased_ahead) == (("a",), 2)
 
 
-def test_older_rules_lease_nothing_ahead(driver: Driver) -> None:
+def test_older_rules_lease_nothing_ahead() -> None:
+    driver = Driver(2)
     join(driver)
     driver.submit(*"abc")
 
@@ -64,7 +63,6 @@ def test_free_slots_are_filled_first_and_then_workers_take_turns(busy: Driver) -
     "fields",
     [
         {"type": "other"},
-        {"key": "k"},
         {"limits": (("api", 1),)},
         {"timeout_ms": 60_000},
         {"ttl_ms": 1_000},
@@ -87,7 +85,6 @@ def test_some_tasks_wait_for_a_free_slot_and_are_not_overtaken(busy: Driver, fie
 
 @pytest.mark.parametrize(("last_key", "held"), [("other", ["a", "b", "c"]), ("k", ["a"])])
 def test_a_task_with_a_key_is_prefetched_unless_others_wait_for_it(busy, last_key, held):
-    busy.do(RaiseVersion(4))
     busy.submit("a")
     busy.submit("b", key="k")
     busy.submit("c", key=last_key)

@@ -5,6 +5,7 @@ import random
 import pytest
 
 from quorate.cluster.state_machine.new_task import Backoff
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.tasks.commands import Fail, Retry
 from tests.cluster.state_machine.problems.sites import Site
 from tests.cluster.state_machine.workflows.conftest import WorkflowDriver
@@ -12,7 +13,7 @@ from tests.cluster.state_machine.workflows.conftest import WorkflowDriver
 SOON = Backoff(initial_ms=1, max_ms=1, jitter_thousandths=0)
 
 
-def with_a_busy_worker(version=10, **options):
+def with_a_busy_worker(version=NEWEST_VERSION, **options):
     """The task `a` runs on `idle`, which is less loaded than `busy` even then."""
     driver = WorkflowDriver(version)
     driver.worker("busy", slots=2)
@@ -32,10 +33,10 @@ def next_worker(driver, **fields):
 @pytest.mark.parametrize(
     ("version", "fields", "worker"),
     [
-        (10, {}, "busy"),
+        (NEWEST_VERSION, {}, "busy"),
         (9, {}, "idle"),
-        (10, {"retry_after_ms": 1}, "idle"),
-        (10, {"counts": False}, "idle"),
+        (NEWEST_VERSION, {"retry_after_ms": 1}, "idle"),
+        (NEWEST_VERSION, {"counts": False}, "idle"),
     ],
 )
 def test_only_a_failure_sends_the_retry_to_another_worker(version, fields, worker):
@@ -103,4 +104,4 @@ def dead_letters(version, pairs, seed):
 @pytest.mark.parametrize("pairs", [1, 2])
 def test_broken_workers_cause_no_dead_letters_while_the_others_have_room(pairs):
     assert dead_letters(9, pairs, seed=1) > 20
-    assert dead_letters(10, pairs, seed=1) == 0
+    assert dead_letters(NEWEST_VERSION, pairs, seed=1) == 0

@@ -2,18 +2,17 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.new_task import Policy
 from quorate.cluster.state_machine.rule_versions import TIMEOUTS_PREFETCHED_FROM
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Offer
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep
+from tests.cluster.state_machine.conftest import Driver
 
 LEASE_MS, HEARTBEAT_MS, TIMEOUT_MS = 15_000, 5_000, 30_000
 
 
-def prefetch(driver, *, timeout_ms=TIMEOUT_MS, asks=True, rules=TIMEOUTS_PREFETCHED_FROM):
+def prefetch(driver, *, timeout_ms=TIMEOUT_MS, asks=True):
     """Let a worker with one slot run `running`, and ask for `waiting`."""
-    driver.do(RaiseVersion(rules))
     driver.register(runs_steps=True)
     driver.do(Offer("w", 1, 1, is_standing=True, ahead=(("t", 5),), ahead_timeouts=asks))
     driver.submit("first", "running", type="t")
@@ -33,13 +32,20 @@ def run_for(driver, ms):
         ({}, True),
         ({"timeout_ms": 2 * LEASE_MS - 1}, False),
         ({"asks": False}, False),
-        ({"rules": TIMEOUTS_PREFETCHED_FROM - 1}, False),
     ],
 )
 def test_only_a_long_timeout_is_prefetched_and_only_on_request(driver, options, is_prefetched):
     prefetch(driver, **options)
 
     assert ("waiting" in driver.held()) == is_prefetched
+
+
+def test_earlier_rules_prefetch_no_task_with_a_timeout():
+    driver = Driver(TIMEOUTS_PREFETCHED_FROM - 1)
+
+    prefetch(driver)
+
+    assert driver.held() == ["running"]
 
 
 def test_it_times_out_one_second_later_than_another_task(driver):

@@ -4,6 +4,7 @@ import pytest
 
 from quorate.cluster.state_machine.commands import Tick
 from quorate.cluster.state_machine.invariants import check
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import Leave
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
@@ -11,14 +12,16 @@ from tests.cluster.state_machine.flow_control.conftest import FlowDriver
 BOTH = ("exports", "mail")
 
 
-def with_backlog(version=5):
+def with_backlog(version=NEWEST_VERSION):
     driver = FlowDriver(version)
     driver.submit("e1", "e2", "e3", queue="exports")
     driver.submit("m1", "m2", queue="mail")
     return driver
 
 
-@pytest.mark.parametrize(("version", "order"), [(4, "e1 e2 e3 m1 m2"), (5, "e1 m1 e2 m2 e3")])
+@pytest.mark.parametrize(
+    ("version", "order"), [(4, "e1 e2 e3 m1 m2"), (NEWEST_VERSION, "e1 m1 e2 m2 e3")]
+)
 def test_queues_take_turns_from_version_5(version, order):
     driver = with_backlog(version)
 

@@ -2,18 +2,13 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
+from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.rule_versions import WHOLE_LEASES_FROM
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer, Renewed
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Release, Report
+from tests.cluster.state_machine.conftest import Driver
 
 LEASE_MS = 15_000
-
-
-@pytest.fixture
-def driver(driver):
-    driver.do(RaiseVersion(WHOLE_LEASES_FROM))
-    return driver
 
 
 def test_a_task_is_its_workers_for_a_whole_lease(driver):
@@ -27,8 +22,8 @@ def test_a_task_is_its_workers_for_a_whole_lease(driver):
     assert (before, driver.status("a")) == (["a"], "pending")
 
 
-def test_under_the_former_rules_a_lease_ends_with_the_session(driver):
-    driver.machine.state.machine_version = WHOLE_LEASES_FROM - 1
+def test_under_the_former_rules_a_lease_ends_with_the_session():
+    driver = Driver(WHOLE_LEASES_FROM - 1)
     driver.worker()
     driver.after(LEASE_MS - 1)
     driver.submit("a")

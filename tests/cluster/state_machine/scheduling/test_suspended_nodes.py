@@ -7,6 +7,7 @@ import pytest
 from quorate.cluster import codec
 from quorate.cluster.state_machine.commands import Noted, RaiseVersion
 from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling import scheduler
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
@@ -172,7 +173,6 @@ def test_a_suspension_travels_in_a_snapshot(machine: Driver) -> None:
     join(machine, "w1", "node1")
     join(machine, "w2", "node2")
     machine.do(SuspendNode("node1"))
-    machine.do(RaiseVersion(3))
     loader = codec.StateMachineLoader()
     for section in codec.dump_state_machine(machine.machine):
         loader.feed(section)
@@ -180,10 +180,12 @@ def test_a_suspension_travels_in_a_snapshot(machine: Driver) -> None:
     loaded = loader.finish()
 
     assert loaded.worker_nodes == {"node1": True, "node2": False}
-    assert loaded.version == 3
+    assert loaded.version == NEWEST_VERSION
 
 
-def test_the_machine_version_only_rises(machine: Driver) -> None:
+def test_the_machine_version_only_rises() -> None:
+    machine = Driver(1)
+
     assert machine.machine.version == 1
     assert machine.do(RaiseVersion(2)) == Noted(is_news=True)
     assert machine.do(RaiseVersion(1)) == Noted(is_news=False)

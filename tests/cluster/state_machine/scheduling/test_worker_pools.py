@@ -6,6 +6,7 @@ import pytest
 
 from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.new_task import NewTask
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling import invariants, scheduler
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Leave
 from quorate.cluster.state_machine.tasks.commands import Submit
@@ -50,7 +51,7 @@ def random_work(seed, version, *, tags, requires=((),), copy_every=1_000):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("version", [3, 4])
+@pytest.mark.parametrize("version", [3, 4, NEWEST_VERSION])
 @pytest.mark.parametrize("seeds", SEEDS)
 def test_workers_with_tags_of_their_own_get_the_same_tasks_as_workers_without(seeds, version):
     for seed in seeds:
@@ -60,14 +61,15 @@ def test_workers_with_tags_of_their_own_get_the_same_tasks_as_workers_without(se
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("version", [4, NEWEST_VERSION])
 @pytest.mark.parametrize("seeds", SEEDS)
-def test_loading_snapshots_changes_no_decision(seeds, monkeypatch):
+def test_loading_snapshots_changes_no_decision(seeds, version, monkeypatch):
     mixed = {"tags": lambda n: ("xyz"[n % 3], f"tag{n}"), "requires": ((), (), ("x",), ("y",))}
     for seed in seeds:
         monkeypatch.setattr(scheduler, "LEASES_MAX", 1_000 if seed % 3 else 1)
-        copied = random_work(seed, 4, copy_every=5, **mixed)
+        copied = random_work(seed, version, copy_every=5, **mixed)
 
-        assert list(copied) == list(random_work(seed, 4, **mixed)), f"seed {seed}"
+        assert list(copied) == list(random_work(seed, version, **mixed)), f"seed {seed}"
 
 
 def test_the_reason_for_waiting_counts_the_blocked_slots_of_a_whole_pool():
@@ -110,7 +112,7 @@ def test_a_planted_fault_is_found(driver, sentence, fault):
     assert any(sentence in each for each in invariants.check(driver.machine.state))
 
 
-@pytest.mark.parametrize("version", [3, 4])
+@pytest.mark.parametrize("version", [3, 4, NEWEST_VERSION])
 def test_tenants_take_turns_from_the_batch_that_brings_the_first_tenant(version):
     driver = FlowDriver(version)
     driver.worker(slots=2)

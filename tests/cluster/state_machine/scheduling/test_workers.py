@@ -475,7 +475,7 @@ def test_a_task_that_took_three_workers_with_it_is_a_dead_letter(driver):
 
     task = driver.task("a")
     assert (task.status, task.attempts) == ("failed", 0)
-    assert task.error == "its worker was lost 3 times in a row"
+    assert task.error == "the worker was lost 3 times while it ran only this task"
 
 
 def test_losses_count_only_in_a_row(driver):

@@ -23,7 +23,7 @@ def found(driver, **wanted):
 
 
 def is_found(data, wanted, **options):
-    driver = Archiving(rules=8)
+    driver = Archiving()
     driver.worker(slots=2)
     as_json = json.dumps(data, ensure_ascii=False).encode()
     driver.submit("a", payload=as_json, content_type=JSON, **options)
@@ -94,14 +94,14 @@ def test_a_text_is_found_in_numbers_and_in_escaped_strings(value, text, padding)
 
 
 def test_data_in_an_unknown_format_has_no_arguments():
-    driver = Archiving(rules=8)
+    driver = Archiving()
     driver.submit("a", payload=b'{"id":7}', content_type="text/plain")
 
     assert found(driver, arguments=(("id", "7"),), type="t") == []
 
 
 def test_a_cancel_takes_the_waiting_tasks_with_the_argument_and_the_text():
-    driver = Archiving(rules=8)
+    driver = Archiving()
     for name, data in {
         "a": (7, "eu"),
         "b": (77, "eu"),

@@ -1,8 +1,5 @@
 """Searches: filters, their steps, and groups of failures."""
 
-import pytest
-
-from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.new_task import TypeOptions
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
@@ -15,12 +12,6 @@ from quorate.cluster.state_machine.searches.failures import (
     ListFailures,
 )
 from quorate.cluster.state_machine.searches.queries import CountTasks, ListTasks
-
-
-@pytest.fixture
-def driver(driver):
-    driver.do(RaiseVersion(3))
-    return driver
 
 
 def failed(driver, *errors, **fields):

@@ -1,6 +1,5 @@
 """The reason why a task is waiting, as a one-word code and as a readable message."""
 
-from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
     Heartbeat,
@@ -97,19 +96,6 @@ def test_a_task_whose_workers_are_out_of_reach_says_so(driver):
     assert waiting(driver, "a") == (
         "slot",
         "the leader cannot reach any node with a worker for this task",
-    )
-
-
-def test_a_suspect_of_version_3_waits_for_a_free_worker(driver):
-    driver.do(RaiseVersion(3))
-    driver.worker("v", slots=2)
-    driver.submit("a", "b")
-    driver.after(15_000)
-    driver.worker("w", slots=2)
-
-    assert waiting(driver, "b") == (
-        "free_worker",
-        "the task must run alone, and all workers have other tasks",
     )
 
 

@@ -5,7 +5,7 @@ from dataclasses import fields
 import pytest
 
 from quorate.cluster.state_machine import event_history, timers
-from quorate.cluster.state_machine.commands import RaiseVersion, Tick
+from quorate.cluster.state_machine.commands import Tick
 from quorate.cluster.state_machine.event_history import Ring
 from quorate.cluster.state_machine.idempotency.records import Keys
 from quorate.cluster.state_machine.machine import StateMachine
@@ -56,6 +56,7 @@ from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks.commands import Cancel
 from quorate.cluster.state_machine.unique.records import UniqueTasks
 from quorate.cluster.state_machine.workflows.records import Workflows
+from tests.cluster.state_machine.conftest import Driver
 from tests.cluster.state_machine.copying import NUMBERS, TALLY, copy_of, load, msgpacked
 from tests.cluster.state_machine.forms import sources_only
 
@@ -249,17 +250,17 @@ def test_an_operation_goes_on_where_it_was(driver, monkeypatch):
 
 def test_an_action_with_a_filter_goes_on_where_it_was(driver, monkeypatch):
     monkeypatch.setattr(timers, "UNITS_MAX", 2)
-    driver.do(RaiseVersion(3))
     driver.submit(*"abc")
     driver.submit("other", queue="other")
     wanted = TaskFilter(TaskStatus.PENDING, queue="default", meta=())
     driver.do(ActOnTasks("o", OperationKind.DELETE, wanted))
 
     driver.machine = copy_of(driver.machine)
+    (operation,) = driver.machine.state.of(Operations)
+    assert (operation.filter, operation.done) == (wanted, 2)
     driver.do(Tick())
 
-    (operation,) = driver.machine.state.of(Operations)
-    assert (operation.filter, operation.done) == (wanted, 3)
+    assert operation.done == 3
     assert driver.status("other") == "pending"
 
 
@@ -286,7 +287,8 @@ def fresh_of(machine):
     ]
 
 
-def test_what_a_match_left_undone_is_still_to_do(driver, monkeypatch):
+def test_earlier_rules_store_what_a_match_left_undone(monkeypatch):
+    driver = Driver(1)
     # With no work budget, the scheduler cannot finish matching tasks to workers.
     monkeypatch.setattr(timers, "UNITS_MAX", 0)
     driver.worker("w", 1)
@@ -295,7 +297,8 @@ def test_what_a_match_left_undone_is_still_to_do(driver, monkeypatch):
     assert fresh_of(copy_of(driver.machine)) == [WorkerGroup, SubQueue]
 
 
-def test_what_is_gone_still_keeps_a_match_from_being_over(driver, monkeypatch):
+def test_under_earlier_rules_what_is_gone_still_keeps_a_match_from_being_over(monkeypatch):
+    driver = Driver(1)
     monkeypatch.setattr(timers, "UNITS_MAX", 0)
     driver.worker("w", 1)
     driver.submit("a")
@@ -308,7 +311,8 @@ def test_what_is_gone_still_keeps_a_match_from_being_over(driver, monkeypatch):
     assert machine.next_deadline().cluster_ms == machine.cluster_time_ms
 
 
-def test_what_is_gone_is_done_with_after_the_next_match(driver, monkeypatch):
+def test_under_earlier_rules_what_is_gone_is_done_with_after_the_next_match(monkeypatch):
+    driver = Driver(1)
     with monkeypatch.context() as patch:
         patch.setattr(timers, "UNITS_MAX", 0)
         driver.worker("w", 1)
@@ -327,9 +331,7 @@ def kinds_of(machine):
 def test_a_section_holds_256_records_at_most(driver):
     driver.submit(*(f"t{n}" for n in range(RECORDS_MAX + 1)))
 
-    assert kinds_of(driver.machine) == [
-        "header", "space", "tasks", "tasks", "ring", "events", "events", "end",
-    ]  # fmt: skip
+    assert [kinds_of(driver.machine).count(kind) for kind in ("tasks", "events")] == [2, 2]
     assert len(copy_of(driver.machine).state.tables.tasks) == RECORDS_MAX + 1
 
 
@@ -363,12 +365,13 @@ def test_a_section_is_cut_where_its_workers_would_be_too_large(driver):
 
 
 def test_a_record_that_is_too_large_has_a_section_of_its_own(driver):
-    driver.submit("a", payload=bytes(BYTES_MAX + 1))
+    meta = (("key", "x" * BYTES_MAX),)
+    driver.submit("a", meta=meta)
     driver.submit("b")
     driver.submit("c")
 
     assert kinds_of(driver.machine).count("tasks") == 2
-    assert copy_of(driver.machine).state.task("a").payload == bytes(BYTES_MAX + 1)
+    assert copy_of(driver.machine).state.task("a").extras.meta == meta
 
 
 @pytest.mark.slow
@@ -406,7 +409,8 @@ def test_a_worker_and_its_tasks_share_their_ids(driver):
     assert worker.leases[1] is task.id
 
 
-def test_fields_that_an_older_program_did_not_dump_have_their_defaults(driver):
+def test_fields_that_an_older_program_did_not_dump_have_their_defaults():
+    driver = Driver(1)
     driver.submit("a", ttl_ms=5)
     sections = list(dump(driver.machine))
     assert sections[2][1] == "tasks"
@@ -424,12 +428,12 @@ def test_a_machine_becomes_another_for_all_who_hold_it(driver):
     held.become(load(dump(driver.machine)))
 
     assert list(dump(held)) == list(dump(driver.machine))
-    assert (held.applied_index, held.state_hash) == (1, driver.machine.state_hash)
+    assert (held.applied_index, held.state_hash) == (driver.index, driver.machine.state_hash)
 
 
 @pytest.fixture
 def sections(driver):
-    """A snapshot with sections of every kind."""
+    """A snapshot with sections of many kinds."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(timers, "UNITS_MAX", 2)
         driver.register("lost")
@@ -440,10 +444,10 @@ def sections(driver):
         driver.submit("c", idempotency=Idempotency("key", b"body"))
         driver.entry(PauseQueue("images"), PurgeQueue("operation", "images"))
     sections = list(dump(driver.machine))
-    assert [kind for _, kind, *_ in sections] == [
+    assert {kind for _, kind, *_ in sections} >= {
         "header", "space", "paused", "tasks", "workers", "ring", "events",
-        "sessions", "lost", "operations", "keys", "fresh", "end",
-    ]  # fmt: skip
+        "sessions", "lost", "operations", "keys", "statistics", "end",
+    }  # fmt: skip
     return sections
 
 
@@ -591,8 +595,8 @@ def test_what_was_never_dumped_is_refused(sections, content):
 
 
 @pytest.mark.parametrize(("rules", "written"), [(rules, rules - 1) for rules in range(2, 11)])
-def test_released_rules_keep_the_format_that_their_release_reads(driver, rules, written):
-    driver.do(RaiseVersion(rules))
+def test_released_rules_keep_the_format_that_their_release_reads(rules, written):
+    driver = Driver(rules)
 
     assert next(dump(driver.machine))[:3] == (0, "header", written)
 

@@ -2,11 +2,10 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.handlers import QUERIES
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.records import durations
-from quorate.cluster.state_machine.rule_versions import STATISTICS_FROM
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION, STATISTICS_FROM
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.scope import UsesQueue
 from quorate.cluster.state_machine.statistics.queries import GetStatistics
@@ -20,7 +19,6 @@ from tests.cluster.state_machine.copying import copy_of
 @pytest.fixture
 def counting(driver):
     driver.do(BeginTerm(lease_ms=100_000_000, heartbeat_ms=5_000, memory_bytes_max=1 << 30))
-    driver.do(RaiseVersion(STATISTICS_FROM))
     return driver
 
 
@@ -28,8 +26,8 @@ def rows(driver, table):
     return merged(each.packed for each in driver.machine.answer(GetStatistics(table, 1)).periods)
 
 
-def test_earlier_rules_count_nothing(driver):
-    driver.do(RaiseVersion(STATISTICS_FROM - 1))
+def test_earlier_rules_count_nothing():
+    driver = Driver(STATISTICS_FROM - 1)
     driver.worker()
     driver.submit("a")
     driver.fail("a", retry=False)
@@ -82,10 +80,9 @@ def test_a_limited_reader_gets_neither_other_queues_nor_the_unnamed_rest(countin
     assert QUERIES[GetStatistics].scope(GetStatistics("types", 0, "q")) == (UsesQueue("q"),)
 
 
-@pytest.mark.parametrize(("rules", "has_place"), [(8, False), (9, True)])
+@pytest.mark.parametrize(("rules", "has_place"), [(8, False), (NEWEST_VERSION, True)])
 def test_a_type_that_no_longer_runs_gives_its_series_to_a_new_one(rules, has_place):
-    driver = Driver()
-    driver.do(RaiseVersion(rules))
+    driver = Driver(rules)
 
     def run(*types):
         driver.worker(name := f"w{driver.index}", slots=200)

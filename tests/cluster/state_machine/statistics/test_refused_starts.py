@@ -2,8 +2,7 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import RaiseVersion
-from quorate.cluster.state_machine.rule_versions import REFUSED_STARTS_FROM
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.statistics.queries import ListRefusedStarts
 from quorate.cluster.state_machine.statistics.refused_starts import (
@@ -12,14 +11,15 @@ from quorate.cluster.state_machine.statistics.refused_starts import (
     RefusedStarts,
 )
 from quorate.cluster.state_machine.tasks.commands import Fail
+from tests.cluster.state_machine.conftest import Driver
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.statistics.test_counting import rows
 
 
-@pytest.mark.parametrize(("version", "count"), [(REFUSED_STARTS_FROM, 2), (4, 0)])
-def test_a_refused_start_counts_once_and_is_no_attempt(driver, version, count):
+@pytest.mark.parametrize(("version", "count"), [(NEWEST_VERSION, 2), (4, 0)])
+def test_a_refused_start_counts_once_and_is_no_attempt(version, count):
+    driver = Driver(version)
     driver.do(BeginTerm(lease_ms=100_000_000, heartbeat_ms=5_000, memory_bytes_max=1 << 30))
-    driver.do(RaiseVersion(version))
     driver.submit("a", tenant="acme")
     driver.submit("b")
     driver.worker(code_version="v2")

@@ -3,8 +3,6 @@
 import pytest
 
 from quorate.cluster.state_machine.archiving.part import SetArchive
-from quorate.cluster.state_machine.commands import RaiseVersion
-from quorate.cluster.state_machine.rule_versions import SYMPTOMS_FROM
 from quorate.cluster.state_machine.statistics.lapses import (
     EXPIRED,
     GROUPS_MAX,
@@ -40,7 +38,6 @@ def totals(driver, minutes=0):
 
 
 def test_each_expiry_counts_for_an_hour_although_its_task_is_gone(driver):
-    driver.do(RaiseVersion(SYMPTOMS_FROM))
     for ids in ("ab", "c"):
         driver.submit(*ids, ttl_ms=1, retention_ms=1)
         driver.after(30 * MINUTE_MS)
@@ -49,19 +46,8 @@ def test_each_expiry_counts_for_an_hour_although_its_task_is_gone(driver):
     assert [totals(driver, each).get(EXPIRED) for each in (30, 31, 60, 61)] == [3, 1, 1, None]
 
 
-def test_older_rules_say_that_they_do_not_count_lapses(driver):
-    driver.do(RaiseVersion(SYMPTOMS_FROM - 1))
-    driver.submit("a", ttl_ms=1)
-    driver.after(1)
-
-    shown = {each.labels["kind"] for each in symptoms.metric(found(driver)).samples}
-    assert found(driver) == ({}, (EXPIRED, SKIPPED, MISSED))
-    assert shown == {FAILED_CHILDREN, DEAD_LETTERS}
-
-
 def test_occurrences_without_a_task_count_by_schedule():
     planner = Planner()
-    planner.do(RaiseVersion(SYMPTOMS_FROM))
     planner.put()
     planner.leave_alone(3 * MINUTE_MS + 30_000)
     planner.pass_time(0)
@@ -73,7 +59,6 @@ def test_occurrences_without_a_task_count_by_schedule():
 
 @pytest.mark.slow
 def test_too_many_groups_keep_their_total_and_reassure_no_limited_token(driver):
-    driver.do(RaiseVersion(SYMPTOMS_FROM))
     for number in range(GROUPS_MAX + 2):
         driver.submit(str(number), type=f"t{number}", ttl_ms=1)
     driver.after(1)

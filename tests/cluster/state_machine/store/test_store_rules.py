@@ -38,7 +38,7 @@ def driver():
 
 
 def test_earlier_rules_have_no_store():
-    assert Driver().do(put("k")).refusal is Refusal.UPGRADE_PENDING
+    assert Driver(3).do(put("k")).refusal is Refusal.UPGRADE_PENDING
 
 
 def test_a_final_value_is_replaced_only_by_its_version(driver):

@@ -2,7 +2,6 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.new_task import (
     DIGEST_BYTES,
     LEFT_OUT_BITS,
@@ -39,11 +38,6 @@ FIXED = {
     "key": {"key": "other"},
     "data": {"payload": b"other"},
 }
-
-
-@pytest.fixture(autouse=True)
-def _rules(driver):
-    driver.do(RaiseVersion(9))
 
 
 def new(implicit, **fields):

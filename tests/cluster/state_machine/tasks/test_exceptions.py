@@ -2,18 +2,19 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Fail, RemoveDead, Retry
 from quorate.cluster.state_machine.tasks.exceptions import ATTEMPTS_MAX
+from tests.cluster.state_machine.conftest import Driver
 from tests.cluster.state_machine.copying import copy_of
+
+INLINE = b"x" * 500  # A larger exception would be stored on disk.
 
 
 @pytest.fixture
 def running(driver):
-    """A driver with state machine version 3, in which the task `a` is running."""
-    driver.do(RaiseVersion(3))
+    """A driver in which the task `a` is running."""
     driver.worker()
     driver.submit("a", max_attempts=100)
     return driver
@@ -71,26 +72,28 @@ def test_a_task_that_starts_over_has_none(running):
 
 
 def test_a_dead_letter_counts_for_its_exceptions(running):
-    other = running.machine.state.bytes_ended
-    fail(running, b"x" * 10_000, retry=False)
+    fail(running, b"", retry=False)
+    without = running.machine.state.bytes_ended
+    running.do(Retry("a"))
+    fail(running, INLINE, retry=False)
 
-    assert running.machine.state.bytes_ended - other > 10_000
+    assert running.machine.state.bytes_ended - without >= len(INLINE)
 
 
 def test_a_removed_task_frees_them(running):
     before = running.machine.state.bytes_used
     running.submit("b")
     running.complete("a")
-    running.do(Fail("b", running.token("b"), "broken", retry=False, exception=b"x" * 10_000))
+    running.do(Fail("b", running.token("b"), "broken", retry=False, exception=INLINE))
 
     running.do(RemoveDead("b"))
 
-    assert running.machine.state.bytes_used < before + 1_000
+    assert running.machine.state.bytes_used < before + len(INLINE)
 
 
 def test_they_do_not_use_up_the_memory_of_submissions(running):
-    running.do(BeginTerm("n1", memory_bytes_max=60_000))
-    fail(running, b"x" * 30_000)
+    running.do(BeginTerm("n1", memory_bytes_max=2 * running.machine.state.bytes_used + 500))
+    fail(running, INLINE)
 
     assert running.task("a").exceptions == ()
     assert running.task("a").error == "broken"
@@ -103,8 +106,8 @@ def test_a_snapshot_has_them(running):
 
 
 @pytest.mark.parametrize("version", [1, 2])
-def test_earlier_rules_keep_none(driver, version):
-    driver.do(RaiseVersion(version))
+def test_earlier_rules_keep_none(version):
+    driver = Driver(version)
     driver.worker()
     driver.submit("a")
     fail(driver, b"one")

@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
+from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.scheduling.commands import Offer
 from quorate.cluster.state_machine.tasks.commands import (
@@ -13,6 +13,7 @@ from quorate.cluster.state_machine.tasks.commands import (
     Release,
     Report,
 )
+from tests.cluster.state_machine.conftest import Driver
 
 
 @pytest.fixture
@@ -170,7 +171,6 @@ def test_repeated_progress_is_no_event(running):
     "end", [Release("a", 1), Fail("a", 1, "broken")], ids=["released", "failed"]
 )
 def test_a_new_run_finds_what_the_last_one_told(running, end):
-    running.do(RaiseVersion(2))
     running.do(Report("a", 1, b"1", "json"))
     running.do(end)
     running.after(10_000)
@@ -179,11 +179,14 @@ def test_a_new_run_finds_what_the_last_one_told(running, end):
     assert (lease.token, lease.progress, lease.progress_content_type) == (2, b"1", "json")
 
 
-def test_under_the_first_rules_a_new_run_begins_without_progress(running):
-    running.do(Report("a", 1, b"1"))
-    running.do(Release("a", 1))
+def test_under_the_first_rules_a_new_run_begins_without_progress():
+    driver = Driver(1)
+    driver.worker()
+    driver.submit("a")
+    driver.do(Report("a", 1, b"1"))
+    driver.do(Release("a", 1))
 
-    assert running.task("a").progress is None
+    assert driver.task("a").progress is None
 
 
 def test_a_run_of_which_nothing_was_told_has_no_progress(running):
@@ -198,7 +201,6 @@ def test_a_worker_is_told_which_argument_the_data_is(running):
 
 
 def test_a_worker_is_told_how_often_the_task_did_not_fit(running):
-    running.do(RaiseVersion(3))
     running.fail("a", 1, started=False)
     running.after(10_000)
 

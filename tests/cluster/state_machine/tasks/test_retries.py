@@ -2,11 +2,11 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.new_task import Backoff
 from quorate.cluster.state_machine.scheduling.commands import PauseQueue
 from quorate.cluster.state_machine.tasks.backoff import backoff_ms
 from quorate.cluster.state_machine.tasks.commands import Cancel, Retry
+from tests.cluster.state_machine.conftest import Driver
 
 CALM = Backoff(jitter_thousandths=0)
 
@@ -145,7 +145,6 @@ def test_jitter_differs_from_attempt_to_attempt():
 @pytest.fixture
 def deploying(driver):
     """Two workers and a task with one attempt, which the less loaded worker failed to start."""
-    driver.do(RaiseVersion(3))
     driver.worker("old")
     driver.worker("new", 2)
     driver.submit("a", max_attempts=1)
@@ -234,7 +233,8 @@ def test_a_lost_worker_may_still_say_that_the_task_could_not_start(deploying):
     assert deploying.status("a") == "retrying"
 
 
-def test_under_the_rules_of_version_2_every_failure_is_an_attempt(driver):
+def test_under_the_rules_of_version_2_every_failure_is_an_attempt():
+    driver = Driver(2)
     driver.worker()
     driver.submit("a", max_attempts=1)
 

@@ -2,11 +2,12 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
+from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.tasks.commands import Cancel, RunNow
+from tests.cluster.state_machine.conftest import Driver
 from tests.cluster.state_machine.workflows.conftest import sleep
 from tests.cluster.state_machine.workflows.functions import FunctionDriver, raised
 
@@ -15,7 +16,6 @@ OF_503 = ActOnTasks("o", OperationKind.RUN_NOW, TaskFilter(error_variant="503"))
 
 @pytest.mark.parametrize("command", [RunNow("a"), OF_503])
 def test_the_next_attempt_starts_at_once_and_counts(driver, command):
-    driver.do(RaiseVersion(8))
     driver.worker(slots=3)
     driver.submit("a", "b", "running")
     driver.fail("a", error="HTTP 503")
@@ -28,7 +28,6 @@ def test_the_next_attempt_starts_at_once_and_counts(driver, command):
 
 
 def test_a_delay_goes_on_and_an_ended_task_is_refused(driver):
-    driver.do(RaiseVersion(8))
     driver.submit("a", "b", delay_ms=1_000)
     driver.do(Cancel("b"))
 
@@ -40,7 +39,6 @@ def test_a_delay_goes_on_and_an_ended_task_is_refused(driver):
 @pytest.mark.parametrize("is_blocked", [False, True])
 def test_a_step_is_tried_again_while_a_sleep_goes_on(is_blocked):
     driver = FunctionDriver()
-    driver.do(RaiseVersion(8))
     driver.run(raised("f"), sleep("s"))
     if is_blocked:
         driver.suspend("a", "f s")
@@ -58,7 +56,7 @@ def test_a_step_is_tried_again_while_a_sleep_goes_on(is_blocked):
 @pytest.mark.parametrize(
     "command", [RunNow("a"), ActOnTasks("o", OperationKind.RUN_NOW, TaskFilter())]
 )
-def test_earlier_rules_refuse_it(driver, command):
-    driver.do(RaiseVersion(7))
+def test_earlier_rules_refuse_it(command):
+    driver = Driver(7)
 
     assert driver.do(command).refusal is Refusal.UPGRADE_PENDING

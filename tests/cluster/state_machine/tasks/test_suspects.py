@@ -6,6 +6,7 @@ from quorate.cluster.state_machine.commands import RaiseVersion, Tick
 from quorate.cluster.state_machine.flow_control.commands import SetLimit
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.cluster.state_machine.records.settings import LimitSettings
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
     Heartbeat,
@@ -26,9 +27,8 @@ BOTH = ("default", "q")
 class Fleet(Driver):
     """A driver whose workers send heartbeats until they are killed."""
 
-    def __init__(self, version=4):
-        super().__init__()
-        self.do(RaiseVersion(version))
+    def __init__(self, version=NEWEST_VERSION):
+        super().__init__(version)
         self.alive = []
         self.crashes = 0
 
@@ -186,7 +186,7 @@ def test_prefetched_tasks_do_not_keep_a_suspect_from_its_slot(fleet):
     assert fleet.work_off(worker) == ["2", "3", "a", "4", "b", "5"]
 
 
-@pytest.mark.parametrize("version", [4, 5])
+@pytest.mark.parametrize("version", [4, NEWEST_VERSION])
 def test_suspects_beyond_the_budget_of_an_entry_start_in_the_next(version, monkeypatch):
     fleet = Fleet(version)
     fleet.set_aside(*"abcdefgh")
@@ -427,7 +427,7 @@ def test_waiting_suspects_of_version_3_run_side_by_side_after_the_upgrade():
     fleet.lose(1)
     worker = fleet.start()
     fleet.reload()
-    fleet.do(RaiseVersion(4))
+    fleet.do(RaiseVersion(NEWEST_VERSION))
     before = fleet.held(worker)
     fleet.wait(MINUTE_MS)
 
@@ -438,7 +438,7 @@ def test_crashes_of_version_3_still_count():
     fleet = Fleet(version=3)
     fleet.submit("a")
     fleet.lose(2)
-    fleet.do(RaiseVersion(4))
+    fleet.do(RaiseVersion(NEWEST_VERSION))
     fleet.lose(1)
 
     assert fleet.status("a") == "failed"
@@ -459,7 +459,7 @@ def test_the_machine_says_whether_suspects_are_waiting():
 
 
 def test_a_long_task_survives_ten_deployments():
-    fleet = Fleet(9)
+    fleet = Fleet()
     fleet.submit("a")
 
     fleet.deploy(10)
@@ -469,7 +469,7 @@ def test_a_long_task_survives_ten_deployments():
 
 
 def test_deployments_between_its_crashes_do_not_save_a_deadly_task():
-    fleet = Fleet(9)
+    fleet = Fleet()
     fleet.submit("a")
 
     for _ in range(3):
@@ -479,7 +479,7 @@ def test_deployments_between_its_crashes_do_not_save_a_deadly_task():
     assert (fleet.status("a"), fleet.task("a").deliveries) == ("failed", 6)
 
 
-@pytest.mark.parametrize(("version", "is_stopping"), [(8, True), (9, False)])
+@pytest.mark.parametrize(("version", "is_stopping"), [(8, True), (NEWEST_VERSION, False)])
 def test_a_loss_during_any_other_drain_counts(version, is_stopping):
     fleet = Fleet(version)
     fleet.submit("a")
@@ -493,7 +493,7 @@ def test_a_loss_during_any_other_drain_counts(version, is_stopping):
 
 
 def test_the_order_of_an_operators_drain_and_a_stop_does_not_matter():
-    fleet = Fleet(9)
+    fleet = Fleet()
     fleet.submit("a")
     worker = fleet.start()
 
@@ -504,7 +504,7 @@ def test_the_order_of_an_operators_drain_and_a_stop_does_not_matter():
 
 
 def test_a_stopping_worker_that_was_only_slow_may_still_deliver_its_result():
-    fleet = Fleet(9)
+    fleet = Fleet()
     fleet.submit("a")
     fleet.deploy(1)
 
@@ -513,7 +513,7 @@ def test_a_stopping_worker_that_was_only_slow_may_still_deliver_its_result():
 
 @pytest.mark.parametrize(("code", "is_told"), [("v1", False), ("v2", True)])
 def test_the_next_run_learns_that_a_deployment_has_cut_off_other_code(code, is_told):
-    fleet = Fleet(9)
+    fleet = Fleet()
     fleet.submit("a")
     fleet.deploy(1, code_version="v1")
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import Noted, RaiseVersion, Refusal
+from quorate.cluster.state_machine.commands import Noted, Refusal
 from quorate.cluster.state_machine.new_task import (
     LEFT_OUT_BITS,
     Backoff,
@@ -12,6 +12,7 @@ from quorate.cluster.state_machine.new_task import (
     Policy,
     TypeOptions,
 )
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.scheduling.queries import GetTypeOptions
 from quorate.cluster.state_machine.tasks.commands import Submit, SubmitEach
@@ -32,11 +33,6 @@ PAY = TypeOptions(
     requires=("vault",),
     meta=(("team", "finance"),),
 )
-
-
-@pytest.fixture(autouse=True)
-def rules_of_version_3(driver):
-    driver.do(RaiseVersion(3))
 
 
 def pay(task_id="a", *, left_out=EVERYTHING, **fields):
@@ -164,8 +160,7 @@ def test_options_are_bounded_and_the_oldest_go_first(driver, monkeypatch):
 
 
 def test_the_rules_of_version_2_know_no_options():
-    driver = Driver()
-    driver.do(RaiseVersion(2))
+    driver = Driver(2)
 
     assert set_options(driver, PAY) == Noted(is_news=False)
     driver.do(pay())
@@ -196,7 +191,6 @@ def test_submissions_that_share_a_spec_share_what_comes_of_it(driver):
 def test_no_task_follows_its_type_into_a_queue_that_the_submitter_may_not_see(
     driver, options, hidden
 ):
-    driver.do(RaiseVersion(4))
     set_options(driver, *options)
     tasks = pay("named", left_out=0, queue="mail").tasks + pay().tasks
 
@@ -223,11 +217,11 @@ def test_no_task_follows_its_type_into_a_queue_that_the_submitter_may_not_see(
         ({"meta": (("a", "b"),)}, None, ("shop",), None),
     ],
 )
-@pytest.mark.parametrize("version", [4, 5])
+@pytest.mark.parametrize("version", [4, NEWEST_VERSION])
 def test_no_task_takes_an_option_that_is_hidden_from_its_submitter(
-    driver, version, options, own, visible, hidden
+    version, options, own, visible, hidden
 ):
-    driver.do(RaiseVersion(version))
+    driver = Driver(version)
     set_options(driver, TypeOptions("pay", **options))
     left_out = sum(bit for name, bit in LEFT_OUT_BITS.items() if name not in ("queue", own))
 

@@ -7,6 +7,7 @@ from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Policy,
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.tasks.commands import Cancel, RemoveDead, Retry, Submit
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
@@ -75,13 +76,13 @@ def test_a_task_from_version_3_matches_for_its_own_tenant(unique):
     submitted(driver, "a", unique=unique, tenant="north")
     assert submitted(driver, "b", unique=unique, tenant="south") == "a"
 
-    driver.do(RaiseVersion(4))
+    driver.do(RaiseVersion(NEWEST_VERSION))
 
     assert submitted(driver, "c", unique=unique, tenant="south") == "c"
     assert submitted(driver, "d", unique=unique, tenant="north") == "a"
 
 
-@pytest.mark.parametrize(("version", "for_south"), [(3, "a"), (4, "b")])
+@pytest.mark.parametrize(("version", "for_south"), [(3, "a"), (NEWEST_VERSION, "b")])
 def test_a_period_from_version_3_outlives_its_task(version, for_south):
     """If the task was removed before the upgrade, its tenant is not known."""
     driver = FlowDriver(3)
@@ -89,7 +90,7 @@ def test_a_period_from_version_3_outlives_its_task(version, for_south):
     driver.do(RaiseVersion(version))
     finish_and_remove(driver, "a")
 
-    driver.do(RaiseVersion(4))
+    driver.do(RaiseVersion(NEWEST_VERSION))
 
     assert submitted(driver, "b", unique=HOUR, tenant="south") == for_south
     assert submitted(driver, "c", unique=HOUR, tenant="north") == "a"
@@ -98,7 +99,7 @@ def test_a_period_from_version_3_outlives_its_task(version, for_south):
 def test_a_period_from_version_3_does_not_replace_a_later_one():
     driver = FlowDriver(3)
     submitted(driver, "a", unique=HOUR, policy=BRIEFLY)
-    driver.do(RaiseVersion(4))
+    driver.do(RaiseVersion(NEWEST_VERSION))
     driver.after(10)
     submitted(driver, "b", unique=HOUR._replace(period_ms=5), delay_ms=5_000)
 
@@ -133,7 +134,10 @@ def delete_completed(driver):
 
 
 @pytest.mark.parametrize("end", [cancel, cancel_and_wait, purge, delete_dead, delete_completed])
-@pytest.mark.parametrize(("before", "after", "found"), [(3, 3, "a"), (3, 4, "b"), (4, 4, "b")])
+@pytest.mark.parametrize(
+    ("before", "after", "found"),
+    [(3, 3, "a"), (3, NEWEST_VERSION, "b"), (NEWEST_VERSION, NEWEST_VERSION, "b")],
+)
 def test_a_period_ends_when_its_task_is_cancelled_or_deleted(end, before, after, found):
     driver = FlowDriver(before)
     submitted(driver, "a", unique=HOUR, policy=BRIEFLY)
@@ -184,11 +188,11 @@ def test_another_task_with_the_same_id_does_not_end_a_period(driver):
 
 
 @pytest.mark.parametrize("name", NAMES)
-@pytest.mark.parametrize("version", [3, 4])
+@pytest.mark.parametrize("version", [3, NEWEST_VERSION])
 def test_a_name_matches_only_in_visible_queues(name, version):
     driver = FlowDriver(version)
     submitted(driver, "a", queue="shop.eu", **name)
-    driver.do(RaiseVersion(4))
+    driver.do(RaiseVersion(NEWEST_VERSION))
 
     assert submitted(driver, "b", "payroll", queue="payroll", **name) == "b"
     assert submitted(driver, "c", "payroll", queue="payroll", **name) == "b"
@@ -222,7 +226,7 @@ def test_a_key_from_version_3_whose_task_is_gone_matches_only_the_same_body():
     key = Idempotency("k", b"body")
     submitted(driver, "a", idempotency=key)
     purge(driver)
-    driver.do(RaiseVersion(4))
+    driver.do(RaiseVersion(NEWEST_VERSION))
     other = key._replace(body=b"other")
 
     assert submitted(driver, "b", "default", idempotency=key) == "a"

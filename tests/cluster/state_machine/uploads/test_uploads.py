@@ -6,7 +6,7 @@ import pytest
 
 from quorate.cluster.constants import CHUNK_BYTES, CHUNKS_MAX
 from quorate.cluster.state_machine import payloads
-from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
+from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.disk.part import SetDiskQuota
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.new_task import NewTask, Notify
@@ -18,15 +18,10 @@ from quorate.cluster.state_machine.uploads.changes import KEPT_MS, RESULTS_MAX, 
 from quorate.cluster.state_machine.uploads.queries import GetChunk, read_whole
 from quorate.cluster.state_machine.workflows.queries import GetSteps
 from tests.cluster.state_machine.archive.archiving import Archiving
+from tests.cluster.state_machine.conftest import Driver
 from tests.cluster.state_machine.copying import copy_of
 
 CHUNKS = (b"a" * 1_000, b"b" * 1_000, b"end")
-
-
-@pytest.fixture
-def newest(driver):
-    driver.do(RaiseVersion(4))
-    return driver
 
 
 def upload(driver, upload_id="u", chunks=CHUNKS, result_of=None):
@@ -48,31 +43,31 @@ def read(driver, task_id="a", **which):
     return tuple(driver.machine.answer(GetChunk(task_id, n, **which)).content for n in range(count))
 
 
-def test_uploads_need_the_newest_rules(driver):
-    assert driver.do(AddChunk("", "u", 0, b"x")).refusal is Refusal.UPGRADE_PENDING
+def test_earlier_rules_have_no_uploads():
+    assert Driver(3).do(AddChunk("", "u", 0, b"x")).refusal is Refusal.UPGRADE_PENDING
 
 
-def test_an_upload_and_its_task_survive_snapshots(newest):
-    ticket = upload(newest)
-    newest.machine = copy_of(newest.machine)
-    submit(newest, ticket)
-    newest.machine = copy_of(newest.machine)
-    newest.after(KEPT_MS)
+def test_an_upload_and_its_task_survive_snapshots(driver):
+    ticket = upload(driver)
+    driver.machine = copy_of(driver.machine)
+    submit(driver, ticket)
+    driver.machine = copy_of(driver.machine)
+    driver.after(KEPT_MS)
 
-    assert read(newest) == CHUNKS
+    assert read(driver) == CHUNKS
 
 
-def test_lists_show_only_the_size_and_searches_skip_the_content(newest):
-    submit(newest, upload(newest))
+def test_lists_show_only_the_size_and_searches_skip_the_content(driver):
+    submit(driver, upload(driver))
 
-    (view,) = newest.machine.answer(ListTasks()).tasks
+    (view,) = driver.machine.answer(ListTasks()).tasks
     assert (view.payload, view.payload_bytes, view.has_lost_bodies) == (b"", 2_003, False)
-    assert newest.machine.answer(ListTasks(TaskFilter(text="aaa"))).tasks == ()
+    assert driver.machine.answer(ListTasks(TaskFilter(text="aaa"))).tasks == ()
 
 
-def test_repeated_chunks_change_nothing(newest):
-    assert upload(newest) == upload(newest)
-    assert newest.machine.state.disk.bytes_used == 2_000
+def test_repeated_chunks_change_nothing(driver):
+    assert upload(driver) == upload(driver)
+    assert driver.machine.state.disk.bytes_used == 2_000
 
 
 @pytest.mark.parametrize(
@@ -85,88 +80,88 @@ def test_repeated_chunks_change_nothing(newest):
         (AddChunk("", "u", CHUNKS_MAX, b"x"), Refusal.TOO_LARGE),
     ],
 )
-def test_a_chunk_that_does_not_fit_is_refused(newest, command, refusal):
-    upload(newest)
+def test_a_chunk_that_does_not_fit_is_refused(driver, command, refusal):
+    upload(driver)
 
-    assert newest.do(command).refusal is refusal
+    assert driver.do(command).refusal is refusal
 
 
 @pytest.mark.parametrize("options", [{"submitted_by": "other"}, {"ids": "ab"}])
-def test_an_upload_serves_one_task_of_its_owner(newest, options):
-    assert submit(newest, upload(newest), **options).refusal is Refusal.UPLOAD_UNKNOWN
+def test_an_upload_serves_one_task_of_its_owner(driver, options):
+    assert submit(driver, upload(driver), **options).refusal is Refusal.UPLOAD_UNKNOWN
 
 
-def test_a_repeated_submission_is_recognised_by_its_content(newest):
-    ticket = upload(newest)
-    submit(newest, ticket)
+def test_a_repeated_submission_is_recognised_by_its_content(driver):
+    ticket = upload(driver)
+    submit(driver, ticket)
 
-    assert submit(newest, ticket).tasks[0].is_duplicate
-    assert submit(newest, upload(newest, "again")).tasks[0].is_duplicate
-    assert submit(newest, upload(newest, "other", CHUNKS[1:])).refusal is Refusal.ID_CONFLICT
-
-
-def test_unused_uploads_free_their_space(newest):
-    upload(newest, "dropped")
-    ticket = upload(newest)
-    newest.do(DropUpload("", "dropped"))
-    newest.after(KEPT_MS - 1)
-    assert newest.machine.state.disk.bytes_used == 2_000
-
-    newest.after(1)
-
-    assert newest.machine.state.disk.bytes_used == newest.machine.bytes_used == 0
-    assert submit(newest, ticket).refusal is Refusal.UPLOAD_UNKNOWN
+    assert submit(driver, ticket).tasks[0].is_duplicate
+    assert submit(driver, upload(driver, "again")).tasks[0].is_duplicate
+    assert submit(driver, upload(driver, "other", CHUNKS[1:])).refusal is Refusal.ID_CONFLICT
 
 
-def test_large_data_waits_for_a_worker_that_takes_it(newest):
-    newest.worker()
-    submit(newest, upload(newest))
-    assert "no worker that can take data over 1 MiB" in newest.task("a").waiting_detail
+def test_unused_uploads_free_their_space(driver):
+    upload(driver, "dropped")
+    ticket = upload(driver)
+    driver.do(DropUpload("", "dropped"))
+    driver.after(KEPT_MS - 1)
+    assert driver.machine.state.disk.bytes_used == 2_000
 
-    newest.register(takes_large=True)
+    driver.after(1)
 
-    assert [lease.payload_bytes for lease in newest.leases()] == [2_003]
+    assert driver.machine.state.disk.bytes_used == driver.machine.bytes_used == 0
+    assert submit(driver, ticket).refusal is Refusal.UPLOAD_UNKNOWN
 
 
-def test_a_full_disk_takes_only_a_few_results_of_a_running_task(newest):
-    newest.worker()
-    newest.submit("a")
-    newest.do(SetDiskQuota("n", 100))
+def test_large_data_waits_for_a_worker_that_takes_it(driver):
+    driver.worker()
+    submit(driver, upload(driver))
+    assert "no worker that can take data over 1 MiB" in driver.task("a").waiting_detail
 
-    tickets = [upload(newest, str(n), result_of="a") for n in range(RESULTS_MAX)]
+    driver.register(takes_large=True)
+
+    assert [lease.payload_bytes for lease in driver.leases()] == [2_003]
+
+
+def test_a_full_disk_takes_only_a_few_results_of_a_running_task(driver):
+    driver.worker()
+    driver.submit("a")
+    driver.do(SetDiskQuota("n", 100))
+
+    tickets = [upload(driver, str(n), result_of="a") for n in range(RESULTS_MAX)]
 
     for task_id in (None, "a", "unknown"):
-        assert newest.do(AddChunk("", "u", 0, b"x", task_id)).refusal is Refusal.CLUSTER_FULL
-    assert submit(newest, tickets[0], "b").refusal is Refusal.UPLOAD_UNKNOWN
-    assert complete(newest, b"forged").refusal is Refusal.UPLOAD_UNKNOWN
-    assert complete(newest, tickets[0]).status == "completed"
+        assert driver.do(AddChunk("", "u", 0, b"x", task_id)).refusal is Refusal.CLUSTER_FULL
+    assert submit(driver, tickets[0], "b").refusal is Refusal.UPLOAD_UNKNOWN
+    assert complete(driver, b"forged").refusal is Refusal.UPLOAD_UNKNOWN
+    assert complete(driver, tickets[0]).status == "completed"
 
 
-def test_a_dependant_and_a_notification_refer_to_a_large_result(newest):
-    newest.worker()
-    newest.submit("a", notify=Notify("told"), retention_ms=1)
-    newest.submit("b", depends_on=("a",))
+def test_a_dependant_and_a_notification_refer_to_a_large_result(driver):
+    driver.worker()
+    driver.submit("a", notify=Notify("told"), retention_ms=1)
+    driver.submit("b", depends_on=("a",))
     chunks = (bytes(CHUNK_BYTES),) * 65  # More than all other steps of a task may have.
-    complete(newest, upload(newest, chunks=chunks))
-    newest.after(2)
+    complete(driver, upload(driver, chunks=chunks))
+    driver.after(2)
 
-    assert newest.machine.answer(GetChunk("a", 0)) is None
-    assert read(newest, "b", step="dependency:a") == chunks
-    (step,) = newest.machine.answer(GetSteps("b")).steps
-    (told,) = newest.machine.answer(ListTasks(TaskFilter(type="told"))).tasks
+    assert driver.machine.answer(GetChunk("a", 0)) is None
+    assert read(driver, "b", step="dependency:a") == chunks
+    (step,) = driver.machine.answer(GetSteps("b")).steps
+    (told,) = driver.machine.answer(ListTasks(TaskFilter(type="told"))).tasks
     assert step.result_bytes == json.loads(told.payload)["result_bytes"] == 65 * CHUNK_BYTES
 
 
-def test_other_bodies_are_one_chunk(newest):
-    newest.worker()
-    newest.submit("a", notify=Notify("told"))
-    assert read(newest, is_result=True) == ()
+def test_other_bodies_are_one_chunk(driver):
+    driver.worker()
+    driver.submit("a", notify=Notify("told"))
+    assert read(driver, is_result=True) == ()
 
-    newest.complete("a", result=CHUNKS[0])
+    driver.complete("a", result=CHUNKS[0])
 
-    (told,) = newest.leases()
-    assert read(newest, is_result=True) == CHUNKS[:1]
-    assert read(newest, told.task_id) == (told.payload,)
+    (told,) = driver.leases()
+    assert read(driver, is_result=True) == CHUNKS[:1]
+    assert read(driver, told.task_id) == (told.payload,)
 
 
 def test_an_archived_task_keeps_its_large_values():
@@ -197,8 +192,8 @@ def test_only_the_chunks_of_a_result_need_access_to_a_task():
     assert scope(AddChunk("", "u", 0, b"x", "a")) == (UsesTask("a"),)
 
 
-def test_uploaded_data_can_be_read_as_a_whole(newest):
-    submit(newest, upload(newest))
-    state = newest.machine.state
+def test_uploaded_data_can_be_read_as_a_whole(driver):
+    submit(driver, upload(driver))
+    state = driver.machine.state
 
     assert state.answer(read_whole, state.task("a").payload, {}) == b"".join(CHUNKS)

@@ -11,6 +11,7 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.records.steps import body_weight
 from quorate.cluster.state_machine.records.tasks import steps_of
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.tasks.commands import Cancel, CompleteBatch, Fail, Retry, Submit
 from quorate.cluster.state_machine.tasks.queries import GetCounts
@@ -104,7 +105,7 @@ def test_a_smaller_body_never_counts_for_more_than_a_larger_one():
     assert [*map(body_weight, sizes)] == [0, 1, 512, 512, 512, 625, 16_384, 16_384]
 
 
-@pytest.mark.parametrize(("version", "status"), [(4, "failed"), (5, "processing")])
+@pytest.mark.parametrize(("version", "status"), [(4, "failed"), (NEWEST_VERSION, "processing")])
 def test_saved_results_count_with_a_part_of_their_size_after_the_upgrade(version, status):
     driver = WorkflowDriver(4)
     driver.start("a")

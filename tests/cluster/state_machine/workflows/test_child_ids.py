@@ -3,7 +3,7 @@
 import pytest
 
 from quorate.cluster.state_machine.resubmitting import exporting
-from quorate.cluster.state_machine.rule_versions import CHILD_IDS_FROM
+from quorate.cluster.state_machine.rule_versions import CHILD_IDS_FROM, NEWEST_VERSION
 from quorate.cluster.state_machine.tasks.commands import Cancel, Retry
 from tests.cluster.state_machine.workflows.conftest import new
 from tests.cluster.state_machine.workflows.test_child_retries import Mender, archived_or_not
@@ -51,7 +51,7 @@ def test_earlier_rules_ignore_the_proposal():
     assert ids_of_children(driver) == ["b"]
 
 
-@pytest.mark.parametrize(("rules", "counts"), [(CHILD_IDS_FROM, (("b", 1),)), (9, ())])
+@pytest.mark.parametrize(("rules", "counts"), [(NEWEST_VERSION, (("b", 1),)), (9, ())])
 def test_a_retry_counts_a_child_that_has_never_run(rules, counts):
     driver = Mender(rules)
     driver.block("a", new("b"))
@@ -63,7 +63,7 @@ def test_a_retry_counts_a_child_that_has_never_run(rules, counts):
     assert driver.page("a").discarded == counts
 
 
-@pytest.mark.parametrize(("rules", "counts"), [(CHILD_IDS_FROM, (("b", 1),)), (9, ())])
+@pytest.mark.parametrize(("rules", "counts"), [(NEWEST_VERSION, (("b", 1),)), (9, ())])
 def test_a_retry_counts_a_child_from_a_backup_that_starts_anew(rules, counts):
     old, driver = Mender(rules), Mender(rules)
     old.block("a", new("b"))

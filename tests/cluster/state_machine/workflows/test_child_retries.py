@@ -16,6 +16,7 @@ from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.resubmitting import exporting
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.searches.causes import ListCauses
 from quorate.cluster.state_machine.searches.failures import ListFailures
 from quorate.cluster.state_machine.searches.queries import ListTasks
@@ -317,7 +318,8 @@ def test_earlier_rules_cannot_keep_the_keys_of_many_tasks(command):
 
 
 @pytest.mark.parametrize(
-    ("version", "left", "counted"), [(7, [], ()), (8, ["begun:ship"], (("note:end", 1),))]
+    ("version", "left", "counted"),
+    [(7, [], ()), (NEWEST_VERSION, ["begun:ship"], (("note:end", 1),))],
 )
 def test_a_retry_with_the_old_keys_does_not_hide_from_the_next_run(version, left, counted):
     driver = Mender(version)
@@ -355,7 +357,7 @@ def test_a_child_that_failed_under_the_released_rules_is_retried_after_the_upgra
     driver.do(Retry("a"))
     driver.replay_child(payload=b"[]")
 
-    driver.do(RaiseVersion(7))
+    driver.do(RaiseVersion(NEWEST_VERSION))
     driver.do(Retry("b"))
 
     assert driver.statuses("a", "b") == ["blocked", "pending"]
@@ -503,7 +505,7 @@ def test_the_erasure_of_a_replaced_child_leaves_its_successor_alone(driver, stag
     assert stage == 3 or driver.status(driver.replay_child()) == "pending"
 
 
-@pytest.mark.parametrize(("rules", "kept"), [(6, []), (7, ["b"])])
+@pytest.mark.parametrize(("rules", "kept"), [(6, []), (NEWEST_VERSION, ["b"])])
 def test_no_retry_starts_a_child_that_an_erasure_has_refused(rules, kept):
     driver = Mender(rules)
     driver.do(EraseTenant("e", "acme"))

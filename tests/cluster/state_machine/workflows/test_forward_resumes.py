@@ -9,7 +9,11 @@ from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.queries import EXAMINED_MAX
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.rule_versions import FORWARD_RESUME_FROM, KEPT_CANCEL_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    FORWARD_RESUME_FROM,
+    KEPT_CANCEL_FROM,
+    NEWEST_VERSION,
+)
 from quorate.cluster.state_machine.schedules.commands import PutSchedule, RunSchedule
 from quorate.cluster.state_machine.schedules.records import Definition, Overlap, Timing
 from quorate.cluster.state_machine.searches import resume_preview
@@ -156,7 +160,7 @@ def test_going_forward_needs_the_newest_replay_and_rules():
     commands = forward(), replace(ALL, keeps_keys=True), replace(ALL, keeps_signals=True)
 
     assert {driver.do(each).refusal for each in commands} == {Refusal.UPGRADE_PENDING}
-    driver.do(RaiseVersion(FORWARD_RESUME_FROM))
+    driver.do(RaiseVersion(NEWEST_VERSION))
     assert "0.4 or earlier" in driver.do(forward()).detail
 
 
@@ -213,7 +217,7 @@ def test_an_operation_keeps_its_group_through_the_upgrade():
     driver.undo("a", REFUND)
     driver.do(replace(ALL, from_step="pay", group=driver.candidate("a").group))
 
-    driver.do(RaiseVersion(FORWARD_RESUME_FROM))
+    driver.do(RaiseVersion(NEWEST_VERSION))
     driver.left_after(0)
 
     assert driver.status("a") == "pending"
@@ -326,14 +330,14 @@ def cancel_during_refund(driver):
     driver.fail("a", retry=False)
 
 
-@pytest.mark.parametrize("rules", [KEPT_CANCEL_FROM - 1, KEPT_CANCEL_FROM])
+@pytest.mark.parametrize("rules", [KEPT_CANCEL_FROM - 1, NEWEST_VERSION])
 def test_a_resume_that_finishes_a_compensation_keeps_the_cancel(rules):
     driver = Shop(rules)
     cancel_during_refund(driver)
 
     driver.operate(ALL)
 
-    is_kept = rules == KEPT_CANCEL_FROM
+    is_kept = rules >= KEPT_CANCEL_FROM
     assert (driver.status("a"), "refund#1" in driver.steps("a")) == ("pending", False)
     assert ("cancel" in driver.steps("a"), driver.task("a").cancel_requested) == (is_kept, is_kept)
 

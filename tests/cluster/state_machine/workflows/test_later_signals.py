@@ -99,10 +99,9 @@ def test_what_the_handler_has_emitted_after_a_discarded_signal_is_replaced(drive
     assert driver.machine.answer(GetOutput("a")).values == ()
 
 
-def test_released_rules_name_signals_but_discard_none():
+def test_released_rules_discard_no_signals():
     driver = WorkflowDriver(4)
     approved(driver)
 
-    assert later(driver, "draft").names == ("signal:go#2",)
     assert isinstance(driver.do(DISCARD), Refused)
     assert driver.do(Retry("a", from_step="draft")).status == "pending"

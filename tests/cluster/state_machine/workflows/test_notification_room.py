@@ -8,6 +8,7 @@ from quorate.cluster.state_machine.memory import disk_quota
 from quorate.cluster.state_machine.memory.notification_room import Notifying
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import Notify
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Offer
 from quorate.cluster.state_machine.scheduling.wanted_slots import CountWantedSlots
 from quorate.cluster.state_machine.searches.queries import GetTask
@@ -34,7 +35,7 @@ def finish_all(driver, worker="w", result=RESULT):
     return done
 
 
-def limited(version=5):
+def limited(version=NEWEST_VERSION):
     driver = WorkflowDriver(version)
     driver.do(SetDiskQuota("n1", 3 * ROOM))
     return driver

@@ -2,11 +2,10 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
+from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.new_task import Unique, UniqueAmong
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.cluster.state_machine.records.settings import Rate
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.schedules.records import Overlap
 from quorate.cluster.state_machine.scheduling.commands import Offer
 from quorate.cluster.state_machine.tasks.commands import Fail
@@ -117,7 +116,6 @@ def test_a_sleeper_is_unfinished_but_not_waiting(driver, among, answer):
 
 def test_a_schedule_counts_a_blocked_task_as_unfinished():
     planner = Planner()
-    planner.do(RaiseVersion(NEWEST_VERSION))
     planner.worker()
     planner.put(overlap=Overlap.SKIP)
     planner.pass_time(MINUTE_MS)

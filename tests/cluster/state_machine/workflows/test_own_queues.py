@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from quorate.cluster.state_machine.rule_versions import OWN_QUEUES_FROM
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION, OWN_QUEUES_FROM
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Submit
 from quorate.cluster.state_machine.workflows.records import Workflows
 from tests.cluster.state_machine.workflows.conftest import WorkflowDriver, new
@@ -83,8 +83,8 @@ def test_a_snapshot_keeps_the_queues_of_an_unfinished_deletion(large):
 @pytest.mark.parametrize(
     ("version", "visible", "tenant"),
     [
-        (OWN_QUEUES_FROM, OWN, None),
-        (OWN_QUEUES_FROM, (*OWN, "other"), "acme"),
+        (NEWEST_VERSION, OWN, None),
+        (NEWEST_VERSION, (*OWN, "other"), "acme"),
         (OWN_QUEUES_FROM - 1, OWN, "acme"),
     ],
 )

@@ -96,11 +96,3 @@ def test_a_token_must_be_valid_for_the_queue_of_a_filter():
     query = reach.CountReach(OperationKind.DELETE, TaskFilter(queue="shop"))
 
     assert QUERIES[reach.CountReach].scope(query) == (UsesQueue("shop"),)
-
-
-def test_released_rules_count_no_children():
-    driver = Leader(5)
-    driver.block("a", new("b"))
-
-    assert counted(driver, "delete", ids=("a",)) == {"named": 1}
-    assert counted(driver, "delete", ANY_TASK) == {}

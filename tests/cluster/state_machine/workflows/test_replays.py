@@ -7,6 +7,7 @@ from quorate.cluster.state_machine.archiving.part import SetArchive
 from quorate.cluster.state_machine.commands import RaiseVersion, Refused
 from quorate.cluster.state_machine.new_task import Backoff
 from quorate.cluster.state_machine.output.commands import Emit
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import Offer, Register
 from quorate.cluster.state_machine.step_values import WARNINGS_MAX
 from quorate.cluster.state_machine.tasks.commands import Cancel, Fail, Release, Retry
@@ -50,7 +51,7 @@ def test_a_workflow_keeps_the_first_version_until_it_restarts():
     driver = FunctionDriver(4)
     versions = [driver.start("a").replay]
     driver.add("a", saved("s"), replay=1)
-    driver.do(RaiseVersion(5))
+    driver.do(RaiseVersion(NEWEST_VERSION))
 
     driver.suspend("a", "s")
     versions.append(driver.start("a").replay)

@@ -14,6 +14,7 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.resubmitting import exporting
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Retry
 from quorate.cluster.state_machine.uploads.changes import AddChunk
@@ -175,7 +176,7 @@ def test_a_child_waits_again_for_its_dependency(driver):
     assert driver.status("second") == "pending"
 
 
-@pytest.mark.parametrize(("rules", "status"), [(8, "pending"), (9, "blocked")])
+@pytest.mark.parametrize(("rules", "status"), [(8, "pending"), (NEWEST_VERSION, "blocked")])
 def test_the_event_of_a_dependant_has_its_first_status_only_under_newer_rules(rules, status):
     driver = Leader(rules)
     driver.block("run", new("first"), new("second", depends_on=("first",)))
@@ -339,7 +340,7 @@ def test_a_workflow_is_refused_if_the_cluster_is_full(driver):
     assert driver.do(part).refusal == "cluster_full"
 
 
-@pytest.mark.parametrize(("rules", "refusal"), [(8, "in_maintenance"), (9, None)])
+@pytest.mark.parametrize(("rules", "refusal"), [(8, "in_maintenance"), (NEWEST_VERSION, None)])
 def test_a_workflow_comes_back_in_maintenance_mode(driver, rules, refusal):
     billing(driver)
     (part,) = backup(driver)

@@ -183,7 +183,7 @@ def test_data_with_other_bytes_count_as_equal_if_their_inputs_are(driver):
     assert driver.replay_child(inputs="digest", payload=b"encrypted") == child
 
 
-@pytest.mark.parametrize(("rules", "others"), [(6, [new("c")]), (7, [])])
+@pytest.mark.parametrize(("rules", "others"), [(6, [new("c")]), (NEWEST_VERSION, [])])
 def test_a_child_that_is_gone_stops_the_retry_and_finished_work_is_saved(rules, others):
     driver = Family(rules)
     driver.fail_both()
@@ -529,7 +529,7 @@ def test_resuming_10_000_children_holds_the_loop_about_as_long_as_replacing_them
     assert max(seconds[3]) < 3 * max(*seconds[2], *plain)
 
 
-@pytest.mark.parametrize(("version", "seen"), [(6, 3), (7, 1)])
+@pytest.mark.parametrize(("version", "seen"), [(6, 3), (NEWEST_VERSION, 1)])
 def test_a_child_that_has_ended_after_the_failure_does_not_count_as_seen(version, seen):
     driver = Family(version)
     driver.start("a")

@@ -4,6 +4,7 @@ import pytest
 
 from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.new_task import Notify
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.workflows.commands import Signal
 from tests.cluster.state_machine.workflows.conftest import WorkflowDriver, new, saved, sleep
 
@@ -31,7 +32,7 @@ def test_an_ended_task_recognizes_a_repeated_signal_and_refuses_a_new_one(driver
     assert driver.signal("a", signal_id="j").refusal is Refusal.TASK_ENDED
 
 
-@pytest.mark.parametrize(("rules", "is_advised"), [(8, False), (9, True)])
+@pytest.mark.parametrize(("rules", "is_advised"), [(8, False), (NEWEST_VERSION, True)])
 def test_a_failed_task_asks_for_the_signal_again_if_it_can_be_resumed(rules, is_advised):
     driver = WorkflowDriver(rules)
     driver.give_up("a")

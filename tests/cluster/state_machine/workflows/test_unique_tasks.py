@@ -3,6 +3,7 @@
 import pytest
 
 from quorate.cluster.state_machine.new_task import Unique, UniqueAmong
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.tasks.commands import Cancel
 from tests.cluster.state_machine.workflows.conftest import WorkflowDriver, sleep
 
@@ -11,7 +12,7 @@ RECENT = Unique(b"same", UniqueAmong.RECENT, period_ms=60_000)
 
 @pytest.mark.parametrize("unique", [Unique(b"same", UniqueAmong.UNFINISHED), RECENT])
 @pytest.mark.parametrize("has_steps", [False, True])
-@pytest.mark.parametrize(("version", "answer"), [(4, "a"), (5, "b")])
+@pytest.mark.parametrize(("version", "answer"), [(4, "a"), (NEWEST_VERSION, "b")])
 def test_a_task_that_is_being_cancelled_has_no_duplicates(unique, has_steps, version, answer):
     driver = WorkflowDriver(version)
     if has_steps:

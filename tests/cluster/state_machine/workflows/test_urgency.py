@@ -3,7 +3,7 @@
 import pytest
 
 from quorate.cluster.state_machine.commands import RaiseVersion
-from quorate.cluster.state_machine.rule_versions import URGENCY_FROM
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION, URGENCY_FROM
 from quorate.cluster.state_machine.scheduling.commands import Leave
 from quorate.cluster.state_machine.tasks.commands import Cancel, Submitted, Wake
 from quorate.cluster.state_machine.workflows.commands import NewStep
@@ -186,7 +186,7 @@ def test_an_urgent_workflow_can_be_submitted_again(driver):
     assert isinstance(driver.put("a"), Submitted)
 
 
-@pytest.mark.parametrize(("version", "expected"), [(URGENCY_FROM - 1, "b"), (URGENCY_FROM, "a")])
+@pytest.mark.parametrize(("version", "expected"), [(URGENCY_FROM - 1, "b"), (NEWEST_VERSION, "a")])
 def test_urgency_begins_with_the_upgrade(version, expected):
     driver = FunctionDriver(URGENCY_FROM - 1)
     race(driver)

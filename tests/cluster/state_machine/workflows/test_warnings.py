@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.tasks.commands import Cancel, Fail, Retry
 from quorate.cluster.state_machine.workflows.commands import NewStep
 from tests.cluster.state_machine.workflows.conftest import WorkflowDriver, new, saved
@@ -19,7 +20,7 @@ def warnings(driver):
     return driver.page("a").warnings
 
 
-@pytest.mark.parametrize(("rules", "count"), [(5, 0), (6, 1)])
+@pytest.mark.parametrize(("rules", "count"), [(5, 0), (NEWEST_VERSION, 1)])
 def test_a_forced_cancel_says_that_nothing_was_compensated(rules, count):
     driver = FunctionDriver(rules)
     driver.replay = 2 if rules == 5 else 3
@@ -51,7 +52,8 @@ def test_a_retry_that_keeps_steps_before_a_compensation_says_so(driver, start, c
 
 
 @pytest.mark.parametrize(
-    ("version", "kind", "count"), [(7, "failure", 1), (7, "cleanup", 0), (6, "failure", 0)]
+    ("version", "kind", "count"),
+    [(NEWEST_VERSION, "failure", 1), (NEWEST_VERSION, "cleanup", 0), (6, "failure", 0)],
 )
 def test_a_cancel_warns_of_the_compensation_that_it_spares(version, kind, count):
     driver = WorkflowDriver(version)
