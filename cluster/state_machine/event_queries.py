@@ -9,7 +9,6 @@ from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.events import Event, Position
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.registry import answers
-from quorate.cluster.state_machine.rule_versions import ERASING_FROM
 from quorate.cluster.state_machine.scope import Hides, all_queues, no_queue
 from quorate.cluster.state_machine.state import State
 
@@ -68,7 +67,7 @@ def as_kept(state: State, event: Event) -> Event:
 
     If the state no longer has the event, an archived task counts as gone.
     """
-    if state.machine_version < ERASING_FROM or not event_history.has_text_of_task(event):
+    if not event_history.has_text_of_task(event):
         return event
     if event.position > state.ring.dropped:
         return state.ring.at(event.position)

@@ -182,17 +182,11 @@ def advised(rules: int, selection: str) -> str:
     return f"quorate retry {selection} --keep-keys"
 
 
-def advice_for_failed(parent: str | None, rules: int = RESUME_FROM) -> str:
+def advice_for_failed(parent: str | None) -> str:
     """What to tell somebody who wants to cancel a failed task, which has this *parent*."""
     if parent is None:
         return "A retry or a resume would still run it. To prevent that, delete it"
-    if rules >= RESUME_FROM:
-        return (
-            "Resuming its parent would still run it. To cancel it, pause its queue, resume it by "
-            "its id, cancel it, and resume the queue"
-        )
     return (
-        "A retry would still run it. To cancel it, pause its queue, retry it by its id with "
-        "--keep-keys, cancel it, and resume the queue. A retry of its parent would resume it even "
-        f"then, so mend its siblings with: quorate retry --parent {parent} --keep-keys"
+        "Resuming its parent would still run it. To cancel it, pause its queue, resume it by "
+        "its id, cancel it, and resume the queue"
     )

@@ -29,7 +29,6 @@ from quorate.cluster.state_machine.records.error_groups import CAUSE_FACTOR, Cau
 from quorate.cluster.state_machine.records.error_patterns import PATTERN_WORK, first_line, shortened
 from quorate.cluster.state_machine.records.steps import Attempts, Step, StepOutcome
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun
-from quorate.cluster.state_machine.rule_versions import OTHER_WORKER_FROM
 from quorate.cluster.state_machine.searches.causes import CAUSES_MAX
 from quorate.cluster.state_machine.statistics.figures import Figures
 from quorate.cluster.state_machine.statistics.lapses import MINUTE_MS
@@ -159,7 +158,7 @@ class _Counter:
         if not view.sees(task.spec.queue):
             return
         is_snoozed = event_history.newest(timeline)[0] == "snoozed"
-        is_polling = is_snoozed or _task_polls(view, task, run)
+        is_polling = is_snoozed or _task_polls(task, run)
         if not is_snoozed:
             failed_ms = view.as_wall_ms(event_history.newest_ms(timeline))
             group = self.add(
@@ -192,14 +191,13 @@ class _Counter:
             self.work += CHUNK
 
 
-def _task_polls(view: Viewpoint, task: Task, run: TaskRun) -> bool:
+def _task_polls(task: Task, run: TaskRun) -> bool:
     """Whether the handler has asked for the retry, and most attempts are left.
 
     Workers in other languages ask for a retry only by giving a delay. That shows in `failed_on`,
     which lists the workers that a retry avoids, and which then stays empty.
     """
-    gave_delays = view.state.machine_version >= OTHER_WORKER_FROM and not run.failed_on
-    is_deliberate = ChosenRetry.matches(run.error) or (gave_delays and not run.unstarted_by)
+    is_deliberate = ChosenRetry.matches(run.error) or not (run.failed_on or run.unstarted_by)
     return is_deliberate and 2 * run.attempts < task.spec.policy.max_attempts
 
 
@@ -275,7 +273,7 @@ def _running_again(view: Viewpoint, counter: _Counter, judge: Judge) -> Work:
         for task in [running.task for running in chunk if running.task.status is PROCESSING]:
             run = task.run
             if run is not None and run.attempts > 1 and view.sees(task.spec.queue):
-                counter.check_key(task, run, is_polling=_task_polls(view, task, run))
+                counter.check_key(task, run, is_polling=_task_polls(task, run))
         yield counter.work
 
 

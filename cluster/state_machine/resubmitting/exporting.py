@@ -32,7 +32,6 @@ from quorate.cluster.state_machine.resubmitting.commands import (
     SavedRun,
     SavedStep,
 )
-from quorate.cluster.state_machine.rule_versions import BULK_KEYS_FROM, RESUME_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import DORMANT, OPEN, StepKind, StepStatus
 from quorate.cluster.state_machine.tasks import compensations
@@ -51,7 +50,7 @@ _OF_CHILDREN: Final = (
     "Children that were deleted since may have compensated, and have then used up their step keys:"
     " check each that had not completed, also the failed ones. Pause the queues before the retry."
     " After it, send each such child back with `quorate cancel --force CHILD` and"
-    " `quorate {verb} CHILD --from STEP`."
+    " `quorate resume CHILD --from STEP`."
 )
 _OF_TENANTS: Final = "Tenants that were erased or cancelled since are back: erase them first."
 
@@ -72,7 +71,7 @@ def commands(
             batch, size = [], 0
         batch += records
         size += added_size
-    yield _command(state, root, batch, _error(state, root, time))
+    yield _command(state, root, batch, _error(root, time))
 
 
 def _command(state: State, root: Task, records: list[_Record], error: str) -> Resubmit:
@@ -88,10 +87,8 @@ def _command(state: State, root: Task, records: list[_Record], error: str) -> Re
     )
 
 
-def _error(state: State, root: Task, time: str) -> str:
+def _error(root: Task, time: str) -> str:
     """The root's error, which tells the user what to check and how to go on."""
-    keys = " --keep-keys" if BULK_KEYS_FROM <= state.machine_version < RESUME_FROM else ""
-    verb = "resume" if state.machine_version >= RESUME_FROM else "retry"
     earlier = (root.run or TaskRun()).error if root.status is FAILED else f"it was {root.status}"
     steps = steps_of(root) or Steps(0)
     start = " --from STEP" if compensations.has_compensated(root) else ""
@@ -101,10 +98,10 @@ def _error(state: State, root: Task, time: str) -> str:
             "Later steps run again, later children do so under new ids and step keys, and an"
             " overdue timeout fires at once."
         ),
-        _OF_CHILDREN.format(verb=verb) if steps.children or steps.resumable else "",
+        _OF_CHILDREN if steps.children or steps.resumable else "",
         _OF_TENANTS if root.spec.tenant or steps.children else "",
         'See "Recovered workflows" in the manual. If it is safe, go on with',
-        f"`quorate {verb} {root.id}{keys}{start}`. In the backup: {earlier}",
+        f"`quorate resume {root.id}{start}`. In the backup: {earlier}",
     )
     return RESUBMITTED.message(" ".join(filter(None, sentences)))[:_ERROR_CHARACTERS_MAX]
 

@@ -26,7 +26,6 @@ from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.records.text_search import with_content
 from quorate.cluster.state_machine.registry import answers
-from quorate.cluster.state_machine.rule_versions import FORWARD_RESUME_FROM
 from quorate.cluster.state_machine.scope import Hides, UsesQueue, no_queue
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import TIMER_PREFIX, StepKind, StepStatus
@@ -177,7 +176,6 @@ def _candidate(
     lineage, forward = list(relatives.lineage(task)), compensations.forward_step(task)
     has_group = compensations.has_begun(task)
     goes_on = not _is_undone(task, retry)
-    can_go_forward = state.machine_version >= FORWARD_RESUME_FROM
     return Candidate(
         id=task.id,
         queue=task.spec.queue,
@@ -192,7 +190,7 @@ def _candidate(
         overrides_cancel=compensations.overrides_cancel(task, retry.from_step),
         steps=_lists(steps, retries.start_of(task, retry), retry, goes_on=goes_on),
         causes=tuple(compensations.causes_of(task)[: NAMES_MAX + 1]),
-        forward_from=forward.name if forward and can_go_forward else None,
+        forward_from=forward.name if forward else None,
         run=None if isinstance(path, str) else resumes.exclusive_run(state, task, path),
         number=task.number,
         root_number=lineage[-1].number,

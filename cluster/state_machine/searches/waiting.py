@@ -16,7 +16,6 @@ from quorate.cluster.state_machine.records.ready.gathering import is_gathering
 from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroup
 from quorate.cluster.state_machine.records.steps import NO_ATTEMPTS, Steps
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, TaskRun, key_of, steps_of
-from quorate.cluster.state_machine.rule_versions import HALVING_FROM
 from quorate.cluster.state_machine.scheduling import batches, isolation
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import SECOND_REPLAY, SIGNAL_PREFIX, THIRD_REPLAY
@@ -287,7 +286,7 @@ def _for_slot(state: State, task: Task, groups: list[WorkerGroup]) -> Waiting:
     else:
         reason, detail = "slot", "no worker that can run this task has a free slot"
     reserved = [worker for worker in isolation.reserved_in(state, groups) if worker.free_slots]
-    if reserved and state.machine_version >= HALVING_FROM:
+    if reserved:
         until_ms = min(isolation.reserved_until_ms(worker) for worker in reserved)
         seconds = -(-(until_ms - state.now.cluster_ms) // 1_000)
         detail += (

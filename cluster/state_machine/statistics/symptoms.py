@@ -14,10 +14,9 @@ from quorate.cluster.state_machine.archive.records import KEPT, Archive
 from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.queries import Query, Sees
 from quorate.cluster.state_machine.registry import answers
-from quorate.cluster.state_machine.rule_versions import SYMPTOMS_FROM
 from quorate.cluster.state_machine.scope import Hides, no_queue
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.statistics.lapses import EXPIRED, MISSED, SKIPPED, Group, Lapses
+from quorate.cluster.state_machine.statistics.lapses import Group, Lapses
 
 FAILED_CHILDREN: Final = "failed_children"
 DEAD_LETTERS: Final = "dead_letters"
@@ -47,11 +46,10 @@ def get_symptoms(state: State, query: GetSymptoms) -> Symptoms:
         counts[Group(DEAD_LETTERS, queue, type_)] = count
     for _minute, lapses in state.of(Lapses).recent(max(query.now_ms, state.now.wall_ms)):
         counts.update(lapses)
-    unchecked = (EXPIRED, SKIPPED, MISSED) if state.machine_version < SYMPTOMS_FROM else ()
     if query.sees is None:
-        return Symptoms(dict(counts), unchecked)
+        return Symptoms(dict(counts), ())
     visible = {group: n for group, n in counts.items() if group.queue and query.sees(group.queue)}
-    return Symptoms(visible, (*unchecked, *[group.kind for group in counts if not group.queue]))
+    return Symptoms(visible, tuple([group.kind for group in counts if not group.queue]))
 
 
 def _failed_children(state: State) -> Iterator[tuple[str, str, int]]:

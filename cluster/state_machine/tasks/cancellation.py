@@ -22,7 +22,6 @@ from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import (
     CHILD_RETRIES_FROM,
-    KEPT_CANCEL_FROM,
     OWN_QUEUES_FROM,
     SPARED_FROM,
     STEPS_FROM,
@@ -64,7 +63,7 @@ def cancel(state: State, command: Cancel) -> Accepted | Refused:
     if task.status.is_final and task.status is not TaskStatus.CANCELLED:
         return Refused(
             Refusal.NOT_CANCELLABLE,
-            f"task {task.id} is {task.status}: it has ended already{_advice(state, task)}",
+            f"task {task.id} is {task.status}: it has ended already{_advice(task)}",
             ("not_cancellable", task.id, task.status),
         )
     if task.run and task.run.steps and task.run.steps.dormant_at is not None:
@@ -93,18 +92,18 @@ def _of_dormant(state: State, task: Task) -> str:
     )
 
 
-def _advice(state: State, task: Task) -> str:
+def _advice(task: Task) -> str:
     if task.status is not TaskStatus.FAILED:
         return ""
-    parent, rules = (task.extras or NO_EXTRAS).parent, state.machine_version
-    if rules < KEPT_CANCEL_FROM or not task.spec.has_steps:
-        return f". {advice_for_failed(parent, rules)}"
+    parent = (task.extras or NO_EXTRAS).parent
+    if not task.spec.has_steps:
+        return f". {advice_for_failed(parent)}"
     if compensations.is_unfinished(task):
         return f". Its compensation has not finished. To finish it: quorate resume {task.id}"
     if compensations.has_compensated(task):
         return ". It has compensated, so only a resume from a step would start it over"
     if parent is not None:
-        return f". {advice_for_failed(parent, rules)}"
+        return f". {advice_for_failed(parent)}"
     return (
         ". A resume would still run it, and deleting it undoes none of its steps. To let it "
         "compensate, pause its queue, resume it by its id, cancel it, and resume the queue"

@@ -19,7 +19,6 @@ from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.records.steps import ABANDONED, ERASED, NO_FATE, Step, Steps
 from quorate.cluster.state_machine.records.tasks import Task, key_of, steps_of
-from quorate.cluster.state_machine.rule_versions import RESUME_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import CANCEL, THIRD_REPLAY, StepStatus, advised
 from quorate.cluster.state_machine.tasks import family
@@ -165,7 +164,7 @@ def _reaction(state: State, relatives: Relatives, parent: Task, child: Task) -> 
     elif step.status is StepStatus.COMPLETED:
         return None  # That child is the obstacle.
     elif step.position <= steps.horizon:  # The handler has added a step since this one ended.
-        what, instead = _after_further_step(state, parent), None
+        what, instead = _after_further_step(parent), None
     elif state.of(DebounceKeys).may_be_outdated(parent) and has_ended:
         what, instead = "is debounced, and its key may have newer data", None
     elif parent.spec.plain.replay < THIRD_REPLAY:
@@ -179,14 +178,13 @@ def _reaction(state: State, relatives: Relatives, parent: Task, child: Task) -> 
     return Obstacle(f"its ancestor {parent.id} {what}", allows_alone=True, instead=instead)
 
 
-def _after_further_step(state: State, parent: Task) -> str:
+def _after_further_step(parent: Task) -> str:
     """The reason if *parent* has gone on after the failure, with advice if it has ended.
 
     If it has compensated and must start over, it would repeat the work of a child that ran alone.
     """
     what = "has added a step after the failure, and may have undone its work"
-    verb = "resume" if state.machine_version >= RESUME_FROM else "retry"
-    advice = f". To see first whether it must start over: quorate {verb} {parent.id} --dry-run"
+    advice = f". To see first whether it must start over: quorate resume {parent.id} --dry-run"
     return what + advice if parent.status.is_final else what
 
 

@@ -17,7 +17,7 @@ from quorate.cluster.state_machine.records.steps import (
 )
 from quorate.cluster.state_machine.records.tasks import Task, ends_cancelled, steps_of
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import CANCEL, DEPENDENCY_PREFIX, StepStatus, advised
+from quorate.cluster.state_machine.step_values import CANCEL, DEPENDENCY_PREFIX, StepStatus
 from quorate.cluster.state_machine.tasks import (
     cancellation,
     dependencies,
@@ -45,7 +45,7 @@ def objection(state: State, task: Task, from_step: str | None = None) -> str | N
     if (task.spec.is_child or from_step is not None) and any(map(is_dormant, lineage)):
         return (
             f"task {task.id} is from a backup: first let its workflow go on as it was, with "
-            f"`{advised(state.machine_version, root.id)}`"
+            f"`quorate resume {root.id}`"
         )
     return None
 

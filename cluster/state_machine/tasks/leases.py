@@ -42,9 +42,7 @@ from quorate.cluster.state_machine.records.tasks import (
 )
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.rule_versions import (
-    ORIGIN_TENANTS_FROM,
     PROGRESS_KEPT_FROM,
-    REPLAY_FROM,
     STOPPING_FROM,
     THIRD_REPLAY_FROM,
     WHOLE_LEASES_FROM,
@@ -345,8 +343,6 @@ def lease_of(state: State, task: Task, worker: Worker, token: int, steps: StepPa
     extras = task.extras or NO_EXTRAS
     run = task.run
     assert run is not None, "a leased task must have a Run record"
-    uses_task_replay = spec.has_steps or state.machine_version < REPLAY_FROM
-    has_origin_tenants = state.machine_version >= ORIGIN_TENANTS_FROM
     values = (  # The fields of `Lease`, in their order.
         task.id,
         token,
@@ -374,10 +370,10 @@ def lease_of(state: State, task: Task, worker: Worker, token: int, steps: StepPa
         extras.depends_on,
         extras.parent,
         payloads.size_of(task.payload) if spec.plain.is_large else None,
-        spec.plain.replay if uses_task_replay else max(SECOND_REPLAY, worker.replay),
+        spec.plain.replay if spec.has_steps else max(SECOND_REPLAY, worker.replay),
         None if run.item is None else _place_in_batch(task, run, token),
         run.other_code_was_cut_off,
-        (spec.tenant or extras.origin_tenant) if has_origin_tenants else None,
+        spec.tenant or extras.origin_tenant,
         spec.has_limiters,  # holds_units
         _first_attempt(state, task, run, worker),
         # A UUIDv7 has its date in itself. This is `terms.is_dated`, without a call for each task.

@@ -15,7 +15,6 @@ from quorate.cluster.state_machine.records.steps import (
     outcome_size,
 )
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun
-from quorate.cluster.state_machine.rule_versions import CHILD_RETRIES_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
     BEGUN_PREFIX,
@@ -63,7 +62,7 @@ def page_after(state: State, task: Task, after: StepCursor | None, limit: int) -
         steps.warnings if after is None else (),
         steps.seen,
         run.losses > 0,  # has_lost_worker
-        _resumable(state, steps) if after is None and steps.resumable else (),
+        _resumable(steps) if after is None and steps.resumable else (),
     )
     return _new(StepPage, values)
 
@@ -77,10 +76,7 @@ def page_for(state: State, task: Task, steps: Steps, worker_id: str | None, limi
     return page_after(state, task, after, min(limit, LEASE_STEPS_MAX))
 
 
-def _resumable(state: State, steps: Steps) -> tuple[tuple[str, str], ...]:
-    # A worker that gets these may set `AddSteps.has_more`, which earlier versions lack.
-    if state.machine_version < CHILD_RETRIES_FROM:
-        return ()
+def _resumable(steps: Steps) -> tuple[tuple[str, str], ...]:
     return tuple([(name, child.inputs or "") for name, child in (steps.resumable or {}).items()])
 
 
