@@ -30,7 +30,7 @@ export const tiles = (...all) =>
 			),
 	);
 
-/** What waits and runs in `queues` now, and what has ended in the range of `flow`, if that exists. */
+/** What waits and runs in `queues` now, and what has ended in the range of `flow`. */
 export function flowTiles(queues, flow, { filter = {}, slots }) {
 	const depth = (state, among = queues) => sum(among, (queue) => queue.depth[state]);
 	const tasks = (status) => to(["tasks"], { ...filter, status });
@@ -44,10 +44,10 @@ export function flowTiles(queues, flow, { filter = {}, slots }) {
 	const noWait = paused ? "outside paused queues" : "no task waits";
 	const ended = (name, state, colour) => ({
 		name,
-		value: [compact(flow?.totals[state] ?? depth(state)), flow?.previous && trend(flow, state)],
-		note: flow ? `in the last ${rangeName(flow.range)}` : "and still kept",
+		value: [compact(flow.totals[state]), flow.previous && trend(flow, state)],
+		note: `in the last ${rangeName(flow.range)}`,
 		href: tasks(state),
-		values: flow && perSecond(flow.steps[state], flow),
+		values: perSecond(flow.steps[state], flow),
 		colour,
 	});
 	return tiles(
@@ -56,14 +56,14 @@ export function flowTiles(queues, flow, { filter = {}, slots }) {
 			value: compact(depth("pending")),
 			note: paused ? `${compact(paused)} paused` : "due, but not started",
 			href: tasks("pending"),
-			values: flow?.steps.waiting,
+			values: flow.steps.waiting,
 		},
 		{
 			name: "Running",
 			value: compact(depth("processing")),
 			note: `on ${counted(slots, "slot")}`,
 			href: tasks("processing"),
-			values: flow?.steps.running,
+			values: flow.steps.running,
 			colour: "busy",
 		},
 		depth("retrying") > 0 && {
@@ -85,7 +85,7 @@ export function flowTiles(queues, flow, { filter = {}, slots }) {
 			value: rough(slowest?.oldest_seconds ?? 0),
 			note: slowest ? `in the queue ${slowest.name}` : noWait,
 			href: to(["tasks"], { queue: slowest?.name ?? filter.queue, status: "pending" }),
-			values: flow?.steps.oldest_seconds,
+			values: flow.steps.oldest_seconds,
 		},
 	);
 }

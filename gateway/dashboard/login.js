@@ -6,7 +6,7 @@ import { begin } from "./code_flow.js";
 import { h } from "./dom.js";
 import { button, command, empty, p } from "./parts.js";
 
-/** The names of the issuers with which people can log in. Older nodes have none. */
+/** The names of the issuers with which people can log in. None if that cannot be read. */
 export const readIssuers = () =>
 	askToLogIn("login").then(
 		({ issuers }) => issuers,

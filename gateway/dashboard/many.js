@@ -100,12 +100,10 @@ const dryRun = (action, filter) =>
 /** The filter for a resume, which always covers both root tasks and children. */
 const resumeFilter = ({ children, ...filter }) => filter;
 
-/** Resolves to undefined if the filter excludes failed tasks, or the cluster cannot resume yet. */
+/** Resolves to undefined if the filter excludes failed tasks. */
 async function previewOfResume(filter) {
 	if ((filter.status ?? "failed") !== "failed") return;
-	return dryRun("resume", resumeFilter(filter)).catch((problem) => {
-		if (problem.code !== "upgrade_pending") throw problem;
-	});
+	return dryRun("resume", resumeFilter(filter));
 }
 
 const hasWorkflows = ({ groups, other_groups }, { children, parent }) =>

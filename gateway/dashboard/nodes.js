@@ -11,7 +11,6 @@ const TIMEOUT_MS = 1_500;
 export const nodes = {
 	ownId: null,
 	others: [],
-	rules: 0,
 	isHeld: false,
 	isLost: false,
 	lostAt: null,
@@ -110,10 +109,4 @@ export function readNodes() {
 			reading = null;
 		});
 	return reading;
-}
-
-/** Whether the cluster still uses rules from before this `version`. Rules never go back. */
-export async function lacksRules(version) {
-	if (nodes.rules < version) nodes.rules = (await get("cluster")).rules;
-	return nodes.rules < version;
 }

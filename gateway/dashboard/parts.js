@@ -214,12 +214,6 @@ export const startWorker = (queue, tags = []) => [
 	),
 ];
 
-/** What a cluster with older rules still lacks, and how to get it. */
-export const upgradeAdvice = (what) => [
-	p(what, " when the upgrade has finished. This finishes it, and cannot be undone:"),
-	command(`quorate cluster upgrade --url ${location.origin}`),
-];
-
 export const command = (text) => h("pre.command", { tabindex: "0" }, h("code", text));
 
 /** A page's heading, with buttons beside it. */

@@ -42,7 +42,7 @@ export function gapsOf({ omitted, unchecked, failure }, query) {
 		})),
 		unchecked.length > 0 && {
 			colour: "accent",
-			text: `These could not all be counted: ${words(unchecked.join(", "))}. A node that has just started must first observe the running tasks. Otherwise, finish the cluster's upgrade, or use a token for all queues.`,
+			text: `These could not all be counted: ${words(unchecked.join(", "))}. A node that has just started must first observe the running tasks. Otherwise, use a token for all queues.`,
 			path: ["cluster"],
 		},
 	].filter(Boolean);

@@ -16,8 +16,6 @@ const RANGES = new Map([
 const STEPS_MIN = 3;
 const RATE_SECONDS_MIN = 5; // Over a shorter time, a few tasks would look like a peak.
 const HISTORY_SECONDS = 10;
-// Older nodes, and clusters that have not been upgraded yet, have no statistics.
-const UNSUPPORTED = ["not_found", "upgrade_pending"];
 const EVENTS = {
 	leader_changed: (node) => `${node} was elected`,
 	quorum_lost: () => "no leader was heard",
@@ -34,20 +32,15 @@ async function remembered(key, seconds, load) {
 	return response;
 }
 
-/** Read `/statistics` and then `ending`. Resolves to null if the cluster has no statistics. */
+/** Read `/statistics` and then `ending`. */
 export const readStatistics = (ending, query) =>
 	remembered(ending + search(query), RANGES.get(query.range).keptSeconds, () =>
-		read(`statistics${ending}`, query)
-			.then(async (response) => {
-				// A shorter range that covers the cluster's whole life has the same totals in finer steps.
-				const range = shortestRange(response, query.range);
-				if (range === query.range) return recorded(response);
-				return { ...(await readStatistics(ending, { ...query, range })), range: query.range };
-			})
-			.catch((problem) => {
-				if (UNSUPPORTED.includes(problem.code)) return null;
-				throw problem;
-			}),
+		read(`statistics${ending}`, query).then(async (response) => {
+			// A shorter range that covers the cluster's whole life has the same totals in finer steps.
+			const range = shortestRange(response, query.range);
+			if (range === query.range) return recorded(response);
+			return { ...(await readStatistics(ending, { ...query, range })), range: query.range };
+		}),
 	);
 
 /** The shortest range that has all that the cluster has counted, but at most `longest`. */
@@ -83,7 +76,7 @@ function unlessForbidden(problem) {
 export async function rangeOf(query, usual = "1h") {
 	if (RANGES.has(query.range)) return query.range;
 	const response = await remembered("age", 60, () => readStatistics("", { range: "10m" }));
-	return response ? shortestRange(response, usual) : usual;
+	return shortestRange(response, usual);
 }
 
 export const rangeName = (range) => RANGES.get(range).name;

@@ -7,7 +7,6 @@ from datetime import timedelta
 import pytest
 from playwright.sync_api import expect
 
-from tests.browser.test_dashboard import PAGES
 from tests.browser.visits import take_picture
 from tests.lone_node import node
 from tests.waiting import until
@@ -43,28 +42,6 @@ def test_a_week_is_shown_and_compared_with_the_week_before(visit, quorate_cluste
     take_picture(tab, "narrow-7d")
     expect(tab.get_by_role("heading", name="Tasks per hour")).to_be_visible()
     assert opened.errors == []
-
-
-@pytest.mark.parametrize("version", [2, 3])
-def test_every_page_opens_under_older_rules(visit, tmp_path, version):
-    with node(tmp_path / "data", newest_version=version) as (url, client):
-        task_id = client.submit("mail", max_attempts=1).id
-        worker_id = client.register()["worker_id"]
-        client.fail(task_id, client.lease(worker_id)[0]["lease_token"], "refused")
-        details = (f"tasks/{task_id}", f"workers/{worker_id}", "queues/default", "types/mail")
-        opened = visit(url)
-
-        expect(opened.open("").locator("#main")).to_contain_text("quorate cluster upgrade")
-        take_picture(opened.tab, "older-rules")
-        expect(opened.open("store").locator("#main")).to_contain_text("It opens when the upgrade")
-        expect(opened.open("topics").locator("#main")).to_contain_text("upgrade has not finished")
-        for page in (*PAGES, *details):
-            tab = opened.open(page)
-            expect(tab.get_by_role("heading", level=1)).to_be_visible()
-            expect(tab.locator("#main")).not_to_contain_text(re.compile("undefined|NaN|node says"))
-        tab.close()
-
-    assert [error for error in opened.errors if "409" not in error] == []
 
 
 def test_a_task_whose_data_is_lost_is_marked(visit, tmp_path):

@@ -7,9 +7,7 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.browser.visits import take_picture
-from tests.lone_node import node
 from tests.node.commands import test_resume
-from tests.runs_by_hand import run_next
 from tests.waiting import until
 from tests.worker.steps.test_kept_keys import Shop
 
@@ -87,18 +85,6 @@ def test_compensated_workflows_start_over_from_a_chosen_step_and_at_a_pace(visit
 
     expect(tab.locator("#notices")).to_contain_text("1 task so far")
     assert (shop.statuses(handles), opened.errors) == (["blocked", "failed", "failed"], [])
-
-
-def test_before_the_upgrade_the_refusal_names_the_way_by_id(visit, tmp_path):
-    with node(tmp_path / "data", newest_version=7) as (url, client):
-        client.submit("bill")
-        run_next(client, "bill", error="no")
-        tab = visit(url).open("failures")
-
-        tab.get_by_role("button", name="Retry all").click()
-        tab.get_by_role("dialog").get_by_role("button", name="Retry").click()
-
-        expect(tab.locator("#notices")).to_contain_text("quorate retry ID --keep-keys")
 
 
 @pytest.mark.parametrize(("page", "button"), [("failures", "Retry all"), ("tasks/{}", "Resume")])

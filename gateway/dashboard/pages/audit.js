@@ -4,21 +4,9 @@ import { read } from "../api.js";
 import { h } from "../dom.js";
 import { brief, number, shortId, time } from "../format.js";
 import { siblings } from "../navigation.js";
-import { lacksRules } from "../nodes.js";
-import {
-	empty,
-	finder,
-	link,
-	nextPage,
-	none,
-	removable,
-	table,
-	titled,
-	upgradeAdvice,
-} from "../parts.js";
+import { empty, finder, link, nextPage, none, removable, table, titled } from "../parts.js";
 import { refine, withoutEmpty } from "../route.js";
 
-const AUDIT_FROM = 5;
 const PATH = ["audit"];
 // Frequent actions, which the user can hide.
 const ROUTINE = "cancel,signal,clear_bucket,read_task,list_tasks,read_log";
@@ -36,10 +24,7 @@ const filtersOf = ({ action, without, by, target, after, before }) =>
 export const audit = {
 	title: () => "Audit trail",
 	events: () => null,
-	load: async ({ query }) =>
-		(await lacksRules(AUDIT_FROM))
-			? { isEarly: true }
-			: read("audit", { ...filtersOf(query), cursor: query.cursor }),
+	load: ({ query }) => read("audit", { ...filtersOf(query), cursor: query.cursor }),
 
 	view(page, { query }) {
 		const filters = filtersOf(query);
@@ -53,9 +38,7 @@ export const audit = {
 				find("Id or name of a target", "target"),
 			),
 			siblings("audit"),
-			page.isEarly
-				? empty("There is no audit trail yet", upgradeAdvice("It begins"))
-				: recordList(page, filters),
+			recordList(page, filters),
 		];
 	},
 };

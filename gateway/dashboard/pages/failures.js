@@ -6,7 +6,6 @@ import { h } from "../dom.js";
 import { compact, counted, number, percent, rough } from "../format.js";
 import { may, SOME } from "../grants.js";
 import { changeAll } from "../many.js";
-import { lacksRules } from "../nodes.js";
 import {
 	actionButton,
 	card,
@@ -36,7 +35,6 @@ const FILTERS = [
 	...OF_ERRORS,
 ];
 const SORTS = { Tasks: "count", First: "first", Last: "last" };
-const CHILDREN_SPARED_FROM = 8; // The version of the rules.
 
 const filterOf = (query) =>
 	withoutEmpty(Object.fromEntries(FILTERS.map((name) => [name, query[name]])));
@@ -85,10 +83,7 @@ function title(dead, filter) {
 	const queue = filter.queue ?? SOME;
 	const all = { ...filter, status: "failed" };
 	const groups = dead.others ? "" : ` in ${counted(dead.count, "group")}`;
-	const remove = async () => {
-		const isOld = await lacksRules(CHILDREN_SPARED_FROM).catch(() => false);
-		await changeAll("delete", isOld ? all : { ...all, children: false });
-	};
+	const remove = () => changeAll("delete", { ...all, children: false });
 	return titled(
 		["Failures", h("small", counted(totalOf(dead), "task") + groups)],
 		h(

@@ -13,9 +13,8 @@ const LEVELS = new Map([
 	["critical", "bad"],
 ]);
 const NONE = { values: [], earlier: 0, next: null };
-// Older nodes, and clusters that have not been upgraded yet, have no output and no logs. The role
-// `monitor` may not read them.
-const UNSUPPORTED = ["not_found", "upgrade_pending", "forbidden"];
+// The role `monitor` may not read output and logs.
+const isHidden = (error) => error.code === "forbidden";
 
 /** Read the values that follow those in `before`. `earlier` counts the ones that are left out. */
 export async function loadOutput(id, before = NONE) {
@@ -37,7 +36,7 @@ async function pageAfter(id, cursor) {
 	try {
 		return await read(`tasks/${id}/output`, { cursor });
 	} catch (error) {
-		if (UNSUPPORTED.includes(error.code)) return { items: [], next: null };
+		if (isHidden(error)) return { items: [], next: null };
 		if (error.code !== "output_gone") throw error;
 		return { ...error.fields, items: [], next: error.fields.oldest };
 	}
@@ -45,7 +44,7 @@ async function pageAfter(id, cursor) {
 
 export const loadLogs = (id) =>
 	read(`tasks/${id}/logs`).catch((error) => {
-		if (UNSUPPORTED.includes(error.code)) return { lines: [], dropped: 0 };
+		if (isHidden(error)) return { lines: [], dropped: 0 };
 		throw error;
 	});
 

@@ -31,7 +31,7 @@ import {
 } from "../statistics.js";
 import { ofCluster } from "../verdicts.js";
 import { queueName, taskCount } from "./queues.js";
-import { unsupported, worseFirst } from "./runs.js";
+import { worseFirst } from "./runs.js";
 import { usableSlots } from "./workers.js";
 
 const EVERY_MS = 3_000;
@@ -67,7 +67,7 @@ export const overview = {
 
 	view(loaded, route) {
 		const { verdicts, work, findings, queues, workers, history, range, flow, types } = loaded;
-		const isNew = !queues.length && !flow?.totals.submitted;
+		const isNew = !queues.length && !flow.totals.submitted;
 		const toCallout = ({ colour, text, path, query }) =>
 			callout(colour, rowLink(path, text, query));
 		// A verdict with a `count` stands for omitted problems, so it follows the listed ones.
@@ -79,7 +79,7 @@ export const overview = {
 		const folded = cards.slice(CARDS).flatMap((element) => element.attributes["data-kind"] ?? []);
 		const kinds = [...new Set(folded)].join(", ").replaceAll("_", " ");
 		return [
-			titled(["Overview", summary(findings)], flow && rangeChoice(range, route)),
+			titled(["Overview", summary(findings)], rangeChoice(range, route)),
 			h("p.subtitle", notes(loaded)),
 			h(
 				"div.problems",
@@ -97,8 +97,8 @@ export const overview = {
 			isNew
 				? start()
 				: [
-						flow && flowCharts(flow, marksOf(types, history)),
-						h("div.pair", flow ? busiestTypes(types, range) : unsupported(), busiestQueues(loaded)),
+						flowCharts(flow, marksOf(types, history)),
+						h("div.pair", busiestTypes(types, range), busiestQueues(loaded)),
 					],
 		];
 	},
@@ -124,7 +124,7 @@ async function readFigures(query) {
 		readStatistics("", { range }),
 		readStatistics("/types", { range }),
 	]);
-	return { range, flow, types: runs?.types ?? [] };
+	return { range, flow, types: runs.types };
 }
 
 /** Explains the figures that may look like a problem. */
@@ -140,7 +140,7 @@ function allClear({ queues, flow, types, range }) {
 		paused.length === 1 &&
 			`Someone paused the queue ${brief(paused[0].name, 30)}, so its tasks wait on purpose.`,
 		paused.length > 1 && `Someone paused ${paused.length} queues, so their tasks wait on purpose.`,
-		!slower && flow?.totals.failed_attempts > 0 && "No failure needs your attention.",
+		!slower && flow.totals.failed_attempts > 0 && "No failure needs your attention.",
 	];
 	return callout(
 		"good",
@@ -185,7 +185,7 @@ function busiestTypes(types, range) {
 }
 
 function busiestQueues({ queues, workers, flow }) {
-	const flows = new Map(flow?.queues.map((entry) => [entry.queue, entry]));
+	const flows = new Map(flow.queues.map((entry) => [entry.queue, entry]));
 	const work = ({ name, depth }) => depth.pending + (flows.get(name)?.totals.completed ?? 0);
 	const rows = queues
 		.toSorted((a, b) => work(b) - work(a))

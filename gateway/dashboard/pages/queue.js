@@ -50,7 +50,7 @@ export const queuePage = {
 	},
 
 	view({ queue, serving, flow, runs, waits }, route) {
-		const [filter, marks] = [{ queue: queue.name }, marksOf(runs?.types)];
+		const [filter, marks] = [{ queue: queue.name }, marksOf(runs.types)];
 		const has = (...reasons) => waits.reasons.some(({ reason }) => reasons.includes(reason));
 		const lacksSlots = has("slot", "free_worker") || (has("worker") && !serving.length);
 		return [
@@ -59,7 +59,7 @@ export const queuePage = {
 				[queue.name, queue.paused && pausedTag()],
 				actionButton("Limit", () => limit(queue), { queue: queue.name }),
 				buttons(queue, { hasPurge: true }),
-				flow && rangeChoice(flow.range, route),
+				rangeChoice(flow.range, route),
 			),
 			h(
 				"p.why",
@@ -72,7 +72,8 @@ export const queuePage = {
 			waits.count > 0 && h("div.pair", reasonsOf(waits), tenantsOf(waits, filter)),
 			flowTiles([queue], flow, { filter, slots: usableSlots(serving) }),
 			statusTabs(filter, [queue]),
-			flow && runs && [flowCharts(flow, marks), timeCharts(runs, marks)],
+			flowCharts(flow, marks),
+			timeCharts(runs, marks),
 			card(
 				"Settings",
 				null,

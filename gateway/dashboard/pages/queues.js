@@ -72,11 +72,11 @@ export const queues = {
 		return [
 			titled(
 				["Queues", h("small", `${number(queueList.length)}${isPart ? " and more" : ""}`)],
-				flow && rangeChoice(flow.range, route),
+				rangeChoice(flow.range, route),
 			),
 			table("Queues", COLUMNS, rows),
 			next && h("p.pages", nextPage(["queues"], { ...route.query, cursor: next }, "Next page →")),
-			flow && queueCharts(flow),
+			queueCharts(flow),
 		];
 	},
 };
@@ -95,7 +95,7 @@ export const taskCount = ({ name, depth }, status) =>
 
 function cells(queue, workers, flow) {
 	const { name, depth, oldest_seconds: oldest, dead_letters: dead = depth.failed } = queue;
-	const steps = flow?.queues.find((entry) => entry.queue === name)?.steps;
+	const steps = flow.queues.find((entry) => entry.queue === name)?.steps;
 	return [
 		queueName(queue, workers),
 		taskCount(queue, "pending"),

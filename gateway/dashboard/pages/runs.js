@@ -17,7 +17,6 @@ import {
 	rowLink,
 	table,
 	titled,
-	upgradeAdvice,
 } from "../parts.js";
 import { problemCard, readProblems } from "../problems.js";
 import { go, to } from "../route.js";
@@ -91,8 +90,6 @@ export const worseFirst = (rows) => [
 	...rows.filter((row) => !isWorse(row)),
 ];
 
-export const unsupported = () => empty("There are no statistics yet", upgradeAdvice("They begin"));
-
 function listOf(kind) {
 	const { title, field, list, hint } = kind;
 	return {
@@ -110,7 +107,6 @@ function listOf(kind) {
 		},
 
 		view({ range, response, backlog }, route) {
-			if (!response) return [titled(title), unsupported()];
 			const open = (name) => name && go([list, name], { range: route.query.range });
 			return [
 				titled(title, finder(`Open a ${field}`, "", open), rangeChoice(range, route)),
@@ -224,14 +220,14 @@ function pageOf({ title, field, list }) {
 		},
 
 		view({ range, filter, response, isPartial, problems, unfinished, errors }, route) {
-			const stats = response?.[list][0];
+			const stats = response[list][0];
 			const blamesWorker = problems.some(({ kind }) => kind === "failing_worker");
 			return [
 				crumbs(link([list], title)),
 				titled(
 					[filter[field], stats && !blamesWorker && changeTag(stats), stats && refusedTag(stats)],
 					h("a.button", { href: to(["tasks"], filter) }, "All its tasks"),
-					response && rangeChoice(range, route),
+					rangeChoice(range, route),
 				),
 				h("div.problems", problems.slice(0, PROBLEMS_MAX).map(problemCard)),
 				stats && totals(stats, response, filter),
@@ -245,11 +241,9 @@ function pageOf({ title, field, list }) {
 						"Only the newest tasks were searched. ",
 						link(["tasks"], "Search all", filter),
 					),
-				!response && unsupported(),
-				response &&
-					(stats
-						? timeCharts(response, marksOf(response.types))
-						: empty(`No run has ended in the last ${rangeName(range)}`)),
+				stats
+					? timeCharts(response, marksOf(response.types))
+					: empty(`No run has ended in the last ${rangeName(range)}`),
 			];
 		},
 	};

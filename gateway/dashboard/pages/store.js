@@ -5,7 +5,6 @@ import { ask } from "../ask.js";
 import { h } from "../dom.js";
 import { brief, bytes, number, time } from "../format.js";
 import { siblings } from "../navigation.js";
-import { lacksRules } from "../nodes.js";
 import {
 	block,
 	crumbs,
@@ -18,10 +17,8 @@ import {
 	rowLink,
 	table,
 	titled,
-	upgradeAdvice,
 } from "../parts.js";
 
-const STORE_FROM = 4;
 const BUCKETS = { Bucket: "grow lead", Keys: "n", Size: "n" };
 const KEYS = { Key: "grow lead", Version: "n wide", Size: "n", Expires: "n", "": "actions" };
 
@@ -30,12 +27,10 @@ const urlOf = (path) => path.map(part).join("/");
 export const store = {
 	title: ({ path }) => path[2] ?? path[1] ?? "Store",
 	events: () => ({ kind: "key_stored,key_deleted,key_expired,key_evicted" }),
-	load: async ({ path, query }) =>
-		(await lacksRules(STORE_FROM))
-			? { isEarly: true }
-			: read(urlOf(path), { cursor: query.cursor, values: path.length === 2 ? "false" : null }),
+	load: ({ path, query }) =>
+		read(urlOf(path), { cursor: query.cursor, values: path.length === 2 ? "false" : null }),
 
-	view({ buckets, entries, next, value, version, isEarly }, { path }) {
+	view({ buckets, entries, next, value, version }, { path }) {
 		const rows =
 			buckets?.map(bucketRow) ?? entries?.map((entry) => keyRow([...path, entry.key], entry));
 		return [
@@ -46,9 +41,7 @@ export const store = {
 				),
 			titled(store.title({ path })),
 			!path[1] && siblings("store"),
-			isEarly
-				? empty("There is no store yet", upgradeAdvice("It opens"))
-				: !rows && block(`Version ${version}`, value),
+			!rows && block(`Version ${version}`, value),
 			rows?.length > 0 && table("Store", buckets ? BUCKETS : KEYS, rows),
 			rows?.length === 0 &&
 				empty(

@@ -4,11 +4,9 @@ import { get } from "../api.js";
 import { h } from "../dom.js";
 import { ago, brief, time } from "../format.js";
 import { siblings } from "../navigation.js";
-import { lacksRules } from "../nodes.js";
 import { empty, finder, p, request, rowLink, table, titled } from "../parts.js";
 import { go } from "../route.js";
 
-const TOPICS_FROM = 4;
 const ROWS = 100;
 const COLUMNS = { Topic: "name lead", Message: "grow", Seen: "n state" };
 
@@ -31,10 +29,8 @@ export const topics = {
 			at: ago(0),
 		}));
 		const seen = [...added.reverse(), ...previous.seen].slice(0, ROWS);
-		const isEarly = await lacksRules(TOPICS_FROM);
 		return {
 			...page,
-			isEarly,
 			prefix,
 			seen,
 			count: previous.count + added.length,
@@ -42,14 +38,12 @@ export const topics = {
 		};
 	},
 
-	view: ({ prefix, seen, count, gap, refusal, isEarly }) => [
+	view: ({ prefix, seen, count, gap, refusal }) => [
 		titled(
 			"Topics",
 			finder("Topics that begin with", prefix, (text) => go(["topics"], { prefix: text })),
 		),
 		siblings("topics"),
-		isEarly &&
-			h("p.hint", "The upgrade has not finished. Nodes of an older release get no messages."),
 		gap && h("p.hint", "Some messages were missed."),
 		count > ROWS &&
 			h(
