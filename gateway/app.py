@@ -292,7 +292,6 @@ async def _close(app: web.Application) -> None:
     await state.service.lone_calls.abandon()
     await state.service.polls.close()
     await state.service.sessions.close()
-    await state.service.registrations.close()
     for task in state.running:
         task.cancel()
         try:

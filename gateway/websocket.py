@@ -15,14 +15,14 @@ from typing import Any
 from aiohttp import WSCloseCode, WSMsgType, web
 
 from quorate.gateway.access.permits import current_caller, current_permit, unchanged
-from quorate.gateway.schema.problems import Problem
+from quorate.gateway.schema.problems import Problem, unsupported_protocol
 from quorate.gateway.server import streams
 from quorate.gateway.server.bodies import Arriving
 from quorate.gateway.server.listener import EDGE, arriving, can_upgrade, has_capacity, receive
 from quorate.gateway.server.service import Service
 from quorate.gateway.websocket_calls import STOPPING, CallsInFlight
 from quorate.protocol.wire import frames
-from quorate.protocol.wire.frames import MESSAGE_BYTES_MAX, PROTOCOL, PROTOCOLS, Misframed
+from quorate.protocol.wire.frames import MESSAGE_BYTES_MAX, PROTOCOLS, Misframed
 from quorate.protocol.wire.ids import wall_ms
 from quorate.protocol.wire.send_buffer import SendBuffer
 
@@ -57,10 +57,7 @@ async def connect(request: web.Request, service: Service) -> web.WebSocketRespon
     offered = request.headers.get("Sec-WebSocket-Protocol", "").split(",")
     has_protocol = any(protocol.strip() in PROTOCOLS for protocol in offered)
     if not has_protocol or not can_upgrade(request, socket):
-        raise Problem(
-            "upgrade_required",
-            f"/connect accepts only WebSocket connections with the subprotocol {PROTOCOL}",
-        )
+        raise unsupported_protocol()
     await socket.prepare(request)
     connection = ServedConnection(service, request, socket)
     service.peers.add(connection)
@@ -82,7 +79,7 @@ class ServedConnection:
         self._socket = socket
         self._buffer = SendBuffer()
         token = request.headers.get("Authorization")
-        self._calls = CallsInFlight(service, self._buffer, socket.ws_protocol, token)
+        self._calls = CallsInFlight(service, self._buffer, token)
         self._ended = asyncio.Event()
 
     async def serve(self) -> None:

@@ -14,7 +14,6 @@ from contextvars import copy_context
 from itertools import groupby
 from typing import cast
 
-from quorate.cluster.state_machine.rule_versions import SUBMIT_EACH_FROM
 from quorate.gateway.access.permits import current_permit, set_permit
 from quorate.gateway.resources import step_groups
 from quorate.gateway.resources.catalogue import CALLS
@@ -60,10 +59,7 @@ _log = logging.getLogger(__name__)
 class CallsInFlight:
     """The unanswered calls of one connection. Their replies are put into *buffer*."""
 
-    def __init__(
-        self, service: Service, buffer: SendBuffer, protocol: str | None, token: str | None
-    ) -> None:
-        self._protocol = protocol
+    def __init__(self, service: Service, buffer: SendBuffer, token: str | None) -> None:
         self._service = service
         self._buffer = buffer
         self._permit = current_permit()
@@ -114,7 +110,7 @@ class CallsInFlight:
 
     def _take_small(self, message: Iterable[ClientFrame]) -> None:
         for name, calls in groupby(message, _group_of):
-            if name and self._service.rules >= SUBMIT_EACH_FROM:
+            if name:
                 self._begin_group(name, calls)
             else:
                 for called in calls:
@@ -240,7 +236,7 @@ class CallsInFlight:
             if route is None:
                 self._reply_problem(number, _unknown(called.name))
                 return
-            call = FrameCall(service, route, called, buffer, is_large, self._protocol)
+            call = FrameCall(service, route, called, buffer, is_large)
             if self._permit is not None:
                 set_permit(self._permit.acting_as(route.roles))
             reply = await run_handler(handler or route.handler, call)

@@ -1,4 +1,4 @@
-"""A cluster of one node in this process, for tests that choose its rules or its settings."""
+"""A cluster of one node in this process, for tests that choose its settings."""
 
 from contextlib import AsyncExitStack, contextmanager
 

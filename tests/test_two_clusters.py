@@ -102,7 +102,7 @@ async def test_a_worker_neither_joins_nor_believes_another_cluster(clusters, cap
 async def test_a_gateway_stays_with_the_cluster_of_its_first_address(clusters):
     ours, other, urls = clusters
     async with proxied(*urls) as http:
-        async with http.ws_connect("/connect", protocols=["quorate.1"]) as socket:
+        async with http.ws_connect("/connect", protocols=["quorate.1.5"]) as socket:
             named = socket._response.headers["Quorate-Cluster-Id"]
             assert named == ours.replicas["node1"].cluster_id
         await ours.stop("node1")
@@ -112,7 +112,7 @@ async def test_a_gateway_stays_with_the_cluster_of_its_first_address(clusters):
         assert answer.status == 503
         assert f"another cluster: {urls[1]}" in await answer.text()
         with pytest.raises(aiohttp.WSServerHandshakeError):
-            await http.ws_connect("/connect", protocols=["quorate.1"])
+            await http.ws_connect("/connect", protocols=["quorate.1.5"])
     assert await tasks_of(other) == []
 
 

@@ -40,7 +40,6 @@ class _Node:
     def __init__(self) -> None:
         self.driver = Driver()
         self.defaults = SubmitDefaults()
-        self.rules = self.driver.machine.version
         self.knows_rules = True
         self.first_writes = ArrivalOrder()
 
@@ -75,7 +74,7 @@ def _bodies(name: str, first: int) -> list[dict[str, object]]:
 def _validate(node: _Node, bodies: list[dict[str, object]]) -> float:
     start = time.thread_time()
     for body in bodies:
-        submissions.new_task(body, {}, node.defaults, Format.MSGPACK, rules=node.rules)
+        submissions.new_task(body, {}, node.defaults, Format.MSGPACK)
     return time.thread_time() - start
 
 

@@ -131,6 +131,12 @@ def current_caller() -> Caller | None:
     return None if permit is None else permit.caller
 
 
+def caller_queues() -> tuple[str, ...] | None:
+    """The patterns of the queues that the caller's token may use now; None for all queues."""
+    caller = renewed_caller()
+    return None if caller is None else caller.queues
+
+
 def may_name(queue: str | None) -> bool:
     """Whether a response may reveal the name *queue* to the caller. None is always allowed."""
     caller = current_caller()

@@ -27,7 +27,6 @@ from quorate.cluster.state_machine.handlers import COMMANDS, QUERIES
 from quorate.cluster.state_machine.new_task import NewTask, Notify, TaskSpec, replaceable_values
 from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.queries import Query
-from quorate.cluster.state_machine.rule_versions import HIDDEN_OPTIONS_FROM
 from quorate.cluster.state_machine.schedules.queries import GetSchedule
 from quorate.cluster.state_machine.scheduling.queries import GetWorker
 from quorate.cluster.state_machine.scope import (
@@ -93,10 +92,9 @@ def is_allowed_as_given(replica: Replica, caller: Caller, command: Command[Any])
 
     The state machine checks the options from its types again, but not a `notify` of its own.
     """
-    machine = replica.machine
-    if not isinstance(command, Submit | SubmitEach) or machine.version < HIDDEN_OPTIONS_FROM:
+    if not isinstance(command, Submit | SubmitEach):
         return False
-    types = machine.state.of(OptionsByType)
+    types = replica.machine.state.of(OptionsByType)
     return all(
         spec.notify is None
         and caller.may_use(types.queue_of(spec))

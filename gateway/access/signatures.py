@@ -10,7 +10,6 @@ from quorate.cluster.state_machine.commands import Command, Signed
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, Extras, NewTask
 from quorate.cluster.state_machine.queue_patterns import Patterns
-from quorate.cluster.state_machine.rule_versions import DUPLICATE_SCOPES_FROM, SIGNED_FROM
 from quorate.cluster.state_machine.scope import new_tasks
 from quorate.cluster.state_machine.workflows.commands import AddSteps
 from quorate.gateway.access.callers import Caller
@@ -22,13 +21,10 @@ _EXTRAS = NewTask._fields.index("extras")
 _SUBMITTED_BY = Extras._fields.index("submitted_by")
 
 
-def signed(command: Command[R], caller: Caller, *, rules: int) -> Command[R]:
+def signed(command: Command[R], caller: Caller) -> Command[R]:
     """Add the caller's name to the command.
 
     The name appears in the `submitted_by` field of tasks and in the `by` field of events.
-
-    *rules* is the state machine version that the cluster uses. If it is below `SIGNED_FROM`, only
-    submissions get the name, because old nodes cannot read a `Signed` command.
     """
     if command.op == Announce.op:  # Its audit record has the name, and must not count as done.
         return command
@@ -36,9 +32,8 @@ def signed(command: Command[R], caller: Caller, *, rules: int) -> Command[R]:
     if declared.scope is new_tasks or (isinstance(command, AddSteps) and command.tasks):
         # A submission carries the name in each task, and the queues that its sender may see.
         sender = submitter(caller, command) if caller.grants else caller
-        visible = sender.queues if rules >= DUPLICATE_SCOPES_FROM else None
-        return _signed_tasks(command, caller.name, visible)
-    return Signed(command, caller.name) if declared.is_signed and rules >= SIGNED_FROM else command
+        return _signed_tasks(command, caller.name, sender.queues)
+    return Signed(command, caller.name) if declared.is_signed else command
 
 
 def _signed_tasks(command: Any, name: str, visible: Patterns) -> Command[Any]:

@@ -47,7 +47,6 @@ from quorate.protocol.wire.ids import random_bits
 
 _log = logging.getLogger(__name__)
 
-SIGNS_OF_LIFE_FROM = 3  # From this state machine version on, a heartbeat need not list the leases.
 # The node remembers each worker's latest request, so that a retry of the request gets the same
 # response. This is the maximum number of workers that it remembers.
 REMEMBERED_MAX = 10_000
@@ -202,8 +201,6 @@ class Polls:
         heartbeat = Heartbeat(worker_id, (), self._replica.node_id, names_leases=False)
         while True:
             await asyncio.sleep(machine.heartbeat_ms / 1000)
-            if machine.version < SIGNS_OF_LIFE_FROM:
-                continue
             await self._replica.idle_heartbeats.wait_for_round(heartbeat)
             try:
                 await self._replica.propose(heartbeat)

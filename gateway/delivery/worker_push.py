@@ -29,7 +29,6 @@ from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Consistency
 from quorate.cluster.state_machine.commands import Command, Refusal, Refused
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.model import Lease, WorkerStatus
-from quorate.cluster.state_machine.rule_versions import PREFETCH_FROM
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer
 from quorate.cluster.state_machine.scheduling.queries import GetWorker, HeldLeases, WorkerLeases
 from quorate.gateway import time_slices
@@ -317,13 +316,12 @@ class Sessions:
     ) -> int:
         """Assign the worker to this node and commit its offer, in one batch."""
         epoch = offering.epoch << 1  # The odd numbers are for withdrawals.
-        prefetch = offering.ahead if self._replica.machine.version >= PREFETCH_FROM else ()
         offer = Offer(
             worker_id,
             epoch,
             offering.slots,
             is_standing=True,
-            ahead=prefetch,
+            ahead=offering.ahead,
             batching=offering.batching,
             ahead_timeouts=offering.ahead_timeouts,
         )

@@ -17,7 +17,7 @@ from quorate.client.client_socket import ClientSocket
 from quorate.client.connection import Transfers
 from quorate.client.send_once import is_unauthorized
 from quorate.gateway.proxy.upstreams import Upstream, Upstreams, target_of
-from quorate.gateway.schema.problems import Problem
+from quorate.gateway.schema.problems import Problem, unsupported_protocol
 from quorate.gateway.server.bodies import PONG_SECONDS, Arriving
 from quorate.gateway.server.listener import arriving, can_upgrade, receive
 from quorate.protocol.wire.frames import ARRIVING, MESSAGE_BYTES_MAX, PACKED_ARRIVING, PATH
@@ -59,6 +59,8 @@ async def tunnel(
                 continue  # The node is starting or stopping, or cannot reach an issuer.
             if is_unauthorized(refusal):
                 raise _unauthorized(refusal) from None
+            if refusal.status == 426:
+                raise unsupported_protocol() from None
             raise Problem(
                 "upgrade_required", f"{upstream} refused the WebSocket with status {refusal.status}"
             ) from None

@@ -12,17 +12,6 @@ from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.records.durations import BOUNDS_MS
-from quorate.cluster.state_machine.rule_versions import (
-    BATCH_HANDLERS_FROM,
-    CHOSEN_RETRIES_FROM,
-    COMPLETE_BATCH_FROM,
-    EXCEPTIONS_KEPT_FROM,
-    LARGE_FROM,
-    MESSAGES_FROM,
-    REPLAY_FROM,
-    STEPS_FROM,
-    UNSTARTED_RETRIED_FROM,
-)
 from quorate.cluster.state_machine.step_values import STEPS_MAX
 from quorate.cluster.state_machine.tasks.commands import (
     Accepted,
@@ -39,7 +28,7 @@ from quorate.gateway.resources import diagnostics, polls
 from quorate.gateway.resources.tasks import TASK_ID
 from quorate.gateway.responses.steps import CURSOR, check_signal_name, check_step_name, cursor_of
 from quorate.gateway.routing.calls import Body, BodyParser, Call
-from quorate.gateway.routing.resource import CALL, OWN_QUEUES, Feature, Resource, fields_of
+from quorate.gateway.routing.resource import CALL, OWN_QUEUES, Resource, fields_of
 from quorate.gateway.schema import problems
 from quorate.gateway.schema.outcomes import write_headers
 from quorate.gateway.schema.responses import Reply, stored
@@ -224,29 +213,26 @@ def _progress_of(body: Body) -> _Value:
 
 
 def _failure_of(body: Body) -> _Failure:
-    """Read a failure. Details that the cluster's version of the rules lacks are left out."""
-    fields, rules = problems.parse(FAILURE, body.value), body.call.service.rules
+    fields = problems.parse(FAILURE, body.value)
     for field in (RETRY, STARTED):
         if not fields[COUNTS] and not fields[field]:
             fields.refuse(COUNTS.name, f"cannot be false if {field.name} is false")
     problems.raise_errors(fields)
-    is_kept = fields[COUNTS] and rules >= EXCEPTIONS_KEPT_FROM
     return partial(
         Fail,
         lease_token=fields[LEASE_TOKEN],
         error=fields.get(ERROR, diagnostics.NO_MESSAGE),
         retry=fields[RETRY],
-        # Under older rules, a task that could not start is reported as an ordinary failure.
-        started=fields[STARTED] or rules < UNSTARTED_RETRIED_FROM,
-        exception=fields[EXCEPTION] if is_kept else None,
+        started=fields[STARTED],
+        exception=fields[EXCEPTION] if fields[COUNTS] else None,
         retry_after_ms=fields.get(RETRY_AFTER, None),
         counts=fields[COUNTS],
         pause=fields.get(PAUSE, None),
-        is_cancelled=fields[CANCELLED] and rules >= STEPS_FROM,
+        is_cancelled=fields[CANCELLED],
         step=fields.get(STEP, None),
         cursor=cursor_of(fields[STEP_CURSOR]) if fields.has(STEP) else None,
         has_crashed=fields[CRASHED],
-        is_of_batch=fields[OF_BATCH] and rules >= BATCH_HANDLERS_FROM,
+        is_of_batch=fields[OF_BATCH],
     )
 
 
@@ -261,16 +247,12 @@ def _batch_of(body: Body) -> CompleteBatch:
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
     is_audited=False,
-    body=BodyParser(COMPLETION, _result_of, stored=RESULT.name, takes_large=True, uses_rules=True),
-    problems=[*LEASE_PROBLEMS, "upload_unknown", "upgrade_pending", "cluster_full"],
+    body=BodyParser(COMPLETION, _result_of, stored=RESULT.name, takes_large=True),
+    problems=[*LEASE_PROBLEMS, "upload_unknown", "cluster_full"],
 )
 async def complete(call: Call, task_id: str, completion: _Completion) -> Reply[types.Settled]:
     """Complete a task with its result."""
     result, is_uploaded, read = completion
-    if is_uploaded:
-        await call.service.check_rules(LARGE_FROM, "uploads")
-    if read:
-        await call.service.check_rules(MESSAGES_FROM, "the field read")
     command = Complete(task_id, *result, uploaded_by=owner() if is_uploaded else None, read=read)
     committed = await call.service.propose(command, may_linger=_may_linger(call, [task_id]))
     reply = settled_reply(committed)
@@ -292,7 +274,6 @@ async def complete(call: Call, task_id: str, completion: _Completion) -> Reply[t
     retry=RetrySafety.NEVER,
     is_audited=False,
     body=BodyParser(COMPLETIONS, _batch_of),
-    since=Feature("complete_batch", COMPLETE_BATCH_FROM),
 )
 async def complete_batch(call: Call, command: CompleteBatch) -> Reply[types.Completions]:
     """Store the results of several tasks."""
@@ -308,18 +289,12 @@ async def complete_batch(call: Call, command: CompleteBatch) -> Reply[types.Comp
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
     is_audited=False,
-    body=BodyParser(
-        FAILURE, _failure_of, uses_rules=True, decode_refused=diagnostics.decode_leniently
-    ),
-    problems=[*LEASE_PROBLEMS, "limit_unused", "limit_unknown", "upgrade_pending"],
+    body=BodyParser(FAILURE, _failure_of, decode_refused=diagnostics.decode_leniently),
+    problems=[*LEASE_PROBLEMS, "limit_unused", "limit_unknown"],
 )
 async def fail(call: Call, task_id: str, failure: _Failure) -> Reply[types.Settled]:
     """Report that an attempt failed, or that the task should run again later."""
     command = failure(task_id)
-    if command.chooses_retry:
-        await call.service.check_rules(CHOSEN_RETRIES_FROM, "retry_after, counts and pause")
-    if command.step is not None or command.has_crashed:
-        await call.service.check_rules(REPLAY_FROM, "step and crashed")
     return settled_reply(await call.service.propose(command))
 
 

@@ -10,7 +10,6 @@ from prometheus_client.core import Metric
 from quorate.cluster.state_machine.audit.part import ReadTrail
 from quorate.cluster.state_machine.audit.recording import SetAuditRetention
 from quorate.cluster.state_machine.audit.trail import DAY_MS, Record, Trail
-from quorate.cluster.state_machine.rule_versions import AUDIT_FROM
 from quorate.gateway.access.issuers import is_named
 from quorate.gateway.access.roles import ADMIN, READ
 from quorate.gateway.resources.task_filters import CREATED_AFTER
@@ -18,7 +17,6 @@ from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import (
     ALL_QUEUES,
     AUDITED_ACTIONS,
-    Feature,
     Resource,
     fields_of,
 )
@@ -34,7 +32,7 @@ from quorate.protocol.validation.fields import Field, FieldValues, Shape
 from quorate.protocol.wire import timestamps
 from quorate.protocol.wire.retry_safety import RetrySafety
 
-resource = Resource("/audit", since=Feature("the audit trail", AUDIT_FROM))
+resource = Resource("/audit")
 
 
 def _read_action(value: object) -> str:
@@ -67,10 +65,9 @@ QUERY = queries.fields_query(ACTION, WITHOUT, BY, TARGET, AFTER, BEFORE, *PAGING
 DAYS = Field("days", field_types.integer(7, 3_660), "How long records are kept.", is_required=True)
 
 
-@resource.get("", roles=READ, scope=ALL_QUEUES, query=QUERY, problems=["upgrade_pending"])
+@resource.get("", roles=READ, scope=ALL_QUEUES, query=QUERY)
 async def get_audit(call: Call, query: FieldValues) -> Reply[types.AuditPage]:
     """List the records of the audit trail, newest first."""
-    await call.service.check_rules(AUDIT_FROM, resource.since.name)
     page = PAGING.request_of(query)
     by, target = query.get(BY, None), query.get(TARGET, None)
     read_trail = ReadTrail(

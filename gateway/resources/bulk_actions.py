@@ -10,22 +10,13 @@ from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
-from quorate.cluster.state_machine.rule_versions import (
-    CHILD_RETRIES_FROM,
-    DAMAGED_FROM,
-    FILTERS_FROM,
-    FORWARD_RESUME_FROM,
-    INCIDENTS_FROM,
-    RESUME_FROM,
-    STEPS_FROM,
-    WAKING_FROM,
-)
 from quorate.cluster.state_machine.searches.queries import CountTasks
 from quorate.cluster.state_machine.searches.reach import CountReach
 from quorate.gateway.access.roles import OPERATE
+from quorate.gateway.resources import retry_previews
 from quorate.gateway.resources.operations import OVER, start_operation
-from quorate.gateway.resources.previews import preview
-from quorate.gateway.resources.retries import ALONE, KEEP_KEYS, check_bulk
+from quorate.gateway.resources.previews import deletable_queues, preview
+from quorate.gateway.resources.retries import ALONE, KEEP_KEYS
 from quorate.gateway.resources.search_steps import end_of_search, next_step
 from quorate.gateway.resources.task_filters import BODY_FIELDS, DAMAGED, filter_of, status_field
 from quorate.gateway.routing.calls import BodyParser, Call
@@ -39,7 +30,6 @@ from quorate.protocol import types
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import Schema
 from quorate.protocol.validation.fields import Field, FieldValues, Shape
-from quorate.protocol.validation.task_options import OPTIONS
 from quorate.protocol.wire.ids import new_id
 from quorate.protocol.wire.retry_safety import RetrySafety
 
@@ -158,7 +148,7 @@ def _action_route(
         is_audited=True,
         body=parser,
         statuses=[202, 200],
-        problems=["upgrade_pending", "operation_conflict", "operations_full"],
+        problems=["operation_conflict", "operations_full"],
         response_headers=LOCATION,
     )
 
@@ -186,9 +176,7 @@ async def retry_tasks(call: Call, action: _Action) -> Reply[types.TaskActionStar
     """Retry the failed tasks that match the filters. To retry cancelled or expired tasks, set
     `status`.
     """
-    if action.command.action is OperationKind.RETRY_CHILDREN:
-        await call.service.check_rules(CHILD_RETRIES_FROM, "retrying children")
-    command = await check_bulk(call.service, action.command)
+    command = await retry_previews.restrict(call.service, action.command)
     return await _act(call, action._replace(command=command))
 
 
@@ -207,42 +195,23 @@ async def delete_tasks(call: Call, action: _Action) -> Reply[types.TaskActionSta
 @_action_route("/wake", OperationKind.WAKE, _WAKING)
 async def wake_tasks(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
     """Let the blocked workflows that match the filters replay."""
-    if not action.is_dry_run:
-        await call.service.check_rules(WAKING_FROM, "waking")
     return await _act(call, action)
 
 
 @_action_route("/run-now", OperationKind.RUN_NOW, _RUNNING_NOW)
 async def run_tasks_now(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
     """End the backoff of the matching tasks that are retrying, or that have a retrying step."""
-    if not action.is_dry_run:
-        await call.service.check_rules(INCIDENTS_FROM, "running tasks now")
     return await _act(call, action)
 
 
 async def _act(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
-    """Start the operation. A dry run only counts its tasks, which works under all rules."""
+    """Start the operation. A dry run only counts its tasks."""
     command, is_dry_run = action
     if is_dry_run:
         return await _dry_run(call.service, command)
-    await call.service.check_rules(FILTERS_FROM, "this action")
-    if command.filter.origin is not None:
-        await call.service.check_rules(OPTIONS["origin"].since, "an action with the filter origin")
-    if command.filter.parent is not None or command.filter.signal is not None:
-        await call.service.check_rules(STEPS_FROM, "an action with the filter parent or signal")
-    if command.filter.needs_limit is not None:
-        await call.service.check_rules(STEPS_FROM, "an action with the filter needs_limit")
-    if command.filter.is_damaged:
-        await call.service.check_rules(DAMAGED_FROM, "an action with the filter damaged")
-    if command.filter.is_of_incidents:
-        what = "an action with the filter arguments, error_group, error_variant or children"
-        await call.service.check_rules(INCIDENTS_FROM, what)
-    if command.needs_forward_resume:
-        await call.service.check_rules(FORWARD_RESUME_FROM, "an action with the variant of a step")
     if command.action is OperationKind.DELETE:
-        command = replace(command, descendants_in=await call.service.deletable_queues())
+        command = replace(command, descendants_in=deletable_queues())
     if command.over_ms:
-        await call.service.check_rules(RESUME_FROM, "an action with over")
         total, _ = await _count_matches(call.service, command)
         command = replace(command, total=total)
     return await start_operation(call, command)

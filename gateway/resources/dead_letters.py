@@ -6,13 +6,11 @@ from dataclasses import replace
 
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.commands import RetryDead
-from quorate.cluster.state_machine.rule_versions import RESUME_FROM
 from quorate.cluster.state_machine.searches.queries import GetStatus, ListDead
-from quorate.cluster.state_machine.step_values import advised
 from quorate.cluster.state_machine.tasks.commands import RemoveDead, Retry
 from quorate.gateway import time_slices
 from quorate.gateway.access.roles import MONITOR, OPERATE
-from quorate.gateway.resources import retries, searches, task_filters
+from quorate.gateway.resources import retries, retry_previews, searches, task_filters
 from quorate.gateway.resources.operations import OVER, start_operation
 from quorate.gateway.resources.previews import delete_tree
 from quorate.gateway.resources.tasks import TASK_ID
@@ -74,7 +72,7 @@ async def list_dead_letters(
     is_audited=True,
     body=fields_of(Shape("DeadLetterRetry", retries.KEEP_KEYS)),
     statuses=[202],
-    problems=["task_unknown", "not_retryable", "upgrade_pending"],
+    problems=["task_unknown", "not_retryable"],
 )
 async def retry_dead_letter(
     call: Call, task_id: str, body: FieldValues
@@ -84,7 +82,7 @@ async def retry_dead_letter(
     if task is not None and task.status is not TaskStatus.FAILED:
         raise Problem("not_retryable", f"task {task_id} is {task.status}, not a dead letter")
     if task is not None and task.is_child:
-        advice = advised(call.service.rules, task_id)
+        advice = f"quorate resume {task_id}"
         raise Problem("not_retryable", f"task {task_id} is a child, not a dead letter: {advice}")
     command = Retry(task_id, keeps_keys=body[retries.KEEP_KEYS])
     return await retries.commit_retry(call, await retries.check_retry(call, command))
@@ -113,14 +111,12 @@ async def delete_dead_letter(call: Call, task_id: str) -> Reply[types.Deleted]:
     is_audited=True,
     body=fields_of(FILTER),
     statuses=[202],
-    problems=["operations_full", "upgrade_pending"],
+    problems=["operations_full"],
     response_headers=LOCATION,
 )
 async def retry_dead_letters(call: Call, body: FieldValues) -> Reply[types.Started]:
     """Retry all dead letters, or those of one queue or type."""
     queue, type_ = body.get(QUEUE, None), body.get(TYPE, None)
-    command = RetryDead(new_id(), queue, type_, keeps_keys=body[retries.KEEP_KEYS])
-    if over_ms := body.get(OVER, 0):
-        await call.service.check_rules(RESUME_FROM, "an action with over")
-        command = replace(command, over_ms=over_ms)
-    return await start_operation(call, await retries.check_bulk(call.service, command))
+    keeps_keys, over_ms = body[retries.KEEP_KEYS], body.get(OVER, 0)
+    command = RetryDead(new_id(), queue, type_, keeps_keys=keeps_keys, over_ms=over_ms)
+    return await start_operation(call, await retry_previews.restrict(call.service, command))

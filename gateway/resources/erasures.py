@@ -10,7 +10,6 @@ from prometheus_client.core import Metric
 from quorate.cluster.state_machine.erasing.erasures import EraseTenant, GetErasure
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.operations.bulk_operations import unknown
-from quorate.cluster.state_machine.rule_versions import ERASING_FROM
 from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.resources.bulk_actions import OPERATION_ID
 from quorate.gateway.resources.cluster import all_nodes
@@ -19,7 +18,6 @@ from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import (
     ALL_QUEUES,
     LOCATION,
-    Feature,
     Resource,
     fields_of,
     path_id,
@@ -36,9 +34,7 @@ from quorate.protocol.validation.task_options import check_tenant
 from quorate.protocol.wire.ids import new_id
 from quorate.protocol.wire.retry_safety import RetrySafety
 
-resource = Resource(
-    "/erasures", key=path_id("operation_unknown"), since=Feature("erasing", ERASING_FROM)
-)
+resource = Resource("/erasures", key=path_id("operation_unknown"))
 
 TENANT = Field("tenant", check_tenant, "The tenant to erase.", is_required=True)
 NOT_REACHED = (

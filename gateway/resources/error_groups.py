@@ -19,7 +19,6 @@ from typing import NamedTuple
 from quorate.cluster.state_machine.event_queries import GetEventSpan
 from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.cluster.state_machine.records.error_groups import Cause
-from quorate.cluster.state_machine.rule_versions import FORWARD_RESUME_FROM
 from quorate.cluster.state_machine.searches.causes import ListCauses, Share
 from quorate.gateway import time_slices
 from quorate.gateway.access.permits import current_caller
@@ -115,9 +114,8 @@ class _Group:
 class _Sums:
     """Sums shares by cause. Queues whose content a monitor may read get separate groups."""
 
-    def __init__(self, *, names_steps: bool) -> None:
+    def __init__(self) -> None:
         self.total = 0
-        self._names_steps = names_steps
         self._readable = readable_queues()
         self._variants: dict[tuple[Cause, bool], _Variant] = {}
 
@@ -125,8 +123,7 @@ class _Sums:
         variants, readable = self._variants, self._readable
         self.total += sum([len(share.times) for share in shares])
         for share in shares:
-            step = share.step if self._names_steps else None
-            name = task_filters.format_variant(step, share.cause.variant)
+            name = task_filters.format_variant(share.step, share.cause.variant)
             is_readable = bool(readable) and matches(readable, share.queue)
             key = Cause(share.cause.group, name), is_readable
             if (variant := variants.get(key)) is None:
@@ -188,8 +185,7 @@ async def _group_errors(
     service: Service, until: float, query: ListCauses, sort: str, limit: int
 ) -> types.ErrorGroups:
     result = await next_step(service, query, 0, until)
-    # A variant names its workflow step only if bulk actions can filter by that step.
-    sums = _Sums(names_steps=service.rules >= FORWARD_RESUME_FROM)
+    sums = _Sums()
     sums.add(result.value.shares)
     while result.value.next is not None:
         query = replace(query, cursor=result.value.next)

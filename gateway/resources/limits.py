@@ -15,7 +15,6 @@ from quorate.cluster.state_machine.flow_control.queries import (
 )
 from quorate.cluster.state_machine.owners.disowning import Kind
 from quorate.cluster.state_machine.records.settings import LimitSettings
-from quorate.cluster.state_machine.rule_versions import FLOW_CONTROL_FROM
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.access.roles import MONITOR, OPERATE
 from quorate.gateway.resources import owners
@@ -25,7 +24,6 @@ from quorate.gateway.routing.resource import (
     ALL_QUEUES,
     OWN_QUEUES,
     PATH_NAME,
-    Feature,
     Resource,
     fields_of,
 )
@@ -43,7 +41,7 @@ from quorate.protocol.validation.task_options import check_tenant
 from quorate.protocol.wire import timestamps
 from quorate.protocol.wire.retry_safety import RetrySafety
 
-resource = Resource("/limits", key=PATH_NAME, since=Feature("limits", FLOW_CONTROL_FROM))
+resource = Resource("/limits", key=PATH_NAME)
 _post = partial(
     resource.route,
     "POST",
@@ -148,9 +146,6 @@ async def get_limit(call: Call, name: str, reading: Reading) -> Reply[types.Limi
 )
 async def set_limit(call: Call, name: str, command: SetLimit) -> Reply[types.Limit]:
     """Create or replace a limit. It applies to all tasks that list it in their `limits`."""
-    await owners.check_rules(call, command.owners)
-    if command.only_if_missing:
-        await call.service.check_rules(owners.FEATURE.first_version, ONLY_IF_MISSING.name)
     committed = await call.service.propose(command)
     view = (await call.service.read_after(GetLimit(name), committed.index)).value
     # The limit was set, even if another request has already deleted it.
@@ -183,7 +178,7 @@ async def resume_limit(call: Call, name: str, body: FieldValues) -> Reply[types.
     return Reply(_serialize_limit(or_404(view, "limit", name, headers)), headers=headers)
 
 
-@_post("/{name}/disown", body=owners.DISOWNING, since=owners.FEATURE, problems=["limit_unknown"])
+@_post("/{name}/disown", body=owners.DISOWNING, problems=["limit_unknown"])
 async def disown_limit(call: Call, name: str, body: FieldValues) -> Reply[types.Disowned]:
     """Remove owners from a limit. If they were its last, the limit is deleted."""
     return await owners.disown(call, Kind.LIMIT, name, body)

@@ -14,10 +14,9 @@ from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance, End
 from quorate.cluster.state_machine.maintenance.part import GetMaintenance, MaintenanceView
 from quorate.cluster.state_machine.maintenance.records import Maintenance, Restriction
 from quorate.cluster.state_machine.maintenance.refused_types import AcceptType, RefuseType
-from quorate.cluster.state_machine.rule_versions import MAINTENANCE_FROM
 from quorate.gateway.access.roles import ADMIN, MONITOR
 from quorate.gateway.routing.calls import Call
-from quorate.gateway.routing.resource import ALL_QUEUES, EMPTY_BODY, Feature, Resource, fields_of
+from quorate.gateway.routing.resource import ALL_QUEUES, EMPTY_BODY, Resource, fields_of
 from quorate.gateway.schema import metrics
 from quorate.gateway.schema.outcomes import after_step, read_headers, write_headers
 from quorate.gateway.schema.queries import READING, Reading
@@ -30,7 +29,7 @@ from quorate.protocol.validation.task_options import check_type
 from quorate.protocol.wire import timestamps
 from quorate.protocol.wire.retry_safety import RetrySafety
 
-resource = Resource("/maintenance", since=Feature("maintenance", MAINTENANCE_FROM))
+resource = Resource("/maintenance")
 
 _post = partial(
     resource.route, "POST", roles=ADMIN, scope=ALL_QUEUES, retry=RetrySafety.ALWAYS, is_audited=True

@@ -7,11 +7,10 @@ from typing import Any
 
 from quorate.cluster.state_machine.messages.sending import Send
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, Idempotency, NewTask
-from quorate.cluster.state_machine.rule_versions import MESSAGES_FROM
 from quorate.gateway.access.roles import SUBMIT
 from quorate.gateway.responses.steps import check_signal_name
 from quorate.gateway.routing.calls import Body, BodyParser, Call
-from quorate.gateway.routing.resource import LOCATION, OWN_QUEUES, Feature, Resource, path_name
+from quorate.gateway.routing.resource import LOCATION, OWN_QUEUES, Resource, path_name
 from quorate.gateway.schema import problems
 from quorate.gateway.schema.outcomes import write_headers
 from quorate.gateway.schema.responses import Reply
@@ -24,9 +23,7 @@ from quorate.protocol.validation.task_options import NOT_OF_RECIPIENT, RECIPIENT
 from quorate.protocol.wire.encoding import encode, pack
 from quorate.protocol.wire.retry_safety import RetrySafety
 
-resource = Resource(
-    "/messages", key=path_name(check_signal_name), since=Feature("messages", MESSAGES_FROM)
-)
+resource = Resource("/messages", key=path_name(check_signal_name))
 
 _UNIQUE = "unfinished"
 
@@ -66,12 +63,7 @@ _Message = tuple[NewTask, bytes, str]  # The task, the data and their format.
 def _message_of(body: Body) -> _Message:
     fields, service = problems.parse(MESSAGE, body.value), body.call.service
     (new,) = submissions.listed_tasks(
-        [(0, fields[TASK])],
-        body.call.headers,
-        service.defaults,
-        body.format,
-        rules=max(service.rules, MESSAGES_FROM),  # Earlier versions refuse the whole request.
-        path=TASK.name,
+        [(0, fields[TASK])], body.call.headers, service.defaults, body.format, path=TASK.name
     )
     if fields.has(MESSAGE_ID):
         new = new._replace(idempotency=_key_of(new, fields[MESSAGE_ID]))
@@ -99,7 +91,7 @@ def _key_of(new: NewTask, message_id: str) -> Idempotency:
     statuses=[201, 200],
     problems=[
         *("id_conflict", "steps_full", "cluster_full", "queue_full", "idempotency_full"),
-        *("in_maintenance", "type_refused", "not_encrypted", "tenant_erasing", "upgrade_pending"),
+        *("in_maintenance", "type_refused", "not_encrypted", "tenant_erasing"),
     ],
     response_headers=LOCATION,
 )

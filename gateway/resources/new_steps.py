@@ -8,12 +8,6 @@ from typing import Any, NamedTuple
 
 from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
 from quorate.cluster.state_machine.new_task import NewTask, forwarding_output
-from quorate.cluster.state_machine.rule_versions import (
-    CHILD_RETRIES_FROM,
-    REPLAY_FROM,
-    STEPS_FROM,
-    THIRD_REPLAY_FROM,
-)
 from quorate.cluster.state_machine.step_values import (
     AFTER_EXCEPTION,
     AFTER_FAILURE,
@@ -29,7 +23,6 @@ from quorate.cluster.state_machine.step_values import (
     WARNINGS_MAX,
 )
 from quorate.cluster.state_machine.workflows.commands import (
-    NEW_STEP_FIELDS_V4,
     AddSteps,
     NewAttempt,
     NewStep,
@@ -241,26 +234,6 @@ _NEW_STEPS = Shape(
 )
 
 
-def rules_for(command: AddSteps) -> int:
-    """The version of the rules that *command* needs."""
-    if command.has_more:
-        return CHILD_RETRIES_FROM
-    if command.replay != FIRST_REPLAY:
-        return rules_for_replay(command.replay)
-    has_newer_fields = (
-        command.warnings
-        or command.untimed_ms
-        or any(new.extras is not None and new.extras.forwards_output for new in command.tasks)
-        or any(len(step.plain) > NEW_STEP_FIELDS_V4 for step in command.steps)
-    )
-    return REPLAY_FROM if has_newer_fields else STEPS_FROM
-
-
-def rules_for_replay(replay: int) -> int:
-    """The version of the rules needed by a request that has *replay*, or other newer fields."""
-    return THIRD_REPLAY_FROM if replay >= THIRD_REPLAY else REPLAY_FROM
-
-
 def _adding_of(body: Body) -> AddStepsFactory:
     fields = problems.parse(_NEW_STEPS, body.value)
     steps: list[NewStep] = []
@@ -327,10 +300,9 @@ def _attempt(fields: FieldValues, body: Body) -> NewAttempt:
 
 def _child_tasks(children: list[tuple[int, _Child]], body: Body) -> tuple[NewTask, ...]:
     headers, service = body.call.headers, body.call.service
-    rules = max(service.rules, STEPS_FROM)  # Earlier versions refuse the whole request.
     items = [(place, child.submission) for place, child in children]
     tasks = submissions.listed_tasks(
-        items, headers, service.defaults, body.format, rules=rules, path="steps[{}].task"
+        items, headers, service.defaults, body.format, path="steps[{}].task"
     )
     return tuple(
         forwarding_output(new) if child.forwards_output else new

@@ -14,10 +14,9 @@ from quorate.cluster.state_machine.operations.queries import (
     ListOperations,
     OperationView,
 )
-from quorate.cluster.state_machine.rule_versions import MAINTENANCE_FROM
 from quorate.gateway.access.roles import MONITOR, OPERATE
 from quorate.gateway.routing.calls import Call
-from quorate.gateway.routing.resource import EMPTY_BODY, OWN_QUEUES, Feature, Resource, path_id
+from quorate.gateway.routing.resource import EMPTY_BODY, OWN_QUEUES, Resource, path_id
 from quorate.gateway.schema.outcomes import after_step, read_headers, write_headers
 from quorate.gateway.schema.problems import of_refusal
 from quorate.gateway.schema.queries import READING, Reading
@@ -64,7 +63,6 @@ async def get_operation(call: Call, operation_id: str, reading: Reading) -> Repl
     retry=RetrySafety.ALWAYS,
     is_audited=True,
     body=EMPTY_BODY,
-    since=Feature("cancelling an operation", MAINTENANCE_FROM),
     problems=["operation_unknown"],
 )
 async def cancel_operation(call: Call, operation_id: str) -> Reply[types.Operation]:

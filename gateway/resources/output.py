@@ -31,7 +31,6 @@ from quorate.cluster.state_machine.output.queries import (
 )
 from quorate.cluster.state_machine.records.sources import Source
 from quorate.cluster.state_machine.records.streams import size_of
-from quorate.cluster.state_machine.rule_versions import OUTPUT_FROM
 from quorate.cluster.state_machine.searches.queries import GetTask, TaskView
 from quorate.gateway.access.roles import READ, SUBMIT, WORK
 from quorate.gateway.resources import polls
@@ -40,7 +39,7 @@ from quorate.gateway.resources.polls import WAIT, Poll, cursor_field
 from quorate.gateway.resources.tasks import TASK_ID
 from quorate.gateway.responses.tasks import serialize_task
 from quorate.gateway.routing.calls import Body, BodyParser, Call, HttpCall
-from quorate.gateway.routing.resource import OWN_QUEUES, Feature, Resource
+from quorate.gateway.routing.resource import OWN_QUEUES, Resource
 from quorate.gateway.schema import metrics, problems, queries
 from quorate.gateway.schema.outcomes import or_404, read_headers, write_headers
 from quorate.gateway.schema.problems import FieldError, Problem, invalid
@@ -56,8 +55,7 @@ from quorate.protocol.wire import timestamps
 from quorate.protocol.wire.encoding import Format, Stored, decode_stored, pack, serialize
 from quorate.protocol.wire.retry_safety import RetrySafety
 
-FEATURE = Feature("output and logs", OUTPUT_FROM)
-resource = Resource("/tasks", key=TASK_ID, since=FEATURE)
+resource = Resource("/tasks", key=TASK_ID)
 
 # Writing.
 
@@ -293,7 +291,7 @@ async def _follow_output(request: web.Request, service: Service) -> web.StreamRe
     roles=READ + SUBMIT,
     scope=OWN_QUEUES,
     query=_OUTPUT_QUERY,
-    problems=["task_unknown", "output_gone", "upgrade_pending"],
+    problems=["task_unknown", "output_gone"],
     events=_follow_output,
 )
 async def get_task_output(call: Call, task_id: str, reader: _Reader) -> Reply[types.Output]:
@@ -320,7 +318,6 @@ async def _read_page(
     Raises:
         Problem: 410 if values after the cursor are no longer kept.
     """
-    await service.check_rules(FEATURE.first_version, FEATURE.name)
     poll = reader.poll
     query = GetOutput(task_id, _cursor_of(poll.cursor), rewinds=reader.rewinds)
     service.measures.output_readers += 1

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from quorate.cluster.state_machine.owners.disowning import Disown, Kind
 from quorate.cluster.state_machine.owners.records import OWNERS_MAX, Owners
-from quorate.cluster.state_machine.rule_versions import OWNERS_FROM
 from quorate.gateway.routing.calls import Call
-from quorate.gateway.routing.resource import Feature, fields_of
+from quorate.gateway.routing.resource import fields_of
 from quorate.gateway.schema.outcomes import write_headers
 from quorate.gateway.schema.response_sizes import HEADER_BYTES_MAX, text_bytes_max
 from quorate.gateway.schema.responses import Reply
@@ -14,7 +13,6 @@ from quorate.protocol import types
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.fields import Field, FieldValues, Shape
 
-FEATURE = Feature("owners", OWNERS_FROM)
 PROBLEMS = ("owned_by_others", "too_large")  # A request that names owners can get these.
 
 _check_owners = field_types.list_of(field_types.text(characters_max=255), items_max=OWNERS_MAX)
@@ -28,12 +26,6 @@ OWNERS = Field(
 )
 LEAVING = Field("owners", _check_owners, "The owners to remove.", is_required=True)
 DISOWNING = fields_of(Shape("Disowning", LEAVING))
-
-
-async def check_rules(call: Call, owners: Owners) -> None:
-    """Refuse *owners* until the cluster's rules record them."""
-    if owners:
-        await call.service.check_rules(FEATURE.first_version, FEATURE.name)
 
 
 async def disown(call: Call, kind: Kind, name: str, body: FieldValues) -> Reply[types.Disowned]:

@@ -13,7 +13,7 @@ from quorate.cluster.errors import QuorateError
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.searches.reach import CountReach, Figure
 from quorate.cluster.state_machine.tasks.commands import DeleteTask, RemoveDead
-from quorate.gateway.access.permits import acting_as, renewed_caller
+from quorate.gateway.access.permits import acting_as, caller_queues, renewed_caller
 from quorate.gateway.access.roles import OPERATE, READ, SUBMIT
 from quorate.gateway.resources.search_steps import end_of_search, next_step
 from quorate.gateway.routing.calls import Call
@@ -77,20 +77,23 @@ async def get_preview(call: Call, query: FieldValues) -> Reply[types.Matching]:
     roles = OPERATE + SUBMIT if count.action is OperationKind.CANCEL else OPERATE
     # A token without a role for the action gets the counts for the queues that it may read.
     with nullcontext() if caller is None or caller.roles.isdisjoint(roles) else acting_as(roles):
-        visible = await call.service.retryable_queues()
-        return Reply(await preview(call.service, replace(count, visible=visible)))
+        return Reply(await preview(call.service, replace(count, visible=caller_queues())))
+
+
+def deletable_queues() -> tuple[str, ...]:
+    """The patterns of the queues in which the caller may delete descendants."""
+    queues = caller_queues()
+    return ("*",) if queues is None else queues
 
 
 async def delete_tree(call: Call, command: DeleteTask | RemoveDead) -> Reply[types.Deleted]:
     """Delete a task with its descendants, and say how many those are."""
-    queues = await call.service.deletable_queues()
     response: types.Deleted = {"success": True}
-    if queues is not None:  # Under older rules, no descendants are deleted.
-        with suppress(Problem, QuorateError):  # A damaged or busy archive must not prevent it.
-            query = CountReach(OperationKind.DELETE, ids=(command.task_id,))
-            if reach := (await preview(call.service, query)).get("reach"):
-                response["reach"] = reach
-    committed = await call.service.propose(replace(command, descendants_in=queues))
+    with suppress(Problem, QuorateError):  # A damaged or busy archive must not prevent it.
+        query = CountReach(OperationKind.DELETE, ids=(command.task_id,))
+        if reach := (await preview(call.service, query)).get("reach"):
+            response["reach"] = reach
+    committed = await call.service.propose(replace(command, descendants_in=deletable_queues()))
     return Reply(response, headers=write_headers(committed))
 
 

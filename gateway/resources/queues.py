@@ -17,7 +17,6 @@ from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.cluster.state_machine.owners.disowning import Kind
 from quorate.cluster.state_machine.records.settings import QueueSettings
-from quorate.cluster.state_machine.rule_versions import FLOW_CONTROL_FROM
 from quorate.cluster.state_machine.scheduling.commands import PauseQueue, ResumeQueue
 from quorate.cluster.state_machine.scheduling.queries import (
     CountWorkers,
@@ -43,7 +42,6 @@ from quorate.gateway.routing.resource import (
     LOCATION,
     OWN_QUEUES,
     PATH_NAME,
-    Feature,
     Resource,
 )
 from quorate.gateway.schema import metrics, problems, queries
@@ -172,12 +170,10 @@ async def get_queue(call: Call, name: str, reading: Reading) -> Reply[types.Queu
     retry=RetrySafety.ALWAYS,
     is_audited=True,
     body=BodyParser(SETTINGS, _command_of),
-    since=Feature("settings of queues", FLOW_CONTROL_FROM),
     problems=["queues_full", *owners.PROBLEMS],
 )
 async def set_queue(call: Call, name: str, command: SetQueue) -> Reply[types.Queue]:
     """Replace all settings of a queue. A setting that is omitted or null is removed."""
-    await owners.check_rules(call, command.owners)
     committed = await call.service.propose(command)
     view = (await call.service.read_after(GetQueue(name), committed.index)).value
     [queue] = await _serialize_queues(call.service, [view or _empty_queue(name)])
@@ -212,7 +208,7 @@ async def purge_queue(call: Call, name: str) -> Reply[types.Started]:
     return await start_operation(call, PurgeQueue(new_id(), name))
 
 
-@_post("/{name}/disown", body=owners.DISOWNING, since=owners.FEATURE)
+@_post("/{name}/disown", body=owners.DISOWNING)
 async def disown_queue(call: Call, name: str, body: FieldValues) -> Reply[types.Disowned]:
     """Remove owners from a queue. If they were its last, the queue's settings are removed."""
     return await owners.disown(call, Kind.QUEUE, name, body)

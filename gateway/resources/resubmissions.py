@@ -34,7 +34,6 @@ from quorate.cluster.state_machine.resubmitting.commands import (
 )
 from quorate.cluster.state_machine.resubmitting.exporting import RECORDS_MAX
 from quorate.cluster.state_machine.resubmitting.keys import CopyKeys, SavedKey
-from quorate.cluster.state_machine.rule_versions import RESUBMIT_FROM
 from quorate.cluster.state_machine.step_values import (
     CANCEL,
     DEPENDENCY_PREFIX,
@@ -49,7 +48,7 @@ from quorate.cluster.state_machine.step_values import (
 from quorate.gateway.access.roles import ADMIN, SUBMIT
 from quorate.gateway.responses.tasks import described_exception
 from quorate.gateway.routing.calls import Body, BodyParser, Call
-from quorate.gateway.routing.resource import ALL_QUEUES, CALL, OWN_QUEUES, Feature, Resource
+from quorate.gateway.routing.resource import ALL_QUEUES, CALL, OWN_QUEUES, Resource
 from quorate.gateway.schema import problems
 from quorate.gateway.schema.outcomes import succeeded, write_headers
 from quorate.gateway.schema.responses import Reply
@@ -61,7 +60,7 @@ from quorate.protocol.validation.task_options import OPTIONS, STORED, check_type
 from quorate.protocol.wire.encoding import decode_stored
 from quorate.protocol.wire.retry_safety import RetrySafety
 
-resource = Resource("/tasks", since=Feature("resubmitting workflows", RESUBMIT_FROM))
+resource = Resource("/tasks")
 
 _NUMBER_MAX = 253_402_300_800_000  # As a time, the end of the year 9999.
 _MALFORMED = (

@@ -11,7 +11,6 @@ from dataclasses import replace
 
 from quorate.cluster.state_machine.operations import resumes
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
-from quorate.cluster.state_machine.rule_versions import OWN_QUEUES_FROM
 from quorate.cluster.state_machine.searches.resume_preview import (
     NAMES_MAX,
     Candidate,
@@ -288,8 +287,6 @@ async def _add_or_exclude(
             if preview is not None:
                 retry_previews.check(retry, preview)
         except Problem as problem:
-            if service.rules < OWN_QUEUES_FROM:  # These rules cannot leave a workflow out.
-                raise
             if len(survey.excluded) == EXCLUDED_MAX:
                 detail = f"over {EXCLUDED_MAX:,} workflows {_REACHES_HIDDEN}: use more filters"
                 raise Problem("forbidden", detail) from None

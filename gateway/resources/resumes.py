@@ -8,9 +8,9 @@ from typing import cast
 from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.rule_versions import FORWARD_RESUME_FROM, RESUME_FROM
 from quorate.cluster.state_machine.tasks.commands import Retry
 from quorate.cluster.state_machine.tasks.compensations import GROUP_CHARACTERS
+from quorate.gateway.access.permits import caller_queues
 from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.resources import bulk_actions, resume_previews, retries
 from quorate.gateway.resources.bulk_actions import DRY_RUN, OPERATION_ID
@@ -18,7 +18,7 @@ from quorate.gateway.resources.operations import OVER, start_operation
 from quorate.gateway.resources.tasks import FORCE, TASK_ID
 from quorate.gateway.responses.steps import check_step_name
 from quorate.gateway.routing.calls import Body, BodyParser, Call
-from quorate.gateway.routing.resource import LOCATION, OWN_QUEUES, Feature, Resource, fields_of
+from quorate.gateway.routing.resource import LOCATION, OWN_QUEUES, Resource, fields_of
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.problems import FieldError, Problem, invalid
 from quorate.gateway.schema.responses import Reply
@@ -29,7 +29,7 @@ from quorate.protocol.validation.fields import Field, FieldValues, Shape
 from quorate.protocol.wire.ids import new_id
 from quorate.protocol.wire.retry_safety import RetrySafety
 
-resource = Resource("/tasks", key=TASK_ID, since=Feature("resuming", RESUME_FROM))
+resource = Resource("/tasks", key=TASK_ID)
 
 FROM_STEP = Field(
     "from",
@@ -91,7 +91,7 @@ async def resume(call: Call, task_id: str, body: FieldValues) -> Reply[types.Ret
     A workflow that has compensated needs `from`. A child that somebody has cancelled stays
     cancelled, unless it is the one that you name.
     """
-    command = await _retry_of(call, task_id, body)
+    command = _retry_of(task_id, body)
     return await retries.commit_retry(call, await retries.check_retry(call, command))
 
 
@@ -107,8 +107,8 @@ async def get_resume_preview(
 ) -> Reply[types.ResumePreview]:
     """List the steps that a resume runs again, those that stay, and the compensations."""
     with await retries.as_operator(call, task_id):
-        retry = await _retry_of(call, task_id, query)
-        retry = replace(retry, visible=await call.service.retryable_queues())
+        retry = _retry_of(task_id, query)
+        retry = replace(retry, visible=caller_queues())
         return Reply(await resume_previews.preview_task(call.service, retry))
 
 
@@ -121,11 +121,8 @@ def _choices_of(fields: FieldValues) -> dict[str, bool]:
     return {"keeps_keys": has_step and keeps_keys, "keeps_signals": has_step and signals == "keep"}
 
 
-async def _retry_of(call: Call, task_id: str, fields: FieldValues) -> Retry:
-    retry = Retry.resuming(task_id, fields.get(FROM_STEP, None), None, **_choices_of(fields))
-    if retry.goes_forward:
-        await call.service.check_rules(FORWARD_RESUME_FROM, "a resume with keep_keys")
-    return retry
+def _retry_of(task_id: str, fields: FieldValues) -> Retry:
+    return Retry.resuming(task_id, fields.get(FROM_STEP, None), None, **_choices_of(fields))
 
 
 def _request_of(body: Body) -> tuple[ActOnTasks, bool]:
@@ -165,10 +162,7 @@ async def resume_tasks(call: Call, request: tuple[ActOnTasks, bool]) -> Reply[ty
     the oldest run, and only while no other is unfinished.
     """
     command, is_dry_run = request
-    if command.needs_forward_resume:
-        what = "a resume with keep_keys, signals or the variant of a step"
-        await call.service.check_rules(FORWARD_RESUME_FROM, what)
-    command = replace(command, visible=await call.service.retryable_queues())
+    command = replace(command, visible=caller_queues())
     survey = await resume_previews.survey_matches(call.service, command)
     if is_dry_run:
         await survey.find_dependants(call.service)

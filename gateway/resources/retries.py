@@ -6,15 +6,6 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from typing import cast
 
-from quorate.client.older_nodes import KEYS_ONLY_BY_ID
-from quorate.cluster.state_machine.rule_versions import (
-    BULK_KEYS_FROM,
-    CHILD_RETRIES_FROM,
-    DISCARDED_SIGNALS_FROM,
-    INCIDENTS_FROM,
-    STEPS_FROM,
-    THIRD_REPLAY_FROM,
-)
 from quorate.cluster.state_machine.searches.queries import GetStatus
 from quorate.cluster.state_machine.step_values import ANEW_MAX
 from quorate.cluster.state_machine.tasks.commands import Retry, RunNow
@@ -23,19 +14,17 @@ from quorate.cluster.state_machine.workflows.queries import (
     GetLaterSignals,
     GetNewKeys,
 )
-from quorate.gateway.access.permits import acting_as, renewed_caller
+from quorate.gateway.access.permits import acting_as, caller_queues, renewed_caller
 from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.resources import previews, retry_previews
-from quorate.gateway.resources.retry_previews import Bulk
 from quorate.gateway.resources.tasks import TASK_ID, move_task
 from quorate.gateway.responses.steps import check_step_name
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import OWN_QUEUES, Resource, fields_of
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.outcomes import or_404, read_headers
-from quorate.gateway.schema.problems import FieldError, Problem, invalid, of_refusal
+from quorate.gateway.schema.problems import FieldError, invalid, of_refusal
 from quorate.gateway.schema.responses import Reply
-from quorate.gateway.server.service import Service
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.fields import Field, FieldValues, Shape
@@ -89,7 +78,7 @@ AFTER_STEP = Field("from", check_step_name, "The step, as in a retry.", is_requi
         Shape("Retry", FROM_STEP, SIGNALS, ANEW, KEEP_KEYS, ALONE, only_with={"signals": "from"})
     ),
     statuses=[202],
-    problems=["task_unknown", "not_retryable", "upgrade_pending"],
+    problems=["task_unknown", "not_retryable"],
 )
 async def retry(call: Call, task_id: str, body: FieldValues) -> Reply[types.RetriedTask]:
     """Retry a failed, cancelled or expired task, with new attempts. Completed steps are kept."""
@@ -98,8 +87,6 @@ async def retry(call: Call, task_id: str, body: FieldValues) -> Reply[types.Retr
     anew, keeps_keys = tuple(body[ANEW]), body[KEEP_KEYS]
     if keeps_keys and start is not None:
         raise invalid([FieldError(KEEP_KEYS.name, "cannot be combined with from")])
-    if body[ALONE]:
-        await call.service.check_rules(CHILD_RETRIES_FROM, "a retry with alone")
     command = Retry(task_id, from_step=start, discards_signals=discards, anew=anew)
     command = replace(command, keeps_keys=keeps_keys, may_be_alone=body[ALONE])
     return await commit_retry(call, await check_retry(call, command))
@@ -110,9 +97,6 @@ async def commit_retry(call: Call, command: Retry) -> Reply[types.RetriedTask]:
     task_id, start, discards = command.task_id, command.from_step, command.discards_signals
     if start is None:
         return await _plain_retry(call, command)
-    await call.service.check_rules(STEPS_FROM, "a retry from a step")
-    if discards:
-        await call.service.check_rules(DISCARDED_SIGNALS_FROM, "discarding signals")
     # An ended task takes no signals, so the retry finds the same ones.
     later = (await call.service.read(GetLaterSignals(task_id, start), queries.FRESH)).value
     names = [] if later is None else list(later.names)
@@ -126,24 +110,13 @@ async def check_retry(call: Call, command: Retry) -> Retry:
 
     The state machine finds those children only during the replay, and then stops the retry.
     """
-    if command.anew or command.keeps_keys:
-        await call.service.check_rules(THIRD_REPLAY_FROM, "a retry with anew or keep_keys")
     caller = renewed_caller()
     may_be_wrong = command.anew or (caller is not None and caller.queues is not None)
     if may_be_wrong and (preview := await retry_previews.read(call.service, command)):
         retry_previews.check(command, preview)
     if command.anew:
         await _check_descendants(call, command.task_id, command.anew)
-    return replace(command, visible=await call.service.retryable_queues())
-
-
-async def check_bulk(service: Service, command: Bulk) -> Bulk:
-    """Like `check_retry`, for a retry of many tasks."""
-    if command.keeps_keys and service.rules < BULK_KEYS_FROM:
-        await service.learn_rules()
-        if service.rules < BULK_KEYS_FROM:
-            raise Problem("upgrade_pending", KEYS_ONLY_BY_ID)
-    return await retry_previews.restrict(service, command)
+    return replace(command, visible=caller_queues())
 
 
 async def _plain_retry(call: Call, command: Retry) -> Reply[types.RetriedTask]:
@@ -234,12 +207,11 @@ async def get_later_signals(
     retry=RetrySafety.ALWAYS,
     is_audited=True,
     statuses=[202],
-    problems=["task_unknown", "task_ended", "upgrade_pending"],
+    problems=["task_unknown", "task_ended"],
 )
 async def run_now(call: Call, task_id: str) -> Reply[types.MovedTask]:
     """End the backoff of a retrying task, or of its retrying steps.
 
     Any other unfinished task stays as it is.
     """
-    await call.service.check_rules(INCIDENTS_FROM, "running tasks now")
     return await move_task(call, RunNow(task_id))

@@ -90,14 +90,14 @@ async def restrict(service: Service, command: Bulk) -> Bulk:
     Raises:
         Problem: 403 if it would reach a hidden child at which the state machine does not stop.
     """
-    caller, visible = renewed_caller(), await service.retryable_queues()
+    caller = renewed_caller()
     if caller is None or not caller.is_limited:
         return command
     if isinstance(command, RetryDead):
         query = CountReach(OperationKind.RETRY, TaskFilter(FAILED, command.queue, command.type))
     else:
         query = CountReach(command.action, command.filter, may_be_alone=command.may_be_alone)
-    query, until = replace(query, visible=visible), end_of_search()
+    query, until = replace(query, visible=caller.queues), end_of_search()
     first = result = await service.read(query, queries.FRESH)
     checked = set[str]()
     while True:
@@ -113,9 +113,7 @@ async def restrict(service: Service, command: Bulk) -> Bulk:
             break
         query = replace(query, place=result.value.next)
         result = await next_step(service, query, result.index, until)
-    if visible is None:  # The caller is limited, so this means older rules, without these fields.
-        return command
-    return replace(command, visible=visible, ended_by=first.value.arrival)
+    return replace(command, visible=caller.queues, ended_by=first.value.arrival)
 
 
 def serialize(retry: Retry, preview: RetryPreview, new_keys: list[str]) -> types.RetryPreview:

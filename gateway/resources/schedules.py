@@ -14,7 +14,6 @@ from quorate.cluster.cron import without_wrapping
 from quorate.cluster.schedule_times import check_cron, moments, zone_of
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.owners.disowning import Kind
-from quorate.cluster.state_machine.rule_versions import SCHEDULES_FROM
 from quorate.cluster.state_machine.schedules.commands import (
     DeleteSchedule,
     PauseSchedule,
@@ -39,12 +38,10 @@ from quorate.gateway.responses.options import given_options
 from quorate.gateway.responses.tasks import GONE
 from quorate.gateway.routing.calls import Body, BodyParser, Call
 from quorate.gateway.routing.resource import (
-    ANY_VERSION,
     EMPTY_BODY,
     LOCATION,
     OWN_QUEUES,
     PATH_NAME,
-    Feature,
     Resource,
     fields_of,
 )
@@ -57,7 +54,7 @@ from quorate.gateway.server.service import Service
 from quorate.gateway.submitting import submissions
 from quorate.gateway.submitting.routes import submitted_reply
 from quorate.protocol import types
-from quorate.protocol.validation import field_types, task_options
+from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import Check, number
 from quorate.protocol.validation.fields import Field, FieldValues, Shape
 from quorate.protocol.validation.task_options import SCHEDULED_TASK, SECONDS_MAX
@@ -67,9 +64,7 @@ from quorate.protocol.wire.ids import new_id
 from quorate.protocol.wire.offload import run_on_thread
 from quorate.protocol.wire.retry_safety import RetrySafety
 
-SCHEDULES = Feature("schedules", SCHEDULES_FROM)
-
-resource = Resource("/schedules", key=PATH_NAME, since=SCHEDULES)
+resource = Resource("/schedules", key=PATH_NAME)
 _post = partial(
     resource.route,
     "POST",
@@ -219,7 +214,7 @@ def _put_of(body: Body) -> _Put:
     problems.raise_errors(fields)
     service = body.call.service
     task = submissions.scheduled_task(
-        fields[TASK], service.defaults, body.format, _rules(service), where=f"{TASK.name}."
+        fields[TASK], service.defaults, body.format, where=f"{TASK.name}."
     )
     timing = Timing(
         cron=fields.get(CRON, ()),
@@ -248,11 +243,6 @@ def _check_timing(fields: FieldValues) -> None:
     starts_at_ms, ends_at_ms = fields.get(STARTS_AT, None), fields.get(ENDS_AT, None)
     if starts_at_ms is not None and ends_at_ms is not None and ends_at_ms < starts_at_ms:
         fields.refuse(ENDS_AT.name, "must not be before starts_at")
-
-
-def _rules(service: Service) -> int:
-    """The version of the rules for a schedule's task. Earlier versions refuse all schedules."""
-    return max(service.rules, SCHEDULES_FROM)
 
 
 # Routes.
@@ -295,10 +285,8 @@ async def get_schedule(call: Call, name: str, reading: Reading) -> Reply[types.S
     is_audited=True,
     # Checking the cron expressions takes milliseconds, and one message may bring a hundred bodies.
     body=BodyParser(SCHEDULE, _put_of, is_slow=True, uses_rules=True),
-    since=ANY_VERSION,  # A dry run works under all rules.
     statuses=[200, 201],
     problems=[
-        "upgrade_pending",
         "id_conflict",
         "schedules_full",
         "cluster_full",
@@ -309,8 +297,7 @@ async def get_schedule(call: Call, name: str, reading: Reading) -> Reply[types.S
 async def put_schedule(call: Call, name: str, put: _Put) -> Reply[types.ChangedSchedule]:
     """Create or replace a schedule. Repeating the request changes nothing."""
     service = call.service
-    if needed := task_options.rules_needed([put.definition], _rules(service)):
-        await service.check_rules(*needed)
+    await service.check_options([put.definition])
     command = PutSchedule(name, put.definition, owners=put.owners)
     command = cast("PutSchedule", await service.allowed(command))
     old = (await service.read(GetSchedule(name), FRESH if put.is_dry_run else STALE)).value
@@ -319,8 +306,6 @@ async def put_schedule(call: Call, name: str, put: _Put) -> Reply[types.ChangedS
     if put.is_dry_run:
         is_unchanged = old is not None and old.definition == command.definition
         return Reply(_change(is_new=old is None, is_unchanged=is_unchanged))
-    await service.check_rules(SCHEDULES.first_version, SCHEDULES.name)
-    await owners.check_rules(call, put.owners)
     committed = await service.propose(command)
     is_new = committed.reply.is_new
     change = _change(is_new=is_new, is_unchanged=committed.reply.is_duplicate)
@@ -383,7 +368,7 @@ async def run_schedule(call: Call, name: str, body: FieldValues) -> Reply[types.
     return await submitted_reply(call, committed.reply, committed.index, write_headers(committed))
 
 
-@_post("/{name}/disown", body=owners.DISOWNING, since=owners.FEATURE, problems=["schedule_unknown"])
+@_post("/{name}/disown", body=owners.DISOWNING, problems=["schedule_unknown"])
 async def disown_schedule(call: Call, name: str, body: FieldValues) -> Reply[types.Disowned]:
     """Remove owners from a schedule. If they were its last, the schedule is deleted."""
     return await owners.disown(call, Kind.SCHEDULE, name, body)

@@ -8,7 +8,6 @@ from typing import NamedTuple, TypeVar
 
 from prometheus_client.core import CounterMetricFamily, Metric
 
-from quorate.cluster.state_machine.rule_versions import STATISTICS_FROM
 from quorate.cluster.state_machine.statistics.queries import (
     GetStatistics,
     ListRefusedStarts,
@@ -35,7 +34,7 @@ from quorate.protocol.validation.fields import Field, FieldValues
 T = TypeVar("T")
 
 resource = Resource("/statistics")
-_get = partial(resource.get, roles=MONITOR, scope=OWN_QUEUES, problems=["upgrade_pending"])
+_get = partial(resource.get, roles=MONITOR, scope=OWN_QUEUES)
 
 RANGE = Field(
     "range",
@@ -104,7 +103,6 @@ async def _respond(
     call: Call, request: _Request, summarize: Callable[[TableView, Window, int], Awaitable[T]]
 ) -> Reply[T]:
     service, tier = call.service, request.query.tier
-    await service.check_rules(STATISTICS_FROM, "statistics")
     result = await service.read(request.query, request.reading)
     view, machine = result.value, service.replica.machine
     now_ms = _now_ms(service)

@@ -17,14 +17,13 @@ import msgspec
 from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.bodies import BodiesMissing
 from quorate.cluster.state_machine.commands import Refused
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION, STEPS_FROM
 from quorate.cluster.state_machine.step_values import FIRST_REPLAY, OPEN, StepCursor, StepPage
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewAttempt, NewStep
 from quorate.cluster.state_machine.workflows.queries import GetSteps
 from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.access.roles import Roles
 from quorate.gateway.resources.attempts import LEASE_TOKEN
-from quorate.gateway.resources.new_steps import INPUTS, KNOWN_CURSOR, NAME, REPLAY, rules_for
+from quorate.gateway.resources.new_steps import INPUTS, KNOWN_CURSOR, NAME, REPLAY
 from quorate.gateway.resources.steps import page_after_adding
 from quorate.gateway.resources.tasks import TASK_ID
 from quorate.gateway.responses.steps import cursor_of, serialize_page
@@ -78,14 +77,9 @@ async def save(service: Service, calls: Sequence[CallFrame], roles: Roles) -> li
     try:
         if (caller := renewed_caller()) is not None:
             caller.check_roles(roles)
-        if service.rules < STEPS_FROM or (caller is not None and caller.is_limited):
+        if caller is not None and caller.is_limited:
             return [None] * len(calls)
         commands = {call.number: valid for call in calls if (valid := _command(call)) is not None}
-        # The newest rules allow every command, so the usual case skips `rules_for`.
-        if service.rules < NEWEST_VERSION and any(
-            service.rules < rules_for(command) for command in commands.values()
-        ):
-            return [None] * len(calls)
         results = await service.propose_each(commands.values())
         for (number, command), result in zip(commands.items(), results, strict=True):
             outcomes[number] = _outcome(service, number, command, result)

@@ -3,22 +3,12 @@
 from __future__ import annotations
 
 import re
-from dataclasses import replace
 from typing import cast
 
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.state_machine.model import FINAL
-from quorate.cluster.state_machine.rule_versions import (
-    CHILD_IDS_FROM,
-    LARGE_STEPS_FROM,
-    RESUME_FROM,
-    STEP_LIMITS_FROM,
-    STEPS_FROM,
-    WAKING_FROM,
-)
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.step_values import (
-    FIRST_REPLAY,
     SIGNAL_PREFIX,
     STEPS_MAX,
     StepCursor,
@@ -37,8 +27,6 @@ from quorate.gateway.resources.new_steps import (
     KNOWN_CURSOR,
     REPLAY,
     AddStepsFactory,
-    rules_for,
-    rules_for_replay,
 )
 from quorate.gateway.resources.polls import Poll
 from quorate.gateway.resources.tasks import TASK_ID, move_task
@@ -52,7 +40,7 @@ from quorate.gateway.responses.steps import (
 )
 from quorate.gateway.responses.tasks import split_progress
 from quorate.gateway.routing.calls import Body, BodyParser, Call
-from quorate.gateway.routing.resource import OWN_QUEUES, Feature, Resource, fields_of, path_name
+from quorate.gateway.routing.resource import OWN_QUEUES, Resource, fields_of, path_name
 from quorate.gateway.schema import problems
 from quorate.gateway.schema.outcomes import after_step, or_404, read_headers, write_headers
 from quorate.gateway.schema.queries import FRESH, STALE
@@ -65,9 +53,7 @@ from quorate.protocol.validation.fields import Field, FieldValues, Shape
 from quorate.protocol.wire.encoding import Format, decode_stored, encode
 from quorate.protocol.wire.retry_safety import RetrySafety
 
-FEATURE = Feature("steps and signals", STEPS_FROM)
-_NEWER_FIELDS = "forward_output and the fields of version 2 of replays"
-resource = Resource("/tasks", key=TASK_ID, since=FEATURE)
+resource = Resource("/tasks", key=TASK_ID)
 
 # Reading and adding steps.
 
@@ -81,14 +67,13 @@ AFTER = polls.cursor_field(
     roles=MONITOR + SUBMIT + WORK,
     scope=OWN_QUEUES,
     query=polls.query_with(AFTER),
-    problems=["task_unknown", "upgrade_pending"],
+    problems=["task_unknown"],
 )
 async def get_steps(call: Call, task_id: str, poll: Poll) -> Reply[types.StepPage]:
     """Get the steps that were added or ended after a cursor, or wait for a change.
 
     A change of the task's status or progress ends the wait too.
     """
-    await call.service.check_rules(FEATURE.first_version, FEATURE.name)
     query = GetSteps(task_id, cursor_of(poll.cursor))
     first: StepPage | None = None  # The page of the first read, to which later ones are compared.
 
@@ -122,17 +107,6 @@ async def add_steps(call: Call, task_id: str, factory: AddStepsFactory) -> Reply
     command = factory(task_id)
     if command.tasks and (caller := renewed_caller()) is not None:
         caller.check_roles(SUBMIT)
-    for step in command.steps:
-        if step.uploaded_by is not None:
-            await call.service.check_rules(LARGE_STEPS_FROM, "the upload of a step's result")
-        if step.attempt is not None and step.attempt.limits:
-            await call.service.check_rules(STEP_LIMITS_FROM, "the limits of a step")
-    await call.service.check_rules(rules_for(command), _NEWER_FIELDS)
-    # Under older rules, the ids are dropped instead of refused: the children get random ones.
-    if command.proposed_ids and call.service.rules < CHILD_IDS_FROM:
-        await call.service.learn_rules()
-        if call.service.rules < CHILD_IDS_FROM:
-            command = replace(command, proposed_ids=())
     committed = await call.service.propose(command)
     return await page_after_adding(command, committed.index, call)
 
@@ -230,8 +204,6 @@ def _with_progress(checkpoint: object, page: StepPage | None, body_format: Forma
 async def suspend(call: Call, task_id: str, body: FieldValues) -> Reply[types.Settled]:
     """End a run, and block the task until some of its steps have ended. This uses no attempt."""
     cursor, replay, seen = cursor_of(body[KEPT_CURSOR]), body[REPLAY], body.get(SEEN, None)
-    if replay != FIRST_REPLAY or seen is not None:
-        await call.service.check_rules(rules_for_replay(replay), _NEWER_FIELDS)
     command = Suspend(task_id, body[LEASE_TOKEN], body[UNTIL], cursor, replay=replay, seen=seen)
     return attempts.settled_reply(await call.service.propose(command))
 
@@ -295,23 +267,14 @@ def _signal_of(body: Body) -> _Signal:
     inner_key=path_name(check_signal_name),
     body=BodyParser(SIGNAL, _signal_of, stored=DATA.name),
     statuses=[201, 200],
-    problems=[
-        "task_unknown",
-        "task_ended",
-        "steps_full",
-        "cluster_full",
-        "in_maintenance",
-        "upgrade_pending",
-    ],
+    problems=["task_unknown", "task_ended", "steps_full", "cluster_full", "in_maintenance"],
 )
 async def signal(call: Call, task_id: str, name: str, sent: _Signal) -> Reply[types.Signalled]:
     """Send a signal to an unfinished task."""
     payload, content_type, signal_id, in_maintenance = sent
     command = Signal(task_id, name, payload, content_type, signal_id, in_maintenance=in_maintenance)
-    if in_maintenance:
-        if (caller := renewed_caller()) is not None:
-            caller.check_roles(ADMIN)
-        await call.service.check_rules(RESUME_FROM, "a signal with in_maintenance")
+    if in_maintenance and (caller := renewed_caller()) is not None:
+        caller.check_roles(ADMIN)
     committed = await call.service.propose(command)
     step, headers = committed.reply.step, write_headers(committed)
     if committed.reply.is_duplicate:
@@ -337,5 +300,4 @@ async def wake(call: Call, task_id: str) -> Reply[types.MovedTask]:
 
     Any other unfinished task, and one that waits for its dependencies, stays as it is.
     """
-    await call.service.check_rules(WAKING_FROM, "waking")
     return await move_task(call, Wake(task_id))

@@ -14,7 +14,6 @@ from prometheus_client.core import Metric
 
 from quorate.cluster.results import Consistency, QueryResult
 from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
-from quorate.cluster.state_machine.rule_versions import STORE_FROM
 from quorate.cluster.state_machine.store.commands import (
     TTL_SECONDS_MAX,
     VALUE_BYTES_MAX,
@@ -35,9 +34,7 @@ from quorate.gateway.access.roles import READ, STORE
 from quorate.gateway.resources.polls import WAIT
 from quorate.gateway.routing.calls import Body, BodyParser, Call
 from quorate.gateway.routing.resource import (
-    ANY_VERSION,
     OWN_QUEUES,
-    Feature,
     Resource,
     fields_of,
     path_name,
@@ -79,9 +76,7 @@ check_key = Check(
 check_version = field_types.integer(0, (1 << 53) - 1)
 KEY = path_name(check_key, "key")
 
-resource = Resource(
-    "/store", key=path_name(field_types.name(), "bucket"), since=Feature("the store", STORE_FROM)
-)
+resource = Resource("/store", key=path_name(field_types.name(), "bucket"))
 
 
 # Writing.
@@ -281,7 +276,6 @@ CHANGE_WAIT = Field("wait", field_types.wait_seconds, WAIT.description, default=
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
     is_audited=False,
-    since=ANY_VERSION,
     body=fields_of(Shape("KnownKeys", KNOWN_VERSIONS, CHANGE_WAIT)),
 )
 async def read_keys(call: Call, bucket: str, body: FieldValues) -> Reply[types.ChangedKeys]:

@@ -9,13 +9,6 @@ from functools import partial
 from quorate.cluster.constants import CLEAR_PLACES_MAX
 from quorate.cluster.state_machine.new_task import Batching, TypeOptions
 from quorate.cluster.state_machine.owners.declared_types import DeclareTypes, ListDeclaredTypes
-from quorate.cluster.state_machine.rule_versions import (
-    BATCH_HANDLERS_FROM,
-    DECLARED_TYPES_FROM,
-    OPTIONS_KEPT_FROM,
-    REQUIRED_ENCRYPTION_FROM,
-    STEPS_FROM,
-)
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.scheduling.queries import GetTypeOptions
 from quorate.cluster.state_machine.tasks.required_encryption import (
@@ -25,7 +18,7 @@ from quorate.cluster.state_machine.tasks.required_encryption import (
 from quorate.gateway.access.permits import current_caller, may_name
 from quorate.gateway.access.roles import OPERATE, READ, Role
 from quorate.gateway.routing.calls import Call
-from quorate.gateway.routing.resource import ALL_QUEUES, Feature, Resource, fields_of
+from quorate.gateway.routing.resource import ALL_QUEUES, Resource, fields_of
 from quorate.gateway.schema.outcomes import read_headers, succeeded, write_headers
 from quorate.gateway.schema.queries import READING, Reading
 from quorate.gateway.schema.responses import Reply
@@ -37,7 +30,7 @@ from quorate.protocol.validation.fields import Field, FieldValues, Shape
 from quorate.protocol.validation.task_options import OF_TYPE, OPTIONS_OF_TYPE, check_type
 from quorate.protocol.wire.retry_safety import RetrySafety
 
-resource = Resource("/types", since=Feature("options of task types", OPTIONS_KEPT_FROM))
+resource = Resource("/types")
 _post = partial(
     resource.route,
     "POST",
@@ -97,10 +90,6 @@ async def set_type_options(call: Call, body: FieldValues) -> Reply[types.TypeCha
         if fields.values
     )
     command = SetTypeOptions(tuple(body[OPTIONS]), tuple(options))
-    if any(entry.notify for entry in command.options):
-        await service.check_rules(STEPS_FROM, "types with notify")
-    if any(entry.batch for entry in command.options):
-        await service.check_rules(BATCH_HANDLERS_FROM, "types with batch")
     stored = (await service.replica.read(GetTypeOptions(command.types))).value
     old = {entry.type: entry for entry in stored}
     new = {entry.type: entry for entry in command.options}
@@ -132,7 +121,6 @@ def _serialize_batching(batch: Batching) -> object:
     "/applications",
     body=fields_of(Shape("DeclaredTypes", APPLICATION, TYPES, PRUNE, DRY_RUN)),
     problems=["cluster_full"],
-    since=Feature("the applications of task types", DECLARED_TYPES_FROM),
 )
 async def declare_types(call: Call, body: FieldValues) -> Reply[types.SharedTypes]:
     """Record an application's task types, and list those that other applications have declared."""
@@ -164,7 +152,6 @@ async def list_encryption_rules(call: Call, reading: Reading) -> Reply[types.Enc
     "/encryption",
     body=fields_of(Shape("NewEncryptionRule", TYPE, PARAMETER, CLEAR)),
     problems=["cluster_full"],
-    since=Feature("types that require encryption", REQUIRED_ENCRYPTION_FROM),
 )
 async def set_encryption_rule(call: Call, body: FieldValues) -> Reply[types.Success]:
     """Refuse the tasks of a type whose data is not encrypted, or stop doing so."""

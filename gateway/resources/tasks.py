@@ -12,7 +12,6 @@ from typing import cast
 
 from prometheus_client.core import Metric
 
-from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.errors import EntriesGone
 from quorate.cluster.results import Consistency, QueryResult
 from quorate.cluster.state_machine.archive.records import Archive
@@ -20,7 +19,6 @@ from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.debounce.part import GetMerged
 from quorate.cluster.state_machine.idempotency.records import KEYS_MAX, Keys
 from quorate.cluster.state_machine.records.sizes import KEY_BYTES
-from quorate.cluster.state_machine.rule_versions import STEPS_FROM
 from quorate.cluster.state_machine.searches.queries import GetStatus, GetTask, TaskView
 from quorate.cluster.state_machine.tasks.commands import Accepted, Cancel, DeleteTask
 from quorate.cluster.state_machine.tasks.queries import GetCounts, GetTimeline, TaskTimeline
@@ -86,12 +84,6 @@ async def get_task(call: Call, task_id: str, wait: tuple[float, Reading]) -> Rep
     result = await _task_when_ended(call, task_id, wait_seconds, reading)
     headers = read_headers(result, reading)
     view = or_404(result.value, "task", task_id, headers)
-    if view.result_bytes and call.is_of_older_client:  # It would mistake null for the result.
-        raise Problem(
-            "too_large",
-            f"the result of task {task_id} has {view.result_bytes:,} bytes, and this client can "
-            f"read {PAYLOAD_BYTES_MAX:,}: upgrade it, or use GET /tasks/{task_id}/result",
-        )
     return Reply(serialize_task(view), headers=headers)
 
 
@@ -148,12 +140,10 @@ FORCE = Field(
     is_audited=True,
     query=queries.fields_query(FORCE),
     statuses=[202],
-    problems=["task_unknown", "not_cancellable", "upgrade_pending"],
+    problems=["task_unknown", "not_cancellable"],
 )
 async def cancel(call: Call, task_id: str, query: FieldValues) -> Reply[types.CancelledTask]:
     """Cancel a task. If the task is running or has steps, its handler is told to stop."""
-    if query[FORCE]:
-        await call.service.check_rules(STEPS_FROM, "force")
     command = Cancel(task_id, force=bool(query[FORCE]))
     reply = cast("Reply[types.CancelledTask]", await move_task(call, command))
     may_compensate = reply.value.get("step_counts") and not command.force
@@ -169,7 +159,7 @@ async def cancel(call: Call, task_id: str, query: FieldValues) -> Reply[types.Ca
     scope=OWN_QUEUES,
     retry=RetrySafety.NEVER,
     is_audited=True,
-    problems=["task_unknown", "not_removable", "upgrade_pending"],
+    problems=["task_unknown", "not_removable"],
 )
 async def delete_task(call: Call, task_id: str) -> Reply[types.Deleted]:
     """Delete a task permanently, with its descendants, unless it is running."""

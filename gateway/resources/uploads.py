@@ -10,7 +10,6 @@ from prometheus_client.core import Metric
 
 from quorate.cluster.constants import CHUNK_BYTES, CHUNKS_MAX
 from quorate.cluster.results import QueryResult
-from quorate.cluster.state_machine.rule_versions import LARGE_FROM
 from quorate.cluster.state_machine.tasks.uploads import disk_bytes
 from quorate.cluster.state_machine.uploads.changes import AddChunk, DropUpload
 from quorate.cluster.state_machine.uploads.queries import Chunk, GetChunk
@@ -20,7 +19,7 @@ from quorate.gateway.access.roles import READ, SUBMIT, WORK
 from quorate.gateway.resources.tasks import TASK_ID
 from quorate.gateway.responses.steps import check_step_name
 from quorate.gateway.routing.calls import Call
-from quorate.gateway.routing.resource import CALL, OWN_QUEUES, Feature, Resource, fields_of
+from quorate.gateway.routing.resource import CALL, OWN_QUEUES, Resource, fields_of
 from quorate.gateway.schema import metrics, queries
 from quorate.gateway.schema.outcomes import or_404, read_headers, succeeded, write_headers
 from quorate.gateway.schema.problems import Problem
@@ -36,7 +35,6 @@ from quorate.protocol.wire.retry_safety import RetrySafety
 
 resource = Resource("/tasks", key=TASK_ID)
 READERS = READ + SUBMIT + WORK
-_LARGE = Feature("values over 1 MiB", LARGE_FROM)
 
 
 def _read_content(value: object) -> bytes:
@@ -68,7 +66,6 @@ STEP = Field("step", check_step_name, "Read the result of this step, and not tha
     retry=RetrySafety.ALWAYS,
     is_audited=False,
     body=fields_of(Shape("NewChunk", ID, NUMBER, CONTENT, RESULT_OF)),
-    since=_LARGE,
 )
 async def add_chunk(call: Call, body: FieldValues) -> Reply[types.Upload]:
     """Add the next chunk to an upload."""
@@ -88,7 +85,6 @@ async def add_chunk(call: Call, body: FieldValues) -> Reply[types.Upload]:
     retry=RetrySafety.ALWAYS,
     is_audited=False,
     body=fields_of(Shape("DroppedUpload", ID)),
-    since=_LARGE,
 )
 async def drop_upload(call: Call, body: FieldValues) -> Reply[types.Success]:
     """Remove an upload that no task has taken."""

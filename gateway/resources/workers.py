@@ -9,18 +9,6 @@ from prometheus_client.core import Metric
 from quorate.cluster.constants import DEFAULT_QUEUE, WORKER_QUEUES_MAX
 from quorate.cluster.state_machine.model import PREFETCH_TYPES_MAX, SLOTS_MAX
 from quorate.cluster.state_machine.problems.remaining import CountRemaining, Remaining
-from quorate.cluster.state_machine.rule_versions import (
-    BATCH_HANDLERS_FROM,
-    BLOCKED_SLOTS_FROM,
-    CODE_VERSIONS_FROM,
-    COMPLETE_BATCH_FROM,
-    HALVING_FROM,
-    LARGE_FROM,
-    ROUND_ROBIN_FROM,
-    STEPS_FROM,
-    STOPPING_FROM,
-    TIMEOUTS_PREFETCHED_FROM,
-)
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
     Heartbeat,
@@ -29,7 +17,7 @@ from quorate.cluster.state_machine.scheduling.commands import (
     SetTypeOptions,
 )
 from quorate.cluster.state_machine.scheduling.queries import GetWorker, ListWorkers, WorkerView
-from quorate.cluster.state_machine.step_values import FIRST_REPLAY, NEWEST_REPLAY, newest_replay
+from quorate.cluster.state_machine.step_values import FIRST_REPLAY, NEWEST_REPLAY
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.gateway import time_slices
 from quorate.gateway.access.roles import MONITOR, OPERATE, WORK
@@ -37,7 +25,7 @@ from quorate.gateway.access.scopes import unknown_worker
 from quorate.gateway.delivery.lease_reads import with_arriving
 from quorate.gateway.delivery.leases import serialize_lease
 from quorate.gateway.delivery.long_poll import PollRequest
-from quorate.gateway.delivery.registrations import Abilities
+from quorate.gateway.delivery.registrations import Abilities, enable, registering
 from quorate.gateway.delivery.worker_push import Offering
 from quorate.gateway.resources.attempts import check_token
 from quorate.gateway.resources.search_steps import end_of_search, run_count
@@ -131,7 +119,7 @@ ROUND_ROBIN = Field(
     "round_robin",
     field_types.boolean,
     "Whether the worker's queues take turns, for all their workers, while it is active. Otherwise "
-    "the oldest task goes first. A cluster ignores this before its upgrade.",
+    "the oldest task goes first.",
     default=False,
 )
 STEPS = Field(
@@ -144,7 +132,7 @@ STEPS = Field(
 STEPS_AGAIN = Field(
     STEPS.name,
     STEPS.check,
-    "Repeats `steps` of the registration, which a cluster cannot store before its upgrade.",
+    "Repeats `steps` of the registration. A session that lacks it gains it.",
     default=False,
 )
 REPLAY = Field(
@@ -276,17 +264,13 @@ class Registration(NamedTuple):
 
     session: Register
     options: SetTypeOptions | None
-    abilities: Abilities  # Even if the cluster's version does not allow them in the session.
 
 
-def registration_of(
-    body: object, defaults: SubmitDefaults, *, node: str, rules: int = 0
-) -> Registration:
+def registration_of(body: object, defaults: SubmitDefaults, *, node: str) -> Registration:
     """The session and type options that a worker registers."""
     fields = problems.parse(REGISTRATION, body)
     worker_id = fields.get(WORKER_ID, "") or new_id()
     types = _distinct(fields[TYPES])
-    is_version_known = rules >= CODE_VERSIONS_FROM
     session = Register(
         worker_id=worker_id,
         name=fields.get(NAME, worker_id),
@@ -295,26 +279,26 @@ def registration_of(
         tags=tuple(sorted(set(fields[TAGS]))),
         slots=fields[SLOTS],
         node=node,
-        code_version=fields.get(CODE_VERSION, None) if is_version_known else None,
-        has_child_processes=fields[CHILD_PROCESSES] and rules >= HALVING_FROM,
-        runs_steps=fields[STEPS] and rules >= STEPS_FROM,
-        takes_large=fields[LARGE] and rules >= LARGE_FROM,
-        replay=min(fields[REPLAY], newest_replay(rules)),
-        is_round_robin=fields[ROUND_ROBIN] and rules >= ROUND_ROBIN_FROM,
+        code_version=fields.get(CODE_VERSION, None),
+        has_child_processes=fields[CHILD_PROCESSES],
+        runs_steps=fields[STEPS],
+        takes_large=fields[LARGE],
+        replay=fields[REPLAY],
+        is_round_robin=fields[ROUND_ROBIN],
     )
     by_type = fields.get(OPTIONS, None)
     if by_type is None:
-        return Registration(session, None, _abilities(fields))
+        return Registration(session, None)
     # See `OPTIONS`: a type keeps its stored options only if it is given as null.
     non_null = {type_: values for type_, values in by_type.items() if values is not None}
     options = tuple(type_options_of(type_, values, defaults) for type_, values in non_null.items())
     replaced = tuple(type_ for type_ in types if type_ in non_null or type_ not in by_type)
-    return Registration(session, SetTypeOptions(replaced, options), _abilities(fields))
+    return Registration(session, SetTypeOptions(replaced, options))
 
 
 def _registration_of(body: Body) -> Registration:
     service = body.call.service
-    return registration_of(body.value, service.defaults, node=service.node_id, rules=service.rules)
+    return registration_of(body.value, service.defaults, node=service.node_id)
 
 
 def poll_of(body: object) -> PollRequest:
@@ -386,14 +370,10 @@ async def list_workers(call: Call, page: PageRequest[int]) -> Reply[types.Worker
 )
 async def register(call: Call, registration: Registration) -> Reply[types.Session]:
     """Register a worker, which starts its session."""
-    session, options, abilities = registration
+    session, options = registration
     allowed = None if options is None else allowed_for_worker(call, options)
-    await call.service.learn_of_audit()
-    registrations = call.service.registrations
-    async with registrations.registering(allowed, session.worker_id, call.service.audited):
+    async with registering(call.service.replica, allowed, session.worker_id):
         committed = await call.service.propose(session)
-    if not abilities.are_set_on(session):
-        registrations.enable(session.worker_id, abilities)
     lease_ms = round(call.service.lease_seconds * 1000)
     registered: types.Session = {
         "worker_id": committed.reply.worker_id,
@@ -473,8 +453,7 @@ async def drain(call: Call, worker_id: str) -> Reply[types.Draining]:
 )
 async def announce_stop(call: Call, worker_id: str) -> Reply[types.Success]:
     """Drain a worker that was told to stop. If it is lost from now on, no task is blamed."""
-    is_stopping = call.service.rules >= STOPPING_FROM
-    return succeeded(await call.service.propose(Drain(worker_id, is_stopping=is_stopping)))
+    return succeeded(await call.service.propose(Drain(worker_id, is_stopping=True)))
 
 
 @resource.route(
@@ -505,7 +484,7 @@ async def lease(call: Call, worker_id: str, request: PollRequest) -> Reply[types
     """Lease tasks to a worker. If there are none, the request waits."""
     service = call.service
     await service.check_worker(worker_id)
-    service.registrations.enable(worker_id, request.abilities)
+    await enable(service.replica, worker_id, request.abilities, service.timeout_seconds)
     async with service.while_visible(GetWorker(worker_id), unknown_worker(worker_id)):
         committed = await service.polls.lease(worker_id, request, service.timeout_seconds)
     tasks = await time_slices.convert_all(serialize_lease, committed.reply)
@@ -527,22 +506,16 @@ async def offer(call: Call, worker_id: str, offering: Offering) -> Reply[types.O
     assert isinstance(call, FrameCall), "the route is served only over /connect"
     service = call.service
     await service.check_worker(worker_id)
-    if service.rules < BATCH_HANDLERS_FROM:
-        offering = offering._replace(batching=())
-    knows_timeouts = service.rules >= TIMEOUTS_PREFETCHED_FROM
-    if not knows_timeouts:
-        offering = offering._replace(ahead_timeouts=False)
     index = await service.sessions.offer(worker_id, offering, call.buffer, service.timeout_seconds)
-    service.registrations.enable(worker_id, offering.abilities)
+    await enable(service.replica, worker_id, offering.abilities, service.timeout_seconds)
     offered: types.Offer = {  # It tells the worker which features it may use.
         "success": True,
-        "complete_batch": service.rules >= COMPLETE_BATCH_FROM,
+        "complete_batch": True,
         "arriving_after": True,
+        "ahead_timeouts": True,
     }
     if offering.batching:
         offered["batches"] = True
-    if knows_timeouts:
-        offered["ahead_timeouts"] = True
     return Reply(offered, headers={"Quorate-Applied-Index": str(index)})
 
 
@@ -562,7 +535,7 @@ async def heartbeat(call: Call, worker_id: str, body: FieldValues) -> Reply[type
     The response tells the worker which tasks to stop.
     """
     service, tokens = call.service, _distinct(body[LEASE_TOKENS])
-    blocked_slots = body[BLOCKED_SLOTS] if service.rules >= BLOCKED_SLOTS_FROM else 0
+    blocked_slots = body[BLOCKED_SLOTS]
     held_tokens = with_arriving(service.replica, worker_id, tokens, body.get(ARRIVING_AFTER, None))
     command = Heartbeat(worker_id, held_tokens, service.node_id, blocked_slots=blocked_slots)
     committed = await service.propose(await service.replica.idle_heartbeats.wait_for_round(command))

@@ -41,6 +41,6 @@ def serialize_event(event: Event, cluster_prefix: str, date_ms: int | None) -> t
 
 
 def serialize_in_entry(event: Event) -> dict[str, object]:
-    """An event without its log entry's fields. Older readers expect a step or key in `error`."""
+    """An event without its log entry's fields. A step or key is in `error` too."""
     fields = {**serialize_event(event, "", None), "error": event.error}
     return {name: value for name, value in fields.items() if name not in _ENTRY_FIELDS}

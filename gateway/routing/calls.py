@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 from aiohttp import web
 from msgspec import Struct
 
-from quorate.cluster.state_machine.rule_versions import LARGE_FROM
 from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.schema.bulk import LINES, decode_bulk
 from quorate.gateway.schema.problems import FieldError, Problem, invalid, too_large
@@ -29,7 +28,7 @@ from quorate.gateway.server.uploads import RequestUpload
 from quorate.protocol.validation.fields import Shape
 from quorate.protocol.validation.tickets import UPLOAD
 from quorate.protocol.wire.encoding import Format, Undecodable, decode, json_bytes_min, serialize
-from quorate.protocol.wire.frames import HEADERS, NEWEST_PROTOCOL, PROTOCOLS_WITH_STEPS, CallFrame
+from quorate.protocol.wire.frames import HEADERS, CallFrame
 from quorate.protocol.wire.headers import HEADER_CHARACTERS_MAX, listed
 from quorate.protocol.wire.ids import normalized
 from quorate.protocol.wire.offload import INLINE_BYTES_MAX, free_gradually, run_on_thread
@@ -81,7 +80,7 @@ class BodyParser(Generic[T_co]):
     is_slow: bool = False  # If true, even a small body is parsed on the thread.
     # If true, an omitted body is parsed as an empty object, even if the shape does not allow one.
     reads_empty: bool = False
-    uses_rules: bool = False  # Whether the result depends on `Service.rules`.
+    uses_rules: bool = False  # Whether the request must wait for `Service.learn_rules`.
     # Decodes a JSON body that the strict rules have refused.
     decode_refused: Callable[[bytes], object] | None = None
 
@@ -100,11 +99,6 @@ class Call(ABC):
     path: Mapping[str, str]  # The parameters in the route's path.
     # The HTTP headers, or the options of a WebSocket call that have the same names.
     headers: Mapping[str, str]
-
-    @property
-    def is_of_older_client(self) -> bool:
-        """Whether the caller is known to use the protocol of an earlier release."""
-        return False
 
     @property
     @abstractmethod
@@ -168,7 +162,7 @@ class HttpCall(Call):
             return parse(Body({}, Format.JSON, self))  # Content-Type does not matter then.
         media = _media_of(self._request, takes_lines=parser.takes_lines)
         with bodies.reading(self._request) as reader:
-            if parser.takes_large and self.service.rules >= LARGE_FROM:
+            if parser.takes_large:
                 content = await reader.head()
                 if len(content) > HEAD_BYTES:
                     content = await self._without_large(content, reader, media, parser)
@@ -330,18 +324,12 @@ def _media_of(request: web.Request, *, takes_lines: bool) -> str:
 class FrameCall(Call):
     """A call that arrived as a frame."""
 
-    __slots__ = ("_body", "_is_large", "_protocol", "buffer", "query")
+    __slots__ = ("_body", "_is_large", "buffer", "query")
 
     query: Mapping[str, object]
 
     def __init__(
-        self,
-        service: Service,
-        route: Route,
-        called: CallFrame,
-        buffer: SendBuffer,
-        is_large: bool,
-        protocol: str | None = NEWEST_PROTOCOL,
+        self, service: Service, route: Route, called: CallFrame, buffer: SendBuffer, is_large: bool
     ) -> None:
         """Separate the frame's parameters into path, query, body and headers.
 
@@ -370,14 +358,9 @@ class FrameCall(Call):
         self.query = _texts(query, errors) if query else query
         self.buffer = buffer
         self._body = fields
-        self._protocol = protocol
         self._is_large = is_large
         if errors:
             raise invalid(errors)
-
-    @property
-    def is_of_older_client(self) -> bool:
-        return self._protocol not in PROTOCOLS_WITH_STEPS
 
     async def parse(self, parser: BodyParser[T]) -> T:
         body = Body(self._body, _MSGPACK, self)

@@ -25,7 +25,7 @@ from quorate.gateway.server.streams import EVENT_STREAM
 from quorate.protocol.validation.field_types import Schema, uuid
 from quorate.protocol.validation.fields import Field, Shape
 from quorate.protocol.wire.encoding import Format
-from quorate.protocol.wire.frames import PATH, PROTOCOL
+from quorate.protocol.wire.frames import NEWEST_PROTOCOL, PATH
 
 OPENAPI = "3.1.0"
 DESCRIPTION = (
@@ -143,7 +143,7 @@ def _stream(stream: Stream) -> dict[str, Any]:
 
 
 def _connect() -> dict[str, Any]:
-    summary = f"Open a WebSocket (subprotocol {PROTOCOL}) for calls and pushed tasks."
+    summary = f"Open a WebSocket (subprotocol {NEWEST_PROTOCOL}) for calls and pushed tasks."
     switched = {"101": {"description": "The connection is now a WebSocket."}}
     codes = (*_ALWAYS, "unauthorized", "forbidden_origin", "upgrade_required")
     operation = _get_operation(PATH, summary, switched | _error_responses(codes))

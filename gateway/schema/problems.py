@@ -29,6 +29,7 @@ from quorate.cluster.errors import (
 from quorate.cluster.frozen_texts import FieldDetail
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.protocol.validation.fields import ERRORS_MAX, FieldValues, Shape
+from quorate.protocol.wire.frames import PATH, PROTOCOLS
 
 CONTENT_TYPE = "application/problem+json"
 RETRY_LATER = {"Retry-After": "1"}  # One second is roughly how long an election takes.
@@ -282,6 +283,15 @@ def upgrade_pending(what: str) -> Problem:
     """
     steps = "first install this version on all nodes, then run `quorate cluster upgrade`"
     return Problem("upgrade_pending", f"{what} cannot be used yet: {steps}")
+
+
+def unsupported_protocol() -> Problem:
+    """Build the error response for a request to `/connect` without a subprotocol that we have."""
+    return Problem(
+        "upgrade_required",
+        f"{PATH} accepts only WebSocket connections with the subprotocol {' or '.join(PROTOCOLS)}:"
+        " if your client or worker is from an older release of Quorate, upgrade it",
+    )
 
 
 def too_large(limit: int) -> Problem:

@@ -16,7 +16,6 @@ from quorate.cluster.state_machine.audit.recording import Audited, AuditedSubmis
 from quorate.cluster.state_machine.commands import Command, innermost
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.registry import SUBMISSION
-from quorate.cluster.state_machine.rule_versions import AUDIT_FROM
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.gateway.access.permits import current_caller
 
@@ -70,13 +69,13 @@ def performing(action: Action) -> Iterator[None]:
         _current.reset(token)
 
 
-def audited(command: Command[R], *, rules: int) -> Command[R]:
+def audited(command: Command[R]) -> Command[R]:
     """Add the current action's audit record to *command*, if commands of its type are signed."""
     actions = current_actions()
     caller = current_caller()
     inner = innermost(command)
     declared = COMMANDS[type(inner)]
-    if not actions or rules < AUDIT_FROM or not declared.is_signed:
+    if not actions or not declared.is_signed:
         return command
     wrapper = AuditedSubmission if declared.traffic is SUBMISSION else Audited
     by = None if caller is None else caller.name

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
@@ -22,18 +22,18 @@ from quorate.cluster.state_machine.commands import Command, NoteChange, Refused
 from quorate.cluster.state_machine.event_queries import GetEventSpan
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.maintenance.records import Maintenance
+from quorate.cluster.state_machine.messages.sending import Send
 from quorate.cluster.state_machine.problems.observations import Observations
 from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.resubmitting.commands import Resubmit
 from quorate.cluster.state_machine.rule_versions import (
-    AUDIT_FROM,
-    CHILD_RETRIES_FROM,
     FIRST_VERSION,
-    SIGNED_FROM,
-    TREES_FROM,
+    NEWEST_VERSION,
 )
 from quorate.cluster.state_machine.searches.queries import GetTask, TaskView
 from quorate.cluster.state_machine.tasks.commands import Submit, SubmitEach
 from quorate.cluster.state_machine.tasks.required_encryption import EncryptionRules
+from quorate.cluster.state_machine.workflows.commands import AddSteps
 from quorate.gateway import time_slices
 from quorate.gateway.access import scopes
 from quorate.gateway.access.authenticator import Authenticator
@@ -44,7 +44,6 @@ from quorate.gateway.access.signatures import signed
 from quorate.gateway.access.tls import ServerTls
 from quorate.gateway.delivery.long_poll import Polls
 from quorate.gateway.delivery.notifier import Notifier
-from quorate.gateway.delivery.registrations import Registrations
 from quorate.gateway.delivery.worker_push import Sessions
 from quorate.gateway.schema.outcomes import accepted
 from quorate.gateway.schema.positions import prefix_of
@@ -65,6 +64,7 @@ from quorate.gateway.server.recorded_reads import Read, RecordedReads
 from quorate.gateway.server.shared_reads import SharedReads
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.server.transfers import Transfers
+from quorate.protocol.validation.task_options import StoredOptions, rules_needed
 from quorate.protocol.wire.ids import random_bits
 
 _log = logging.getLogger(__name__)
@@ -80,6 +80,7 @@ NEW_CLUSTER_PAUSE_SECONDS = 0.01
 # How long a repair waits for its audit record, and how long the node keeps trying to write it.
 REPAIR_DELAY_SECONDS = 1.0
 LATE_RECORD_SECONDS = 600.0
+_WITH_NEW_TASKS = (Submit, SubmitEach, Send, AddSteps, Resubmit)
 _seconds_allowed = ContextVar("seconds_allowed", default=PROPOSE_TIMEOUT_SECONDS)
 
 
@@ -152,7 +153,6 @@ class Service:
     polls: Polls = field(init=False)
     sessions: Sessions = field(init=False)
     readiness: Readiness = field(init=False)
-    registrations: Registrations = field(init=False)
     member_views: MemberViews = field(init=False)
     recorder: Recorder = field(init=False)
     transfers: Transfers = field(init=False)
@@ -165,7 +165,6 @@ class Service:
         self.sessions = Sessions(self.replica, self.notifier)
         self.polls = Polls(self.replica, self.notifier)
         self.readiness = Readiness(self.replica, self.notifier)
-        self.registrations = Registrations(self.replica)
         self.member_views = MemberViews(self.replica, self.authenticator.peers)
         self.transfers = Transfers(self.replica.machine)
         self.reads = RecordedReads(self.replica)
@@ -207,6 +206,11 @@ class Service:
         if self.rules < needed:
             raise upgrade_pending(what)
 
+    async def check_options(self, tasks: Sequence[StoredOptions]) -> None:
+        """Like `check_rules`, for the version that the options of *tasks* need."""
+        if needed := rules_needed(tasks, self.rules):
+            await self.check_rules(*needed)
+
     async def learn_rules(self) -> None:
         """Catch up with the leader, so that `rules` and the settings of task types are current.
 
@@ -225,23 +229,6 @@ class Service:
     async def wait_for_rules(self) -> None:
         """Learn the rules once, without reordering submissions, which may have the same key."""
         await self.first_writes.wait(None if self.knows_rules else self.learn_rules())
-
-    async def deletable_queues(self) -> tuple[str, ...] | None:
-        """The queues in which the caller may delete descendants; None if the rules are too old."""
-        if self.rules < TREES_FROM:
-            await self.learn_rules()
-        caller = renewed_caller()
-        queues = ("*",) if caller is None or caller.queues is None else caller.queues
-        return queues if self.rules >= TREES_FROM else None
-
-    async def retryable_queues(self) -> tuple[str, ...] | None:
-        """The queues to which a retry is limited (`visible`); None for all, or under old rules."""
-        caller = renewed_caller()
-        if caller is None or caller.queues is None:
-            return None
-        if self.rules < CHILD_RETRIES_FROM:
-            await self.learn_rules()
-        return caller.queues if self.rules >= CHILD_RETRIES_FROM else None
 
     async def allowed(self, command: Command[R]) -> Command[R]:
         """Return *command* as `propose` would commit it for a token with some queues only.
@@ -266,15 +253,15 @@ class Service:
         """Commit *command* and return its reply. A refusal raises a Problem instead.
 
         Raises:
-            Problem: the state machine refused the command, the cluster's version does not have it
-                yet, or the caller's token does not allow it. A refusal keeps its code.
+            Problem: the state machine refused the command, the cluster's version lacks it or an
+                option of its tasks, or the token does not allow it. A refusal keeps its code.
             QuorateError: as `Replica.propose`.
         """
         since = COMMANDS[type(command)].since
         if since > self.rules:
             await self.check_rules(since, command.op)
-        if actions := current_actions():
-            await self.learn_of_audit()
+        if self.rules < NEWEST_VERSION and isinstance(command, _WITH_NEW_TASKS):
+            await self.check_options(command.tasks)
         if self.replica.machine.state.of(Maintenance).is_restricting:
             await self._check_restrictions(command)
         if rules := self.replica.machine.state.of(EncryptionRules).by_type:
@@ -284,9 +271,9 @@ class Service:
             command = await self.allowed(command)
             caller = current_caller()  # The state machine must get the queues that were checked.
         if caller is not None:
-            command = signed(command, caller, rules=self.rules)
-        if actions:
-            command = self.audited(command)
+            command = signed(command, caller)
+        if current_actions():
+            command = audited(command)
         started = self.now()
         committed = await self.replica.propose_nowait(
             command, timeout_seconds=_seconds_allowed.get(), may_linger=may_linger
@@ -322,33 +309,20 @@ class Service:
                 future.cancel()
         return results
 
-    async def learn_of_audit(self) -> None:
-        """Make sure that no record is left out only because this node lags behind an upgrade."""
-        if self.rules < AUDIT_FROM:
-            await self.learn_rules()
-
-    def audited(self, command: Command[R]) -> Command[R]:
-        """Return *command* with the audit record of the current request, if it has one."""
-        return audited(command, rules=self.rules)
-
     async def announce(self) -> None:
         """Write the request's audit record before an action that does not go through the log.
 
         Raises:
             QuorateError: as `Replica.propose`. The request must not go on.
         """
-        await self.learn_of_audit()
-        if self.rules >= AUDIT_FROM:
-            await self.propose(Announce())
+        await self.propose(Announce())
 
     async def announce_repair(self) -> None:
         """Like `announce`, for a repair that must also work while the cluster cannot commit.
 
         It raises nothing and waits only briefly. The record is then written as soon as possible.
         """
-        if self.rules < AUDIT_FROM:
-            return
-        note = self.audited(Announce())
+        note = audited(Announce())
         _log.info("a change of the cluster is requested: %s", COMMANDS[type(note)].describe(note))
         with suppress(QuorateError):
             writing = self.replica.propose_nowait(note, timeout_seconds=LATE_RECORD_SECONDS)
@@ -363,19 +337,16 @@ class Service:
         """
         caller = current_caller()
         if read is not None and caller is not None and self.shared.records_reads(caller, listed):
-            await self.check_rules(AUDIT_FROM, "--audit-reads-by")
             await self.reads.record(caller.name, read, timeout_seconds=self.timeout_seconds)
 
     async def note_change(self, change: str, node: str | None = None) -> None:
         """Add an event and an audit record that say who has changed the cluster."""
         caller = current_caller()  # The change has been made, even if the token is revoked now.
         note: Command[Any] = NoteChange(change, node)
+        if caller is not None:
+            note = signed(note, caller)
         try:
-            await self.learn_of_audit()
-            if caller is not None:
-                note = signed(note, caller, rules=self.rules)
-            if self.rules >= (AUDIT_FROM if caller is None else SIGNED_FROM):
-                await self.replica.propose(self.audited(note), timeout_seconds=self.timeout_seconds)
+            await self.replica.propose(audited(note), timeout_seconds=self.timeout_seconds)
         except QuorateError as error:
             _log.warning(
                 "cannot add the event about a change of the cluster (%s): %s", change, error

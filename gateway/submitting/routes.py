@@ -27,7 +27,7 @@ from quorate.gateway.server.service import Service
 from quorate.gateway.submitting import submissions
 from quorate.protocol import types
 from quorate.protocol.validation.field_types import Schema
-from quorate.protocol.validation.task_options import SUBMISSION, rules_needed
+from quorate.protocol.validation.task_options import SUBMISSION
 from quorate.protocol.wire import trace_context
 from quorate.protocol.wire.encoding import decode_stored, is_same
 from quorate.protocol.wire.headers import listed
@@ -44,7 +44,6 @@ resource = Resource("/tasks")
 _SUBMISSION_PROBLEMS = (
     "id_conflict",
     "idempotency_conflict",
-    "upgrade_pending",
     "cluster_full",
     "in_maintenance",
     "type_refused",
@@ -75,16 +74,12 @@ _PREFER: Schema = {
 
 def _task_of(body: Body) -> NewTask:
     headers, service = body.call.headers, body.call.service
-    return submissions.new_task(
-        body.value, headers, service.defaults, body.format, rules=service.rules
-    )
+    return submissions.new_task(body.value, headers, service.defaults, body.format)
 
 
 def _tasks_of(body: Body) -> tuple[NewTask, ...]:
     headers, service = body.call.headers, body.call.service
-    return submissions.new_tasks(
-        body.value, headers, service.defaults, body.format, rules=service.rules
-    )
+    return submissions.new_tasks(body.value, headers, service.defaults, body.format)
 
 
 def _traced(handler: Handler) -> Handler:
@@ -99,7 +94,7 @@ def _traced(handler: Handler) -> Handler:
 
 
 async def _run_in_span(spans: Spans, handler: Handler, call: Call) -> Reply[Any]:
-    parent = trace_context.read(call.headers, trace_context.TRACESTATE_FROM)
+    parent = trace_context.read(call.headers)
     trace, commit = spans.begin_commit(parent, call.service.node_id)
     if parent is None and trace is not None:  # A new trace. The tasks get it from the headers.
         call.headers = headers = CIMultiDict(call.headers)
@@ -191,8 +186,6 @@ def with_receipt(submitted: SubmittedTask, task: types.Task | None = None) -> ty
 
 async def _commit_tasks(service: Service, tasks: tuple[NewTask, ...]) -> Committed[Submitted]:
     """Submit the tasks. Equal data in another encoding counts as the same data."""
-    if needed := rules_needed(tasks, service.rules):
-        await service.check_rules(*needed)
     try:
         return await service.propose(Submit(tasks))
     except Problem as problem:

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping
-from functools import cache, lru_cache
+from functools import lru_cache
 from hashlib import blake2b
 from typing import Any
 
@@ -36,10 +36,9 @@ from quorate.cluster.state_machine.new_task import (
     without_defaults,
 )
 from quorate.cluster.state_machine.payloads import read_ticket
-from quorate.cluster.state_machine.rule_versions import LARGE_FROM, OPTIONS_KEPT_FROM
 from quorate.gateway.schema import problems
 from quorate.gateway.schema.bulk import BATCH_TASKS_MAX
-from quorate.gateway.schema.problems import FieldError, Problem, invalid, upgrade_pending
+from quorate.gateway.schema.problems import FieldError, Problem, invalid
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import Check, Invalid
@@ -51,7 +50,6 @@ from quorate.protocol.validation.task_options import (
     OPTIONS,
     SUBMISSION,
     TYPE,
-    Option,
     is_wait_too_short,
 )
 from quorate.protocol.validation.tickets import UPLOAD
@@ -73,8 +71,6 @@ BATCH = Shape("Batch", TASKS)
 
 IDEMPOTENCY_KEY = OPTIONS["idempotency_key"]
 HEADER = "Idempotency-Key"
-# From this state machine version on, all nodes remove the quotes around an `Idempotency-Key`.
-UNQUOTED_FROM = 3
 _QUOTED = re.compile(r'"((?:[^"\\]|\\["\\])*)"')  # A string of RFC 8941, §3.3.3.
 # The options that may differ in any repeated submission, and those that never may.
 _NEVER_COMPARED = frozenset(
@@ -90,6 +86,7 @@ TEMPLATE_BYTES_MAX = 1_024  # A template is not cached if its packed fields exce
 # The checks of the options that each submission validates for itself.
 _UNSHARED_CHECKS = {name: opt.check.read for name, opt in OPTIONS.items() if not opt.is_shared}
 _UNSHARED_CHECKS[UPLOAD.name] = UPLOAD.check.read
+_TYPE_BITS = sum(option.bit for option in OF_TYPE)
 _FIELDS_MAX = len(SUBMISSION.fields)
 _LEFT_OUT = TaskSpec._fields.index("left_out")
 _TRACEPARENT = Extras._fields.index("traceparent")
@@ -103,13 +100,9 @@ class _Template:
 
     __slots__ = ("body_format", "in_extras", "in_spec", "is_plain", "spec")
 
-    def __init__(
-        self, fields: FieldValues, defaults: SubmitDefaults, body_format: Format, rules: int
-    ) -> None:
-        self.spec = _spec_of(fields, defaults, body_format, rules)
+    def __init__(self, fields: FieldValues, defaults: SubmitDefaults, body_format: Format) -> None:
+        self.spec = _spec_of(fields, defaults, body_format)
         if fields.has(UPLOAD):
-            if rules < LARGE_FROM:
-                raise upgrade_pending("uploads")
             self.spec = self.spec._replace(is_large=True)
         self.body_format = body_format
         unshared = [
@@ -117,7 +110,6 @@ class _Template:
             for name in fields.values
             if name in _UNSHARED_CHECKS and name not in ("id", UPLOAD.name)
         ]
-        unshared = [option for option in unshared if _is_kept(option, rules)]
         if "tenant" in fields.values:  # `origin_tenant` applies only without a `tenant`.
             unshared = [option for option in unshared if option.name != "origin_tenant"]
         self.is_plain = not unshared  # Then `task` has no options to fill in.
@@ -171,7 +163,7 @@ class _Template:
 
 # The cached templates. The cache key consists of the msgpack-encoded fields and all other inputs of
 # a template. The fields are encoded because a Python dict would treat `True` and 1 as the same key.
-_templates: dict[tuple[bytes, SubmitDefaults, Format, int], _Template] = {}
+_templates: dict[tuple[bytes, SubmitDefaults, Format], _Template] = {}
 
 
 def new_task(
@@ -180,22 +172,21 @@ def new_task(
     defaults: SubmitDefaults,
     body_format: Format,
     *,
-    rules: int = 0,
     trace: str | None = None,
     by: str | None = None,
 ) -> NewTask:
     """The task that a submission describes, with defaults filled in.
 
-    *rules* is the state machine version that the cluster currently uses. *trace* replaces the trace
-    context in *headers*. With the token's name in *by*, signing need not copy the task.
+    *trace* replaces the trace context in *headers*. With the token's name in *by*, signing need not
+    copy the task.
 
     Raises:
         Problem: 422 naming each invalid field, or 413 if the data is too large.
     """
-    key = _key_of(body, headers[HEADER], rules) if HEADER in headers else None
+    key = _key_of(body, headers[HEADER]) if HEADER in headers else None
     if trace is None and "traceparent" in headers:
-        trace = trace_context.read(headers, rules)
-    new = _read(body, key, trace, by, defaults, body_format, rules)
+        trace = trace_context.read(headers)
+    new = _read(body, key, trace, by, defaults, body_format)
     if new is None:
         raise invalid([FieldError(*error) for error in SUBMISSION.read(body).errors])
     bounded(new.payload, "data")
@@ -203,12 +194,7 @@ def new_task(
 
 
 def new_tasks(
-    body: object,
-    headers: Mapping[str, str],
-    defaults: SubmitDefaults,
-    body_format: Format,
-    *,
-    rules: int = 0,
+    body: object, headers: Mapping[str, str], defaults: SubmitDefaults, body_format: Format
 ) -> tuple[NewTask, ...]:
     """The tasks of a batch, in order. Each task has its own idempotency key.
 
@@ -220,7 +206,7 @@ def new_tasks(
         batch.refuse(HEADER, "cannot be used with a batch: give each task its own idempotency_key")
     problems.raise_errors(batch)
     items = enumerate(batch[TASKS])
-    return listed_tasks(items, headers, defaults, body_format, rules=rules, path="tasks[{}]")
+    return listed_tasks(items, headers, defaults, body_format, path="tasks[{}]")
 
 
 def listed_tasks(
@@ -229,7 +215,6 @@ def listed_tasks(
     defaults: SubmitDefaults,
     body_format: Format,
     *,
-    rules: int,
     path: str,
 ) -> tuple[NewTask, ...]:
     """The tasks of one request. Errors name an item by *path*, with the item's index in it.
@@ -237,11 +222,11 @@ def listed_tasks(
     Raises:
         Problem: as `new_tasks`.
     """
-    trace = trace_context.read(headers, rules)
+    trace = trace_context.read(headers)
     tasks: list[NewTask] = []
     errors: list[FieldError] = []
     for place, item in items:
-        new = _read(item, None, trace, None, defaults, body_format, rules)
+        new = _read(item, None, trace, None, defaults, body_format)
         if new is None:
             for name, message in SUBMISSION.read(item).errors:
                 suffix = f".{name}" if name else ""
@@ -262,10 +247,10 @@ def listed_tasks(
 
 
 def scheduled_task(
-    fields: FieldValues, defaults: SubmitDefaults, body_format: Format, rules: int, *, where: str
+    fields: FieldValues, defaults: SubmitDefaults, body_format: Format, *, where: str
 ) -> NewTask:
     """Build a schedule's task from the fields in *fields*. *where* is their path in the body."""
-    template = _Template(fields, defaults, body_format, rules)
+    template = _Template(fields, defaults, body_format)
     new = template.task(fields.values, fields[DATA], key=None, trace=None, by=None)
     bounded(new.payload, where + "data")
     return new
@@ -289,7 +274,7 @@ def bounded(payload: bytes, field: str, *, bytes_max: int = PAYLOAD_BYTES_MAX) -
 
 
 def type_options_of(type_: str, fields: FieldValues, defaults: SubmitDefaults) -> TypeOptions:
-    """Build the default options for tasks of one type. The caller checks the cluster's version."""
+    """Build the default options for tasks of one type."""
     values = {
         OPTIONS[name].attribute: _with_defaults(name, value, defaults)
         for name, value in fields.values.items()
@@ -310,7 +295,6 @@ def _read(
     by: str | None,
     defaults: SubmitDefaults,
     body_format: Format,
-    rules: int,
 ) -> NewTask | None:
     """Return the task of a submission, or None if the submission is invalid.
 
@@ -335,16 +319,16 @@ def _read(
     if "debounce" in unshared and is_wait_too_short(unshared):
         return None
     packed = pack(shared)
-    template = _templates.get((packed, defaults, body_format, rules))
+    template = _templates.get((packed, defaults, body_format))
     if template is None:
         fields = SUBMISSION.read(body)
         if fields.errors:
             return None
-        template = _Template(fields, defaults, body_format, rules)
+        template = _Template(fields, defaults, body_format)
         if len(_templates) >= TEMPLATES_MAX:
             _templates.clear()
         if len(packed) <= TEMPLATE_BYTES_MAX:
-            _templates[packed, defaults, body_format, rules] = template
+            _templates[packed, defaults, body_format] = template
     new = template.task(unshared, data, key, trace, by)
     if new.idempotency is None or new.spec.implicit is None:
         return new
@@ -369,32 +353,19 @@ def _chosen_digest(
     return _digest([new.spec.type, data, chosen, meta])
 
 
-def _spec_of(
-    fields: FieldValues, defaults: SubmitDefaults, body_format: Format, rules: int
-) -> TaskSpec:
+def _spec_of(fields: FieldValues, defaults: SubmitDefaults, body_format: Format) -> TaskSpec:
     """The record of the shared options in *fields*, with defaults filled in."""
     values: list[Any] = [*TaskSpec(fields[TYPE], body_format.value)]
     policy: list[Any] = [*Policy(defaults.max_attempts, defaults.backoff)]
-    left_out = _type_bits(rules)  # The options that the task's type may set: those not given.
+    left_out = _TYPE_BITS  # The options that the task's type may set: those not given.
     for name, value in fields.values.items():
         if option := OPTIONS.get(name):
             left_out &= ~option.bit
-            if option.is_shared and _is_kept(option, rules):
+            if option.is_shared:
                 record = policy if option.record is Policy else values
                 record[option.place] = _with_defaults(name, value, defaults)
     values[POLICY], values[_LEFT_OUT] = _new(Policy, policy), left_out
     return _new(TaskSpec, values)
-
-
-def _is_kept(option: Option[Any], rules: int) -> bool:
-    """False for a hint that the cluster's state machine version does not have yet."""
-    return rules >= option.since or not option.is_hint
-
-
-@cache
-def _type_bits(rules: int) -> int:
-    """The bits of all options that a task type can set under this state machine version."""
-    return sum(option.bit for option in OF_TYPE if rules >= max(option.since, OPTIONS_KEPT_FROM))
 
 
 def _with_defaults(name: str, value: Any, defaults: SubmitDefaults) -> Any:
@@ -408,7 +379,7 @@ def _with_value(spec: TaskSpec, place: int, value: object) -> TaskSpec:
     return _new(TaskSpec, (*spec[:place], value, *spec[place + 1 :]))
 
 
-def _key_of(body: object, header: str, rules: int) -> str:
+def _key_of(body: object, header: str) -> str:
     """The idempotency key in the header. If the body has a key too, both must be equal.
 
     Raises:
@@ -416,7 +387,7 @@ def _key_of(body: object, header: str, rules: int) -> str:
     """
     fields = SUBMISSION.read(body)
     try:
-        key = _check_header(header, rules)
+        key = _check_header(header)
         if fields.get(IDEMPOTENCY_KEY, key) != key:
             message = f"differs from {IDEMPOTENCY_KEY.name} in the body: send only one of them"
             fields.refuse(HEADER, message)
@@ -434,8 +405,8 @@ def _with_key(new: NewTask, key: str, data: object) -> NewTask:
     body = [plain(data), described, new.delay_ms, new.run_at_ms, extras.meta]
     newer = without_defaults(extras, NO_EXTRAS, keep=EXTRAS_COMPARED_FROM)[EXTRAS_COMPARED_FROM:]
     if extras.key is not None or extras.unique is not None or newer:
-        # Add these fields only if they are set, so that other digests stay equal to those of
-        # earlier versions, which lack the fields.
+        # Add these fields only if they are set, so that other digests stay equal to those that
+        # earlier releases have stored.
         body += (extras.key, extras.unique, *newer)
     return _new(NewTask, (*new[:-1], Idempotency(key, _digest(body))))
 
@@ -473,14 +444,14 @@ def _digest(value: object) -> bytes:
     return blake2b(canonical(value).encode(), digest_size=DIGEST_BYTES).digest()
 
 
-def _check_header(value: str, rules: int) -> str:
+def _check_header(value: str) -> str:
     """Validate the `Idempotency-Key` header. HTTP itself does not limit its length or content.
 
     The value may be in quotes, because draft-ietf-httpapi-idempotency-key-header requires them.
     """
     if not value.isprintable():
         raise field_types.refused("must be printable UTF-8 text")
-    if rules >= UNQUOTED_FROM and (quoted := _QUOTED.fullmatch(value)):
+    if quoted := _QUOTED.fullmatch(value):
         value = re.sub(r"\\(.)", r"\1", quoted[1])
     key: str = IDEMPOTENCY_KEY.check(value)
     return key

@@ -14,7 +14,6 @@ from msgspec import Struct
 
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.new_task import NewTask
-from quorate.cluster.state_machine.rule_versions import SUBMIT_EACH_FROM
 from quorate.cluster.state_machine.tasks.commands import SubmitEach, SubmittedTask
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.access.roles import Roles
@@ -25,7 +24,6 @@ from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server.service import Service
 from quorate.gateway.submitting import submissions
 from quorate.gateway.submitting.routes import with_receipt
-from quorate.protocol.validation.task_options import ALL_OPTIONS_FROM, rules_needed
 from quorate.protocol.wire import trace_context
 from quorate.protocol.wire.encoding import Format, pack
 from quorate.protocol.wire.frames import HEADERS, CallFrame, packed_reply
@@ -83,8 +81,7 @@ async def commit(service: Service, group: Sequence[Grouped], roles: Roles) -> di
             caller.check_roles(roles)
         if not service.knows_rules or service.first_writes.waiting:
             await service.wait_for_rules()
-        if service.rules >= SUBMIT_EACH_FROM:
-            headers = await _propose(service, *_read(service, group, recorded))
+        headers = await _propose(service, *_read(service, group, recorded))
     except Problem:
         # The refusal may concern only one task, such as one for a forbidden queue. The results
         # stay None, so each submission is run again on its own.
@@ -113,27 +110,25 @@ def _read(
     service: Service, group: Sequence[Grouped], recorded: list[tuple[Grouped, Commit]]
 ) -> tuple[list[Grouped], list[NewTask]]:
     """Return the valid submissions and their tasks. Their spans are added to *recorded*."""
-    defaults, rules, spans, caller = service.defaults, service.rules, active(), current_caller()
+    defaults, spans, caller = service.defaults, active(), current_caller()
     by = None if caller is None else caller.name
     valid, tasks = [], []
     for item in group:
         headers = item.headers
-        trace = trace_context.read(headers, rules) if "traceparent" in headers else None
+        trace = trace_context.read(headers) if "traceparent" in headers else None
         if spans is not None:
             trace, span = spans.begin_commit(trace, service.node_id)
             if span is not None:
                 recorded.append((item, span))
         try:
             new = item.task = submissions.new_task(
-                item.body, headers, defaults, item.body_format, rules=rules, trace=trace, by=by
+                item.body, headers, defaults, item.body_format, trace=trace, by=by
             )
         except Problem as problem:
             item.result = problem.with_traceback(None)
             continue
-        # A task that needs a later version gets no result, so `routes.submit` will handle it.
-        if rules >= ALL_OPTIONS_FROM or not rules_needed((new,), rules):
-            valid.append(item)
-            tasks.append(new)
+        valid.append(item)
+        tasks.append(new)
     return valid, tasks
 
 

@@ -109,7 +109,7 @@ class Spans:
         span = tracer.start_span("commit", parent, attributes=conventions.commit(node_id))
         if stored is None:
             headers = _headers(trace.set_span_in_context(span, _EMPTY))
-            stored = trace_context.read(headers, trace_context.TRACESTATE_FROM)
+            stored = trace_context.read(headers)
         return stored, Commit(span)
 
     def run(self, run: conventions.RunContext) -> RunSpan | None:

@@ -40,7 +40,7 @@ class stranger:  # noqa: N801 - A context manager that is called like a function
 
     async def _answer(self, request: web.BaseRequest) -> web.WebSocketResponse:
         self.connections += 1
-        socket = web.WebSocketResponse(protocols=(frames.PROTOCOL,))
+        socket = web.WebSocketResponse(protocols=(frames.NEWEST_PROTOCOL,))
         await socket.prepare(request)
         value = frames.packed(self._problem.body())
         async for message in socket:

@@ -5,7 +5,6 @@ import io
 import json
 
 import aiohttp
-import msgpack
 import pytest
 
 from quorate.client.client import Client
@@ -114,19 +113,12 @@ async def test_the_client_refuses_what_no_worker_could_read(url):
             await client.submit("t", [LARGE, float("nan")])
 
 
-async def test_an_older_client_is_told_of_a_large_result(http, url, queue):
+async def test_an_unfinished_task_has_no_result(url, queue):
     async with Client(url) as client:
         handle = await client.submit("t", queue=queue)
-        (lease,) = await client.lease((await client.register(queues=[queue]))["worker_id"])
+
         with pytest.raises(RequestRefused, match="has no result"):
             await client.result(handle.id)
-        await client.complete(handle.id, lease["lease_token"], LARGE)
-
-    async with http.ws_connect("/connect", protocols=["quorate.1.1"]) as socket:
-        await socket.send_bytes(msgpack.packb([["call", 1, "task", {"id": handle.id}]]))
-        ((_, _, status, problem, _),) = msgpack.unpackb(await socket.receive_bytes())
-
-    assert (status, "upgrade it" in problem["detail"]) == (413, True)
 
 
 @pytest.mark.slow

@@ -17,7 +17,7 @@ from quorate.cluster.settings import ReplicaSettings
 from quorate.gateway.schema.problems import PROBLEM_TYPES
 from quorate.gateway.websocket import LEAVE_SECONDS
 from quorate.gateway.websocket_calls import CALLS_MAX
-from quorate.protocol.wire.frames import PROTOCOL
+from quorate.protocol.wire.frames import NEWEST_PROTOCOL
 from quorate.protocol.wire.ids import new_id
 from tests.gateway.conftest import serve_replica
 
@@ -202,7 +202,7 @@ async def test_who_waits_no_longer_keeps_no_place_at_the_node(url: str, queue: s
 
 
 async def test_what_is_over_may_be_taken_back_too(http: aiohttp.ClientSession) -> None:
-    async with http.ws_connect("/connect", protocols=[PROTOCOL]) as socket:
+    async with http.ws_connect("/connect", protocols=[NEWEST_PROTOCOL]) as socket:
         for number in (1, 2):
             call = ["call", number, "livez", {}]
             await socket.send_bytes(
@@ -290,3 +290,25 @@ async def test_a_peer_that_goes_while_the_node_stops_is_no_trouble(
     with pytest.raises(ReplyLost):
         await asked
     await replica.stop()
+
+
+@pytest.mark.parametrize("protocol", ["quorate.1.4", "quorate.1.5"])
+async def test_the_subprotocols_of_the_last_release_are_accepted(http, protocol):
+    async with http.ws_connect("/connect", protocols=[protocol, "quorate.1.3"]) as socket:
+        assert socket.protocol == protocol
+
+
+async def test_a_client_with_only_older_subprotocols_is_told_to_upgrade(http):
+    handshake = {
+        "Connection": "Upgrade",
+        "Upgrade": "websocket",
+        "Sec-WebSocket-Version": "13",
+        "Sec-WebSocket-Key": "dGhlIHNhbXBsZSBub25jZQ==",
+        "Sec-WebSocket-Protocol": "quorate.1.3, quorate.1.2, quorate.1.1, quorate.1",
+    }
+
+    async with http.get("/connect", headers=handshake) as response:
+        problem = await response.json()
+
+    assert (response.status, problem["code"]) == (426, "upgrade_required")
+    assert problem["detail"].endswith("older release of Quorate, upgrade it")

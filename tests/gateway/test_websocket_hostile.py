@@ -18,7 +18,7 @@ from yarl import URL
 from quorate.client.connection import Connection
 from quorate.gateway import websocket, websocket_calls
 from quorate.gateway.server import bodies
-from quorate.protocol.wire.frames import MESSAGE_BYTES_MAX, PROTOCOL
+from quorate.protocol.wire.frames import MESSAGE_BYTES_MAX, NEWEST_PROTOCOL
 from quorate.protocol.wire.ids import new_id
 from tests.waiting import wait_until
 
@@ -31,7 +31,7 @@ UPGRADE = {
     "Upgrade": "websocket",
     "Sec-WebSocket-Version": "13",
     "Sec-WebSocket-Key": "AAAAAAAAAAAAAAAAAAAAAA==",
-    "Sec-WebSocket-Protocol": PROTOCOL,
+    "Sec-WebSocket-Protocol": NEWEST_PROTOCOL,
 }
 
 
@@ -91,7 +91,7 @@ MESSAGES = {
 async def test_a_message_that_is_none_closes_the_connection_and_says_why(
     http: aiohttp.ClientSession, message: bytes, code: int, reason: str
 ) -> None:
-    async with http.ws_connect("/connect", protocols=[PROTOCOL], max_msg_size=0) as socket:
+    async with http.ws_connect("/connect", protocols=[NEWEST_PROTOCOL], max_msg_size=0) as socket:
         await socket.send_bytes(message)
         told, said = await closing(socket)
 
@@ -101,7 +101,7 @@ async def test_a_message_that_is_none_closes_the_connection_and_says_why(
 
 @pytest.mark.usefixtures("other")
 async def test_a_message_that_is_too_large_is_not_taken(http: aiohttp.ClientSession) -> None:
-    async with http.ws_connect("/connect", protocols=[PROTOCOL]) as socket:
+    async with http.ws_connect("/connect", protocols=[NEWEST_PROTOCOL]) as socket:
         # The node may disconnect the client while it is still sending.
         with contextlib.suppress(ConnectionError):
             await socket.send_bytes(bytes(MESSAGE_BYTES_MAX + 1))
@@ -112,7 +112,7 @@ async def test_a_message_that_is_too_large_is_not_taken(http: aiohttp.ClientSess
 
 @pytest.mark.usefixtures("other")
 async def test_text_is_not_read(http: aiohttp.ClientSession) -> None:
-    async with http.ws_connect("/connect", protocols=[PROTOCOL]) as socket:
+    async with http.ws_connect("/connect", protocols=[NEWEST_PROTOCOL]) as socket:
         await socket.send_str("[]")
         code, reason = await closing(socket)
 
@@ -127,7 +127,7 @@ async def test_a_message_of_sixteen_million_empty_lists_is_refused_in_time(
     count = MESSAGE_BYTES_MAX - 100
     body = b"\xdd" + struct.pack(">I", count) + b"\x90" * count
     message = b"\x91\x94\xa4call\x01\xa6submit\x81\xa4data" + body
-    async with http.ws_connect("/connect", protocols=[PROTOCOL]) as socket:
+    async with http.ws_connect("/connect", protocols=[NEWEST_PROTOCOL]) as socket:
         await socket.send_bytes(message)
         await unharmed(other)
         answer = msgpack.unpackb((await socket.receive(WAIT_SECONDS)).data)
@@ -235,7 +235,7 @@ async def test_signs_of_life_are_no_message(
 ) -> None:
     """Otherwise, a worker without tasks would be disconnected after a day of pings."""
     monkeypatch.setattr(bodies, "INLINE_BYTES_MAX", 100)
-    async with http.ws_connect("/connect", protocols=[PROTOCOL], autoping=False) as socket:
+    async with http.ws_connect("/connect", protocols=[NEWEST_PROTOCOL], autoping=False) as socket:
         for _ in range(40):
             await socket.ping(b"here")
             assert (await socket.receive()).type is WSMsgType.PONG
@@ -271,7 +271,7 @@ def websocket_frame(payload: bytes) -> bytes:
     [
         ({}, "upgrade_required"),
         (UPGRADE | {"Sec-WebSocket-Protocol": "chat"}, "upgrade_required"),
-        (UPGRADE | {"Sec-WebSocket-Protocol": f"chat, {PROTOCOL}0"}, "upgrade_required"),
+        (UPGRADE | {"Sec-WebSocket-Protocol": f"chat, {NEWEST_PROTOCOL}0"}, "upgrade_required"),
         (UPGRADE | {"Origin": "http://evil.example"}, "forbidden_origin"),
         (UPGRADE | {"Host": "evil.example"}, "forbidden_host"),
         (UPGRADE | {"Sec-WebSocket-Key": "short"}, "upgrade_required"),
@@ -292,7 +292,7 @@ async def test_who_does_not_speak_the_protocol_is_not_let_in(
 
 
 async def test_the_nodes_own_page_is_let_in(http: aiohttp.ClientSession, url: str) -> None:
-    async with http.ws_connect("/connect", protocols=[PROTOCOL], origin=url) as socket:
+    async with http.ws_connect("/connect", protocols=[NEWEST_PROTOCOL], origin=url) as socket:
         await socket.send_bytes(msgpack.packb([call(1)]))
         answer = msgpack.unpackb((await socket.receive(WAIT_SECONDS)).data)
 

@@ -78,9 +78,9 @@ async def test_a_node_serves_the_public_name_that_it_was_given(nginx: str) -> No
             pass
         async with http.get("/tasks", headers={"Host": "x.example"}) as wrong:
             problem = await wrong.json(content_type=None)
-        async with http.ws_connect("/connect", protocols=("quorate.1",)) as socket:
+        async with http.ws_connect("/connect", protocols=("quorate.1.5",)) as socket:
             protocol = socket.protocol
 
     assert (own.status, other.status, wrong.status) == (201, 403, 403)
     assert "--allowed-hosts" in problem["detail"]
-    assert protocol == "quorate.1"
+    assert protocol == "quorate.1.5"

@@ -62,11 +62,10 @@ def test_a_program_can_turn_it_off(provider, monkeypatch):
         assert Spans(provider).carried().keys() == {"traceparent"}
 
 
-@pytest.mark.parametrize(("rules", "kept"), [(7, ""), (8, "a=1,b=2;c")])
-def test_only_valid_entries_that_fit_are_stored(rules, kept):
+def test_only_valid_entries_that_fit_are_stored():
     given = {"tracestate": "v=1", "baggage": f"a=1, long={'x' * 1_024},no,d=\n,b=2;c"}
 
-    stored = trace_context.read(HEADERS | given, rules)
+    stored = trace_context.read(HEADERS | given)
 
     assert trace_context.parts(stored) == (HEADERS["traceparent"], "v=1")
-    assert trace_context.baggage_of(stored) == kept
+    assert trace_context.baggage_of(stored) == "a=1,b=2;c"

@@ -56,7 +56,7 @@ class Queue(TypedDict):
     oldest_seconds: Seconds | None
     submitted_per_second: Seconds | None
     completed_per_second: Seconds | None
-    # The next four fields repeat values from `settings`, because old clients read them here.
+    # The next four fields repeat values from `settings`.
     max_concurrency: Count | None
     rate_per_second: Seconds | None
     max_length: Count | None

@@ -8,7 +8,7 @@ and of Django, and into the dashboard (`scripts/typed_options.py`).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Protocol, TypeVar
 
 from quorate.cluster.constants import (
@@ -31,10 +31,7 @@ from quorate.cluster.state_machine.new_task import (
     UniqueAmong,
 )
 from quorate.cluster.state_machine.rule_versions import (
-    DEBOUNCE_FROM,
-    IMPLICIT_OPTIONS_FROM,
-    ORIGIN_TENANTS_FROM,
-    STEPS_FROM,
+    OLDEST_SERVED_VERSION,
 )
 from quorate.cluster.state_machine.step_values import DEPENDENCIES_MAX
 from quorate.protocol.validation import field_types
@@ -80,12 +77,11 @@ class Option(Field[T]):
         *,
         description: str,
         default: object = None,
-        since: int = 1,
+        since: int = OLDEST_SERVED_VERSION,
         needs: str | None = None,
         show: Callable[[Any], object] = lambda value: value,
         is_shared: bool = True,
         is_returned: bool = True,
-        is_hint: bool = False,
     ) -> None:
         """Declare an option.
 
@@ -96,17 +92,14 @@ class Option(Field[T]):
                 the submission: `submissions.py` must then handle it, and schedules refuse it.
             description: for `/openapi.json`, the manual, `--help` and the clients' types.
             default: as a client would write it. It must equal the attribute's default.
-            since: the first state machine version that has the option.
+            since: the version of the rules that a request with the option needs.
             needs: the option without which this one must not be given.
             show: converts a stored value back to the form that clients use.
             is_shared: False for an attribute of `TaskSpec` that has too many values to be cached.
             is_returned: whether responses show the option with its task.
-            is_hint: True if clients set the option by themselves. A cluster with an earlier
-                version than *since* then drops it, instead of refusing the submission.
         """
         super().__init__(name, check, description, default=default)
         self.since = since
-        self.is_hint = is_hint
         self.needs = needs
         self.show = show
         # Where the value is stored: the record's class, the field's index there, and its default.
@@ -324,69 +317,65 @@ _TABLE: tuple[Option[Any], ...] = (
     Option("idempotency_key", _check_key, None,
         description="Resubmitting the same key and body returns the existing task. By default, a "
         "key is remembered for 24 hours. It matches only in the queues that the token may see."),
-    Option("argument", text(characters_max=255), "spec.argument", since=3, is_returned=False,
-        is_hint=True,
+    Option("argument", text(characters_max=255), "spec.argument", is_returned=False,
         description="Name of the handler's parameter that gets `data`. If the value is `*`, `data` "
         "must be an object that maps parameter names to values. If omitted, the handler's "
         "signature determines how `data` is passed."),
-    Option("key", _check_key, "extras.key", since=3,
+    Option("key", _check_key, "extras.key",
         description="Ordering key. Tasks of a queue with the same key run one at a time, in the "
         "order in which they become due."),
-    Option("key_on_failure", _check_holds_key, "spec.holds_key", default="continue", since=3,
+    Option("key_on_failure", _check_holds_key, "spec.holds_key", default="continue",
         needs="key", show=lambda holds_key: "hold" if holds_key else "continue",
         description="What happens to later tasks with the same `key` if all attempts of this task "
         "fail. With `continue`, they run. With `hold`, they wait until this task is retried or "
         "deleted."),
-    Option("tenant", check_tenant, "spec.tenant", since=3, is_shared=False,
+    Option("tenant", check_tenant, "spec.tenant", is_shared=False,
         description="The tenant that the task belongs to, for example a customer. A queue starts "
         "its tenants' tasks in rotation."),
-    Option("limits", _check_limits(), "spec.limits", default={}, since=3, show=dict,
+    Option("limits", _check_limits(), "spec.limits", default={}, show=dict,
         description="Maps the name of each limit that applies to the task to the number of units "
         "that the task uses while it runs."),
-    Option("unique", _check_unique(), "extras.unique", since=3, show=_serialize_unique,
+    Option("unique", _check_unique(), "extras.unique", show=_serialize_unique,
         description="Skip the submission if an equal task exists. The value says which tasks "
         "count: `waiting` ones, `unfinished` ones, or those submitted within the given number of "
         "seconds. If the submission is skipped, the response shows the existing task. Tasks are "
         "equal if they have the same type, queue, tenant and data. A period ends when its task is "
         "cancelled or deleted."),
-    Option("unique_key", _check_key, None, since=3,
+    Option("unique_key", _check_key, None,
         description="For `unique`, tasks with the same `unique_key` are equal, even if their type, "
         "queue, tenant or data differ. It matches only in the queues that the token may see. For "
         "`debounce`, it counts within one type, queue and tenant."),
-    Option("debounce", _check_some_seconds, "extras.debounce", since=DEBOUNCE_FROM,
+    Option("debounce", _check_some_seconds, "extras.debounce",
         show=lambda debounce: debounce and number(debounce.wait_ms),
         description="Run once, this many seconds after the last submission with the same "
         "`unique_key`, with the newest data. Without that key, submissions with equal data share a "
         "task. A submission during the run adds a task that runs afterwards."),
-    Option("debounce_max", _check_some_seconds, None, since=DEBOUNCE_FROM, needs="debounce",
+    Option("debounce_max", _check_some_seconds, None, needs="debounce",
         description="For `debounce`, the longest wait in seconds after the first submission."),
-    Option("debounce_version", integer(0, VERSION_MAX), None, since=DEBOUNCE_FROM, needs="debounce",
+    Option("debounce_version", integer(0, VERSION_MAX), None, needs="debounce",
         description="For `debounce`, a number that grows with each change. Only a higher version "
         "replaces data that has a version."),
-    Option("debounce_at", field_types.instant_us, None, since=DEBOUNCE_FROM, needs="debounce",
+    Option("debounce_at", field_types.instant_us, None, needs="debounce",
         description="For `debounce`, when the change was made. Without versions, the later change "
         "wins. Quorate's clients send their time; otherwise the order of arrival counts."),
-    Option("origin", field_types.uuid, "extras.origin", since=4, is_hint=True,
+    Option("origin", field_types.uuid, "extras.origin",
         description="Id of the task whose handler submits this task. A repeated submission may "
         "have another origin; the task keeps the first."),
-    Option("origin_tenant", check_tenant, "extras.origin_tenant", since=ORIGIN_TENANTS_FROM,
-        is_returned=False, is_hint=True,
+    Option("origin_tenant", check_tenant, "extras.origin_tenant", is_returned=False,
         description="The `origin_tenant` in the lease of the task whose handler submits this task. "
         "Unless this task has a `tenant`, it is erased with that tenant, and a `unique_key` for "
         "`debounce` counts within that tenant."),
-    Option("depends_on", _check_dependencies, "extras.depends_on", default=[], since=STEPS_FROM,
-        show=list,
+    Option("depends_on", _check_dependencies, "extras.depends_on", default=[], show=list,
         description="The task is blocked until the tasks with these ids have completed. They must "
         "exist, or come earlier in the same batch."),
     Option("on_dependency", _check_runs_anyway, "extras.runs_anyway", default="cancel",
-        since=STEPS_FROM, needs="depends_on", show=lambda runs: "run" if runs else "cancel",
+        needs="depends_on", show=lambda runs: "run" if runs else "cancel",
         description="What happens if a task in `depends_on` does not complete. With `cancel`, this "
         "task is cancelled. With `run`, it runs when all of them have ended."),
-    Option("notify", _check_notify(), "spec.notify", since=STEPS_FROM, show=_serialize_notify,
+    Option("notify", _check_notify(), "spec.notify", show=_serialize_notify,
         description="Each time the task ends, the cluster submits a task of the given type, whose "
         "data describes the outcome."),
-    Option("implicit", _check_implicit(), "spec.implicit", since=IMPLICIT_OPTIONS_FROM, show=list,
-        is_returned=False, is_hint=True,
+    Option("implicit", _check_implicit(), "spec.implicit", show=list, is_returned=False,
         description="Names of the options that the caller did not choose, such as those of "
         "`@task`; `meta.NAME` for an entry of `meta`. They may differ in a repeated submission. "
         "Type, queue, tenant, key and data must always be equal."),
@@ -402,10 +391,6 @@ OF_USERS = tuple(
 # The fields that a copy takes from its original. It is neither deduplicated nor blocked.
 _NOT_COPIED = ("unique", "debounce", "depends_on", "on_dependency", "implicit")
 COPIED = ("type", *(option.name for option in STORED if option.name not in _NOT_COPIED))
-# The first state machine version that refuses no option.
-ALL_OPTIONS_FROM = max(option.since for option in _TABLE if not option.is_hint)
-# For each earlier version, the stored options that it lacks.
-_LATER_THAN = [[opt for opt in STORED if opt.since > rules] for rules in range(ALL_OPTIONS_FROM)]
 
 TYPE = Field("type", check_type, "Type of the task; it selects the handler.", is_required=True)
 DATA = Field(
@@ -513,22 +498,16 @@ OPTIONS_OF_TYPE = Shape(
 )
 
 
-def rules_needed(tasks: Iterable[StoredOptions], rules: int) -> tuple[int, str] | None:
+def rules_needed(tasks: Sequence[StoredOptions], rules: int) -> tuple[int, str] | None:
     """The state machine version that the options of *tasks* need, if it is later than *rules*.
 
     The result also says what needs this version: these are the arguments of `Service.check_rules`.
     """
-    if rules >= ALL_OPTIONS_FROM:
-        return None
     used = [
-        (option.since, option.name)
+        (option.since, f"tasks with {option.name}")
+        for option in STORED
+        if option.since > rules
         for task in tasks
-        for option in _LATER_THAN[rules]
         if option.stored_in(task.spec, task.extras or NO_EXTRAS) != option.unset
     ]
-    if not used:
-        return None
-    version, name = max(used)
-    is_flow_control = version == OPTIONS["key"].since
-    what = "keys, tenants, limits and unique tasks" if is_flow_control else f"tasks with {name}"
-    return version, what
+    return max(used, default=None)

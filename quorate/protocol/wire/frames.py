@@ -7,8 +7,6 @@ A message is one msgpack array of frames. Each frame is an array `[kind, …]`:
     to the client      ["reply", number, status, value, index]
                        ["leased", [lease, …]]  ["orders", {…}]  ["gone", code]  ["leaving"]
                        ["leader", {…}]
-
-Nodes with an earlier subprotocol refuse some newer calls and fields: see `client/older_nodes.py`.
 """
 
 from __future__ import annotations
@@ -29,7 +27,7 @@ NEWEST_PROTOCOL = "quorate.1.5"
 PROTOCOL_1_4 = "quorate.1.4"
 PROTOCOL_1_3 = "quorate.1.3"
 PROTOCOLS_WITH_STEPS = (NEWEST_PROTOCOL, PROTOCOL_1_4, PROTOCOL_1_3, "quorate.1.2")
-PROTOCOLS = (*PROTOCOLS_WITH_STEPS, "quorate.1.1", PROTOCOL)  # In order of preference.
+PROTOCOLS = (NEWEST_PROTOCOL, PROTOCOL_1_4)  # In order of preference.
 WATCH_LEADER = "Quorate-Watch-Leader"  # A handshake with this header asks for `leader` frames.
 # The content of the pongs that a node sends while a large message is still on its way, to the node
 # or to the client. Clients accept pongs without a ping (RFC 6455, §5.5.3).

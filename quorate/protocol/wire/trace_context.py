@@ -10,10 +10,6 @@ from collections.abc import Mapping
 
 from quorate.protocol.wire.headers import listed
 
-# The first state machine version in which all nodes can split a stored trace context into
-# `traceparent` and `tracestate`.
-TRACESTATE_FROM = 3
-BAGGAGE_FROM = 8  # The same for `baggage`.
 # The W3C standard says that at least 512 characters should be propagated (§3.3.1.5).
 _TRACESTATE_CHARACTERS_MAX = 512
 _TRACESTATE_ITEMS_MAX = 32
@@ -26,10 +22,8 @@ _SHAPE = f"00-{_NO_TRACE}-{_NO_SPAN}-00".encode()
 _DIGITS_TO_ZERO = bytes.maketrans(b"123456789abcdef", b"0" * 15)
 
 
-def read(headers: Mapping[str, str], rules: int) -> str | None:
+def read(headers: Mapping[str, str]) -> str | None:
     """Return the request's trace context in the form that is stored with the task.
-
-    *rules* is the state machine version that the cluster currently uses.
 
     A malformed header is ignored, as the standard demands (§3.2, §3.3).
     """
@@ -41,11 +35,11 @@ def read(headers: Mapping[str, str], rules: int) -> str | None:
     if parent >= "ff" or _NO_TRACE in parent or parent[36:52] == _NO_SPAN:
         return None
     stored = parent
-    if "tracestate" in headers and rules >= TRACESTATE_FROM:
+    if "tracestate" in headers:
         header = listed(headers, "tracestate")
         if state := _fitting(header, _TRACESTATE_ITEMS_MAX, _TRACESTATE_CHARACTERS_MAX):
             stored += f" {state}"
-    if "baggage" in headers and rules >= BAGGAGE_FROM:
+    if "baggage" in headers:
         header = listed(headers, "baggage")
         if baggage := _fitting(header, _BAGGAGE_ITEMS_MAX, _BAGGAGE_CHARACTERS_MAX):
             stored += f"\n{baggage}"

@@ -14,21 +14,17 @@ TASK = NewTask.of("a", "t", b"", "json", meta=(("k", "v"),))
 
 
 def test_a_manual_action_is_signed() -> None:
-    assert signed(Cancel("a"), ANN, rules=3) == Signed(Cancel("a"), "ann")
-
-
-def test_nodes_of_earlier_versions_get_no_signed_command() -> None:
-    assert signed(Cancel("a"), ANN, rules=2) == Cancel("a")
+    assert signed(Cancel("a"), ANN) == Signed(Cancel("a"), "ann")
 
 
 def test_what_workers_send_all_the_time_is_not_signed() -> None:
     heartbeat = Heartbeat("w", (), "n1")
 
-    assert signed(heartbeat, ANN, rules=3) is heartbeat
+    assert signed(heartbeat, ANN) is heartbeat
 
 
-def test_a_task_names_its_submitter_under_all_rules() -> None:
-    submission = signed(Submit((TASK,)), ANN, rules=1)
+def test_a_task_names_its_submitter() -> None:
+    submission = signed(Submit((TASK,)), ANN)
 
     assert isinstance(submission, Submit)
     (task,) = submission.tasks

@@ -13,11 +13,12 @@ from quorate.client.connection import Connection
 from quorate.cluster.errors import NoQuorum, OutcomeUnknown
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.new_task import NewTask, TypeOptions
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import Offer, Register, SetTypeOptions
 from quorate.cluster.state_machine.scheduling.queries import GetWorker
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Submit
-from quorate.gateway.delivery.registrations import Registrations
+from quorate.gateway.delivery.registrations import registering
 from quorate.protocol.wire.ids import new_id
 from tests.cluster.conftest import SlowDisk, cluster  # noqa: F401 - A fixture.
 from tests.gateway.calls import call
@@ -42,7 +43,7 @@ async def served(replica) -> AsyncIterator[tuple[str, aiohttp.ClientSession]]:
 async def one_node(make, host=None, **options):
     nodes = await make(1, start=(), **options)
     replica = await nodes.start("node1", host=host)
-    await replica.propose(RaiseVersion(3))
+    await replica.propose(RaiseVersion(NEWEST_VERSION))
     return replica
 
 
@@ -182,7 +183,7 @@ async def test_a_registration_that_fails_after_its_options_has_an_unknown_outcom
     options = SetTypeOptions(("a",), (TypeOptions("a", queue="elsewhere"),))
 
     with pytest.raises(OutcomeUnknown, match="options of the task types were stored"):
-        async with Registrations(node).registering(options, new_id(), lambda command: command):
+        async with registering(node, options, new_id()):
             raise NoQuorum("no leader")
 
 

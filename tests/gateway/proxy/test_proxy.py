@@ -520,7 +520,7 @@ async def test_streams_end_when_the_proxy_stops(url: str) -> None:
         async with proxied(url) as through:
             base = str(through._base_url).rstrip("/")
             stream = await http.get(f"{base}/events")
-            socket = await http.ws_connect(f"{base}/connect", protocols=("quorate.1",))
+            socket = await http.ws_connect(f"{base}/connect", protocols=("quorate.1.5",))
             ending = asyncio.create_task(socket.receive())
         assert await stream.content.read() == b"" or stream.content.at_eof()
         assert (await ending).data == 1001
@@ -577,7 +577,7 @@ async def test_what_is_being_answered_still_is_when_the_proxy_stops() -> None:
 
 async def test_a_connection_ends_with_its_node() -> None:
     async def closes(request: web.Request) -> web.WebSocketResponse:
-        socket = web.WebSocketResponse(protocols=("quorate.1",))
+        socket = web.WebSocketResponse(protocols=("quorate.1.5",))
         await socket.prepare(request)
         await socket.receive()
         await socket.close(code=1009, message=b"too much")
@@ -589,9 +589,9 @@ async def test_a_connection_ends_with_its_node() -> None:
     node = f"http://127.0.0.1:{runner.addresses[0][1]}"
     async with (
         proxied(node) as http,
-        http.ws_connect("/connect", protocols=("quorate.1",)) as socket,
+        http.ws_connect("/connect", protocols=("quorate.1.5",)) as socket,
     ):
-        assert socket.protocol == "quorate.1"
+        assert socket.protocol == "quorate.1.5"
         await socket.send_bytes(b"hello")
         message = await socket.receive()
     await runner.cleanup()

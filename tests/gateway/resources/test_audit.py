@@ -5,6 +5,7 @@ import pytest
 
 from quorate.cluster.state_machine.audit.part import ReadTrail
 from quorate.cluster.state_machine.commands import RaiseVersion
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from tests.cluster.conftest import cluster  # noqa: F401 - A fixture.
 from tests.gateway.conftest import serve_replica
 from tests.waiting import wait_until
@@ -14,7 +15,7 @@ from tests.waiting import wait_until
 async def test_a_repair_needs_no_majority_and_is_recorded_once_there_is_one(cluster):  # noqa: F811
     nodes = await cluster(3)
     replica = nodes.replicas["node1"]
-    await replica.propose(RaiseVersion(5))
+    await replica.propose(RaiseVersion(NEWEST_VERSION))
     await nodes.stop("node2")
     await nodes.stop("node3")
     runner = await serve_replica(replica)

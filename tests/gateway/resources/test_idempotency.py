@@ -29,7 +29,7 @@ def key_of(members: dict[str, object], **headers: str) -> Idempotency | None:
 def digest(members: dict[str, object], written_in: Format = Format.JSON) -> bytes:
     """The digest of a submission with a key."""
     body = TASK | members | {"idempotency_key": "k"}
-    new = submissions.new_task(body, {}, PLAIN, written_in, rules=3)
+    new = submissions.new_task(body, {}, PLAIN, written_in)
     assert new.idempotency is not None
     return new.idempotency.body
 
@@ -37,7 +37,7 @@ def digest(members: dict[str, object], written_in: Format = Format.JSON) -> byte
 def unique(members: dict[str, object], written_in: Format = Format.JSON) -> bytes:
     """The digest of a unique task."""
     body = {"unique": "waiting"} | TASK | members
-    new = submissions.new_task(body, {}, PLAIN, written_in, rules=3)
+    new = submissions.new_task(body, {}, PLAIN, written_in)
     assert new.extras is not None
     assert new.extras.unique is not None
     return new.extras.unique.digest
@@ -62,13 +62,10 @@ def test_a_member_and_a_header_are_the_same_key() -> None:
 )
 def test_a_header_may_be_in_quotes(header: str, key: str) -> None:
     names = {"Idempotency-Key": header}
-    new = submissions.new_task(TASK, names, PLAIN, Format.JSON, rules=3)
-    older = submissions.new_task(TASK, names, PLAIN, Format.JSON, rules=2)
+    new = submissions.new_task(TASK, names, PLAIN, Format.JSON)
 
     assert new.idempotency is not None
     assert new.idempotency.key == key
-    assert older.idempotency is not None
-    assert older.idempotency.key == header, "nodes of the former version keep the quotes"
 
 
 def test_a_member_and_a_header_that_differ_are_refused() -> None:

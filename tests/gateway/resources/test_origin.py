@@ -3,10 +3,6 @@
 import pytest
 
 from quorate.client.client import Client
-from quorate.cluster.state_machine.new_task import NO_EXTRAS
-from quorate.gateway.server.submit_defaults import SubmitDefaults
-from quorate.gateway.submitting import submissions
-from quorate.protocol.wire.encoding import Format
 from quorate.protocol.wire.ids import new_id
 from tests.gateway.calls import call
 
@@ -56,7 +52,7 @@ async def test_a_repeated_submission_may_have_another_origin(http, name, again):
     assert (status, second["id"], second["origin"]) == (200, first["id"], origin)
 
 
-async def test_a_debounced_submission_of_an_older_worker_can_be_repeated(http):
+async def test_a_debounced_submission_without_an_origin_tenant_can_be_repeated(http):
     named = {"debounce": 600, "unique_key": new_id(), "idempotency_key": new_id()}
     _, first = await submit(http, **named)
 
@@ -86,11 +82,3 @@ async def test_a_schedule_has_no_origin(http):
     status, problem = await call(http, "PUT", "/schedules/a", every=60, task=task)
 
     assert (status, problem["errors"][0]["field"]) == (422, "task.origin")
-
-
-async def test_older_rules_drop_the_origin_and_accept_the_task():
-    body = {"type": "a", "data": None, "origin": new_id(), "key": "k"}
-
-    new = submissions.new_task(body, {}, SubmitDefaults(), Format.JSON, rules=3)
-
-    assert new.extras == NO_EXTRAS._replace(key="k")

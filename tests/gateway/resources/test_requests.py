@@ -17,7 +17,6 @@ from quorate.gateway.schema import problems, queries
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.submitting import submissions
-from quorate.protocol.validation.task_options import rules_needed
 from quorate.protocol.wire.encoding import Format
 from quorate.protocol.wire.ids import normalized
 
@@ -30,7 +29,7 @@ TASK = {"type": "process", "data": 1}
 def new_task(body: object, **headers: str) -> Any:
     """The task that a JSON submission becomes, with the usual defaults."""
     names = {name.replace("_", "-"): value for name, value in headers.items()}
-    return submissions.new_task(body, names, SubmitDefaults(), Format.JSON, rules=3)
+    return submissions.new_task(body, names, SubmitDefaults(), Format.JSON)
 
 
 def complaints(call: Callable[[], object]) -> dict[str, str]:
@@ -118,34 +117,16 @@ def test_flow_control_is_passed_on() -> None:
     assert task.extras.unique[1:] == (UniqueAmong.RECENT, 1_500, True)
 
 
-@pytest.mark.parametrize(
-    ("members", "expected"),
-    [
-        ({"key": "a"}, True),
-        ({"tenant": "a"}, True),
-        ({"limits": {"a": 1}}, True),
-        ({"unique": "waiting"}, True),
-        ({"limits": {}, "priority": 9, "meta": {"a": "b"}}, False),
-    ],
-)
-def test_tasks_with_flow_control_are_known(members: dict[str, object], *, expected: bool) -> None:
-    tasks = [new_task(TASK), new_task(TASK | members)]
-
-    needed = (3, "keys, tenants, limits and unique tasks")
-    assert rules_needed(tasks, 2) == (needed if expected else None)
-    assert rules_needed(tasks, 3) is None
-
-
 def test_the_options_that_a_submission_omits_are_marked() -> None:
     given = {"limits": {"openai": 1}}
 
-    assert new_task(TASK).spec.left_out == 0b1111111111
-    assert new_task(TASK | given).spec.left_out == 0b0111111111
+    assert new_task(TASK).spec.left_out == 0b11111111111
+    assert new_task(TASK | given).spec.left_out == 0b10111111111
 
 
 def test_a_worker_states_the_limits_of_a_type() -> None:
     body = {"types": ["ask"], "options": {"ask": {"limits": {"openai": 1}}}}
-    stated = workers.registration_of(body, PLAIN, node="n", rules=3).options
+    stated = workers.registration_of(body, PLAIN, node="n").options
 
     assert stated is not None
     assert stated.options == (TypeOptions("ask", limits=(("openai", 1),)),)
@@ -367,12 +348,11 @@ def test_a_similar_valid_submission_does_not_hide_an_error(members: dict[str, ob
     assert complaints(lambda: new_task(valid | members)).keys() == members.keys()
 
 
-def test_equal_submissions_follow_the_defaults_format_and_rules_of_their_request() -> None:
+def test_equal_submissions_follow_the_defaults_and_format_of_their_request() -> None:
     specs = {
-        submissions.new_task(TASK, {}, standard, written_in, rules=rules).spec
+        submissions.new_task(TASK, {}, standard, written_in).spec
         for standard in (PLAIN, SubmitDefaults(max_attempts=9))
         for written_in in Format
-        for rules in (2, 3)
     }
 
-    assert len(specs) == 8
+    assert len(specs) == 4

@@ -267,7 +267,7 @@ async def test_moments_are_counted_in_the_metrics(http: aiohttp.ClientSession, n
     assert float(lines['quorate_schedule_moments_total{outcome="missed"}']) >= 0
 
 
-async def test_ranges_that_wrap_are_stored_as_older_nodes_read_them(http, name) -> None:
+async def test_ranges_that_wrap_are_stored_without_wrapping(http, name) -> None:
     body = WEEKDAYS | {"cron": ["0 22-2 * nov-feb fri-mon", "0 9 * * sun-sun"]}
 
     _, created = await put(http, name, **body)

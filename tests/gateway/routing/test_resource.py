@@ -43,13 +43,13 @@ def test_name_summary_and_response_come_from_the_handler():
 
 
 def test_only_writes_need_the_version_of_their_resource():
-    notes = Resource("/notes", key=PATH_NAME, since=Feature("notes", 4))
+    notes = Resource("/notes", key=PATH_NAME, since=Feature("notes", 11))
 
     read = notes.get("/{name}", roles=READ, scope=OWN_QUEUES, query=READING)(get_note)
     write = notes.route("DELETE", "/{name}", **DECISIONS)(delete_note)
 
     assert (read.since.first_version, read.problems) == (0, ())
-    assert (write.since.first_version, write.problems) == (4, ("upgrade_pending",))
+    assert (write.since.first_version, write.problems) == (11, ("upgrade_pending",))
 
 
 @pytest.mark.parametrize("omitted", DECISIONS)

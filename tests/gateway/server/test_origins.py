@@ -56,7 +56,7 @@ async def test_a_write_from_another_sites_page_is_refused(
 
 async def test_a_websocket_of_another_sites_page_is_refused(http: aiohttp.ClientSession) -> None:
     with pytest.raises(aiohttp.WSServerHandshakeError) as refused:
-        await http.ws_connect("/connect", protocols=("quorate.1",), origin="http://evil.example")
+        await http.ws_connect("/connect", protocols=("quorate.1.5",), origin="http://evil.example")
 
     assert refused.value.status == 403
 

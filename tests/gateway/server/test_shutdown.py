@@ -20,7 +20,7 @@ from quorate.gateway.app import create_app, open_app
 from quorate.gateway.server import listener
 from quorate.gateway.server.listener import serve
 from quorate.gateway.server.submit_defaults import SubmitDefaults
-from quorate.protocol.wire.frames import PROTOCOL, PushFrame
+from quorate.protocol.wire.frames import NEWEST_PROTOCOL, PushFrame
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -84,7 +84,7 @@ async def test_what_comes_while_the_node_stops_is_sent_elsewhere(
         async with http.post("/workers", json={}) as answer:
             refused = await answer.json()
         with pytest.raises(aiohttp.WSServerHandshakeError) as handshake:
-            await http.ws_connect("/connect", protocols=[PROTOCOL])
+            await http.ws_connect("/connect", protocols=[NEWEST_PROTOCOL])
     await connection.close()
     await asyncio.wait_for(cleaning, WAIT_SECONDS)
 

@@ -8,7 +8,7 @@ import pytest
 from quorate import Client
 from quorate.cluster.snapshots.restore import read_backup, restore
 from quorate.cluster.state_machine.commands import RaiseVersion, Tick
-from quorate.cluster.state_machine.rule_versions import STATISTICS_FROM
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from tests.cluster.conftest import cluster  # noqa: F401 - A fixture.
 from tests.cluster.snapshots.test_restore import back_up
 from tests.cluster.test_clock import DAY_MS, HOUR_MS, MINUTE_MS, WrongHost
@@ -24,7 +24,7 @@ async def nodes(cluster):  # noqa: F811
 @asynccontextmanager
 async def serving(nodes, host):
     replica = await nodes.start("node1", host=host)
-    await replica.propose(RaiseVersion(STATISTICS_FROM))
+    await replica.propose(RaiseVersion(NEWEST_VERSION))
     await until_it_follows(replica, host)
     runner = await serve_replica(replica)
     try:

@@ -3,7 +3,7 @@
 import pytest
 
 from quorate.cluster.state_machine.commands import RaiseVersion
-from quorate.cluster.state_machine.rule_versions import STATISTICS_FROM
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Leave, PauseQueue
 from quorate.cluster.state_machine.statistics.queries import GetStatistics
 from quorate.cluster.state_machine.statistics.records import RANGES_MS
@@ -18,7 +18,7 @@ def driver():
     driver = Driver()
     driver.wall_ms = 3_000 * RANGES_MS[-1]
     driver.do(BeginTerm(lease_ms=10**10, heartbeat_ms=5_000, memory_bytes_max=1 << 30))
-    driver.do(RaiseVersion(STATISTICS_FROM))
+    driver.do(RaiseVersion(NEWEST_VERSION))
     return driver
 
 

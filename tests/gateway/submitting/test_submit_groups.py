@@ -11,7 +11,7 @@ import msgpack
 import pytest
 
 from quorate.gateway.server.gathering import CALLERS_MANY
-from quorate.protocol.wire.frames import PROTOCOL
+from quorate.protocol.wire.frames import NEWEST_PROTOCOL
 from quorate.protocol.wire.ids import new_id
 from tests.gateway.access.conftest import bearer, guarded  # noqa: F401 - It is a fixture.
 
@@ -48,7 +48,7 @@ async def replies_on(socket, count=1):
 
 @pytest.fixture
 def connect(http):
-    return lambda: http.ws_connect("/connect", protocols=[PROTOCOL])
+    return lambda: http.ws_connect("/connect", protocols=[NEWEST_PROTOCOL])
 
 
 @pytest.mark.parametrize(("extras", "size"), [(MINIMAL, 1), (MINIMAL, 30_000), (TRACED, 1)])
@@ -156,7 +156,7 @@ async def test_each_lone_call_has_the_rights_of_its_own_token(guarded):  # noqa:
     reader = guarded.issue("reader", ["read"])
     calls = [(reader, "mail"), (mail, "mail"), (mail, "bills"), (bills, "bills"), (bills, "mail")]
     async with aiohttp.ClientSession(guarded.url) as http:
-        connect = partial(http.ws_connect, "/connect", protocols=[PROTOCOL])
+        connect = partial(http.ws_connect, "/connect", protocols=[NEWEST_PROTOCOL])
         sent = [(await connect(headers=bearer(t)), submission(1, queue=q)) for t, q in calls]
 
         await send_each(*sent)

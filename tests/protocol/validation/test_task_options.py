@@ -11,7 +11,7 @@ from quorate.gateway.responses.options import given_options, returned_options
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.submitting import submissions
-from quorate.protocol.validation.task_options import OF_TYPE, OPTIONS, STORED, rules_needed
+from quorate.protocol.validation.task_options import OF_TYPE, OPTIONS, STORED
 from quorate.protocol.wire.encoding import Format
 from scripts.typed_options import stale_files
 
@@ -35,7 +35,7 @@ VALUES = {
 
 def new_task(**options):
     body = {"type": "t", "data": 0, **options}
-    return submissions.new_task(body, {}, SubmitDefaults(), Format.JSON, rules=3)
+    return submissions.new_task(body, {}, SubmitDefaults(), Format.JSON)
 
 
 @pytest.mark.scan
@@ -127,8 +127,3 @@ def test_a_cached_submission_does_not_hide_an_error_in_an_unshared_option(valid,
 
     with pytest.raises(Problem):
         new_task(**invalid)
-
-
-def test_only_debounced_tasks_need_the_rules_with_debounce():
-    assert rules_needed([new_task(debounce=1)], 4) == (5, "tasks with debounce")
-    assert rules_needed([new_task(**VALUES)], 4) is None

@@ -13,24 +13,23 @@ NARROW = [f"v{number}=1" for number in range(40)]
 
 
 @pytest.mark.parametrize(
-    ("state", "rules", "kept"),
+    ("state", "kept"),
     [
-        ("vendor=1, other=2", 3, "vendor=1,other=2"),
-        ("vendor=1,\t,\tother= 2 3", 3, "vendor=1,other= 2 3"),
-        ("vendor=é,no member,other=2", 3, "other=2"),
-        (f"a={'x' * 510}", 3, f"a={'x' * 510}"),
-        (f"a={'x' * 507},b=2", 3, "b=2"),  # Long members go first.
-        (",".join(WIDE), 3, ",".join(WIDE[:5])),
-        (",".join(NARROW), 3, ",".join(NARROW[:32])),
-        ("vendor=1", 2, None),  # Nodes of version 0.1 could not split the stored text again.
-        ("", 3, None),
-        ("no list", 3, None),
-        ("vendor=é", 3, None),
-        ("vendor=" + "x" * 512, 3, None),
+        ("vendor=1, other=2", "vendor=1,other=2"),
+        ("vendor=1,\t,\tother= 2 3", "vendor=1,other= 2 3"),
+        ("vendor=é,no member,other=2", "other=2"),
+        (f"a={'x' * 510}", f"a={'x' * 510}"),
+        (f"a={'x' * 507},b=2", "b=2"),  # Long members go first.
+        (",".join(WIDE), ",".join(WIDE[:5])),
+        (",".join(NARROW), ",".join(NARROW[:32])),
+        ("", None),
+        ("no list", None),
+        ("vendor=é", None),
+        ("vendor=" + "x" * 512, None),
     ],
 )
-def test_a_valid_state_is_kept_with_its_parent(state: str, rules: int, kept: str | None) -> None:
-    stored = trace_context.read({"traceparent": PARENT, "tracestate": state}, rules)
+def test_a_valid_state_is_kept_with_its_parent(state: str, kept: str | None) -> None:
+    stored = trace_context.read({"traceparent": PARENT, "tracestate": state})
 
     assert trace_context.parts(stored) == (PARENT, kept)
 
@@ -38,10 +37,10 @@ def test_a_valid_state_is_kept_with_its_parent(state: str, rules: int, kept: str
 def test_very_many_headers_keep_their_first_members():
     lines = [("TraceState", "a=1"), *100 * [("tracestate", "," * 8_000)]]
 
-    stored = trace_context.read(CIMultiDict([("traceparent", PARENT), *lines]), 3)
+    stored = trace_context.read(CIMultiDict([("traceparent", PARENT), *lines]))
 
     assert trace_context.parts(stored) == (PARENT, "a=1")
 
 
 def test_a_state_without_a_valid_parent_is_ignored() -> None:
-    assert trace_context.read({"tracestate": "vendor=1"}, 3) is None
+    assert trace_context.read({"tracestate": "vendor=1"}) is None

@@ -29,7 +29,7 @@ from quorate.worker.outcomes import Completed, Failed
 
 RULES = 6  # Those of 0.5.0. Released rules never change.
 PACKED = Format.MSGPACK
-_SERVICE = SimpleNamespace(defaults=SubmitDefaults(), rules=RULES)
+_SERVICE = SimpleNamespace(defaults=SubmitDefaults())
 _CALL = SimpleNamespace(headers={}, service=_SERVICE)
 
 
@@ -75,7 +75,7 @@ class DirectCluster:
 
     def submit(self, submission):
         items = [(0, as_sent(submission.body()))]
-        tasks = submissions.listed_tasks(items, {}, _SERVICE.defaults, PACKED, rules=RULES, path="")
+        tasks = submissions.listed_tasks(items, {}, _SERVICE.defaults, PACKED, path="")
         assert self.apply(Submit(tasks)) is None
 
     def leases(self):
