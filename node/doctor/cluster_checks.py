@@ -1,6 +1,6 @@
 """The checks of the whole cluster: links, quorum, versions, settings, hashes, clocks, maintenance.
 
-They do no I/O. A field that older releases lack is read with `get`.
+They do no I/O.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ def nodes(survey: Survey) -> Iterator[Finding]:
             yield from _links(node, survey)
         else:
             yield _unresponsive(node, survey)
-    if old := {name for node in survey.answering for name in node.view.get("old_nodes", ())}:
+    if old := {name for node in survey.answering for name in node.view["old_nodes"]}:
         advice = f"Their disks may have tasks that this cluster lacks: follow {OLD_NODES}."
         yield Finding(Level.WARNING, describe_old(old), advice)
 
@@ -63,7 +63,7 @@ def _clusters(survey: Survey) -> Iterator[Finding]:
 def _unresponsive(node: Node, survey: Survey) -> Finding:
     for view in survey.views:
         for member in view["members"]:
-            if member["id"] == node.id and (theirs := member.get("other_cluster")):
+            if member["id"] == node.id and (theirs := member["other_cluster"]):
                 message = describe_other(theirs, own_id=view["cluster_id"] or "")
                 advice = f"Delete no data, and follow {OLD_NODES}."
                 return Finding(Level.ERROR, message, advice, (node.id,))
@@ -92,7 +92,7 @@ def _links(node: Node, survey: Survey) -> Iterator[Finding]:
     if lost := [id_ for id_ in unreachable if id_ in answering]:
         advice = "Check the network, --cluster, and that all nodes have the same secret and CA."
         yield Finding(Level.ERROR, f"is not connected to {', '.join(lost)}", advice, (node.id,))
-    for other in members[node.id].get("waits_for", ()):
+    for other in members[node.id]["waits_for"]:
         message = f"has an older copy of its data, and does not vote until {other} is back"
         advice = f"Start {other}, or run `quorate cluster continue-without {other}` if it is lost."
         yield Finding(Level.ERROR, message, advice, (node.id,))
@@ -103,34 +103,34 @@ def _lag(node: Node, survey: Survey) -> Iterator[Finding]:
     behind = max(view["commit_index"] for view in survey.views) - node.view["applied_index"]
     advice = "If it does not catch up, look at its processor, disk and network."
     so_far = progress(node.view, survey.views)
-    is_empty = node.view.get("rules") == FIRST_VERSION and behind > BEHIND_ENTRIES
+    is_empty = node.view["rules"] == FIRST_VERSION and behind > BEHIND_ENTRIES
     if is_empty or node.id in _new_disks(survey):
         if not any(view["quorum"] for view in survey.views):
             advice = "Only a leader can send it the data: see `quorum` below."
         message = "has a new disk, and does not vote until it has all data"
         detail = f"it {so_far}" if so_far else None
         yield Finding(Level.WARNING, message, advice, (node.id,), detail)
-    elif so_far and node.view.get("received_bytes") is not None:
+    elif so_far and node.view["received_bytes"] is not None:
         yield Finding(Level.WARNING, f"is catching up, and {so_far}", advice, (node.id,))
     elif behind > BEHIND_ENTRIES:
         yield Finding(Level.WARNING, f"is {behind:,} log entries behind", advice, (node.id,))
 
 
 def _is_forming(survey: Survey) -> bool:
-    return all(view.get("forming") for view in survey.views)
+    return all(view["forming"] for view in survey.views)
 
 
 def _new_disks(survey: Survey) -> list[str]:
     """The ids of the members with a new disk, going by the newest view or a lost majority."""
-    views = [survey.newest_view, *(view for view in survey.views if view.get("majority_lost"))]
+    views = [survey.newest_view, *(view for view in survey.views if view["majority_lost"])]
     members = (member for view in views for member in view["members"])
-    return sorted({member["id"] for member in members if member.get("new_disk")})
+    return sorted({member["id"] for member in members if member["new_disk"]})
 
 
 def quorum(survey: Survey) -> Iterator[Finding]:
     """There is a leader, and the cluster can lose a node."""
     leaderless = tuple(node.id for node in survey.answering if not node.view["quorum"])
-    survivors = ", ".join(node.id for node in survey.answering if node.view.get("majority_lost"))
+    survivors = ", ".join(node.id for node in survey.answering if node.view["majority_lost"])
     if survivors:
         advice = f"Waiting does not help. Keep the data of {survivors}, and follow {LOST_MAJORITY}."
         yield Finding(Level.ERROR, majority_is_lost(_new_disks(survey)), advice)
@@ -141,7 +141,7 @@ def quorum(survey: Survey) -> Iterator[Finding]:
         )
         if _is_forming(survey):
             advice = "A new or restored cluster needs all the nodes of --cluster. Start the others."
-        if any(view.get("trouble") for view in survey.views):
+        if any(view["trouble"] for view in survey.views):
             advice = "The cause is a bug: see `hashes` below."
         yield Finding(Level.ERROR, "there is no leader, so no tasks are accepted", advice)
     elif cut_off := tuple(node.id for node in survey.answering if _is_cut_off(node, survey)):
@@ -157,9 +157,9 @@ def quorum(survey: Survey) -> Iterator[Finding]:
 def _is_cut_off(node: Node, survey: Survey) -> bool:
     """Whether the node sees no quorum. That is normal while it gets its data from a leader."""
     view = node.view
-    if view["quorum"] or (view.get("forming") and view["leader"]):
+    if view["quorum"] or (view["forming"] and view["leader"]):
         return False
-    is_receiving = view.get("received_bytes") is not None
+    is_receiving = view["received_bytes"] is not None
     return not (is_receiving and any(is_led_by(view, other) for other in survey.views))
 
 
@@ -186,20 +186,20 @@ def _has_newer_rules(node: Node, survey: Survey) -> bool:
     A node that has yet to reach the cluster's rules reports them as a pending upgrade. So for such
     a node, the up-to-date nodes of the same release decide.
     """
-    rules = max(view.get("rules", 0) for view in survey.views)
+    rules = max(view["rules"] for view in survey.views)
     if rules == FIRST_VERSION:
         return False
-    current = [view for view in survey.views if view.get("rules", 0) == rules]
+    current = [view for view in survey.views if view["rules"] == rules]
     if node.view in current:
-        return bool(node.view.get("upgrade_pending"))
+        return bool(node.view["upgrade_pending"])
     version = node.view["version"]
-    return any(view.get("upgrade_pending") for view in current if view["version"] == version)
+    return any(view["upgrade_pending"] for view in current if view["version"] == version)
 
 
 def settings(survey: Survey) -> Iterator[Finding]:
-    """All nodes have the same shared settings. An older release counts as having none."""
+    """All nodes have the same shared settings."""
     for name in SharedSettings._fields:
-        by_node = {node.id: repr(node.view.get(name) or None) for node in survey.answering}
+        by_node = {node.id: repr(node.view[name] or None) for node in survey.answering}
         if len(set(by_node.values())) > 1:
             message = f"the nodes have different values of --{name.replace('_', '-')}"
             advice = "Give all nodes the same value, and restart them one by one."
@@ -210,11 +210,11 @@ def settings(survey: Survey) -> Iterator[Finding]:
 def hashes(survey: Survey) -> Iterator[Finding]:
     """No node has halted, and the nodes have the same state at the same log index."""
     for node in survey.answering:
-        if trouble := node.view.get("trouble"):
+        if trouble := node.view["trouble"]:
             advice = _TROUBLE_ADVICE.get(trouble["kind"], f"Follow {_BUGS}.")
             message = f"has {trouble['message']}"
             yield Finding(Level.ERROR, message, advice, (node.id,), trouble["error"])
-        elif node.view.get("heals") or node.view.get("evidence_files"):
+        elif node.view["heals"] or node.view["evidence_files"]:
             message = "has halted or diverged earlier, and has kept the evidence"
             yield Finding(Level.WARNING, message, f"Report the bug: see {_BUGS}.", (node.id,))
     differing = [index for index, seen in survey.hashes.items() if len(set(seen.values())) > 1]
@@ -223,18 +223,12 @@ def hashes(survey: Survey) -> Iterator[Finding]:
         listing = ", ".join(f"{id_} {value[:8]}" for id_, value in by_node)
         message = f"the states differ at log entry {differing[0]}: {listing}"
         yield Finding(Level.ERROR, message, _TROUBLE_ADVICE["disputed"])
-    # Newer nodes compare their states themselves.
-    older = [node.id for node in survey.answering if "trouble" not in node.view]
-    if uncompared := tuple(id_ for id_ in survey.uncompared if id_ in older):
-        message = "was never seen at the same log index as another node"
-        advice = "Try again when the cluster is less busy."
-        yield Finding(Level.UNKNOWN, message, advice, uncompared)
 
 
 def clocks(survey: Survey) -> Iterator[Finding]:
     """The clocks agree with each other, and with this host's."""
     for node in survey.answering:
-        error, other = node.view.get("clock_error", 0), "the majority's"
+        error, other = node.view["clock_error"], "the majority's"
         if abs(error) <= CLOCK_SECONDS:
             error, other = node.clock_ahead_seconds, "this host's"
             if abs(error) <= OWN_CLOCK_SECONDS:
@@ -247,10 +241,10 @@ def clocks(survey: Survey) -> Iterator[Finding]:
 def maintenance(survey: Survey) -> Iterator[Finding]:
     """No operator has stopped any work, and the nodes' own work succeeds."""
     newest = survey.newest_view
-    if newest.get("maintenance"):
+    if newest["maintenance"]:
         message = "the cluster is in maintenance mode, and accepts no tasks"
         yield Finding(Level.WARNING, message, "When you are done, run `quorate maintenance off`.")
-    if count := newest.get("refused_types"):
+    if count := newest["refused_types"]:
         advice = "`quorate maintenance` lists them, and `quorate maintenance accept` allows one."
         yield Finding(Level.WARNING, f"task types that an operator has refused: {count}", advice)
     for node in survey.answering:

@@ -1,6 +1,6 @@
 """The checks of each node's installation: disk, backups, certificates, tokens and protection.
 
-They do no I/O. A field that older releases lack is read with `get`.
+They do no I/O.
 """
 
 from __future__ import annotations
@@ -21,10 +21,6 @@ BACKUP_INTERVALS = 2  # A backup that has not failed may take an interval to be 
 EXPIRY_SECONDS = 14 * 86_400
 
 
-def _unreported(what: str, node: Node) -> Finding:
-    return Finding(Level.UNKNOWN, f"does not report {what}", None, (node.id,))
-
-
 def space(survey: Survey) -> Iterator[Finding]:
     """The disks have space for the quota, and the quotas have space for new tasks."""
     for node in survey.answering:
@@ -35,16 +31,16 @@ def space(survey: Survey) -> Iterator[Finding]:
         ("unfinished_bytes", "memory", "--memory-bytes-max"),
         ("unfinished_stored_bytes", "disk space", "--disk-bytes-max"),
     ):
-        if (most := newest.get(f"{name}_max")) and newest[name] > FULL_SHARE * most:
+        if (most := newest[f"{name}_max"]) and newest[name] > FULL_SHARE * most:
             message = f"unfinished tasks use {newest[name] / most:.0%} of their {what}"
             advice = f"Start more workers, purge tasks, or raise {option}."
             yield Finding(Level.WARNING, message, advice)
 
 
 def _free_space(node: Node) -> Iterator[Finding]:
-    free, quota = node.view.get("disk_free_bytes"), node.view.get("disk_bytes_max")
+    free, quota = node.view["disk_free_bytes"], node.view["disk_bytes_max"]
     if free is None:
-        yield _unreported("its free disk space", node)
+        yield Finding(Level.UNKNOWN, "does not report its free disk space", None, (node.id,))
     elif quota and free < (allowed := quota - node.view["disk_bytes"]):
         yield Finding(
             Level.ERROR if free < LOW_SPACE_SHARE * quota else Level.WARNING,
@@ -71,21 +67,21 @@ def disks(survey: Survey) -> Iterator[Finding]:
     """The disks sync quickly, and have lost nothing."""
     for node in survey.answering:
         ids = (node.id,)
-        seconds = node.view.get("sync_seconds") or 0
+        seconds = node.view["sync_seconds"] or 0
         advice = "Look for other programs that use the disk, and avoid network disks."
         if node.metric("disk_too_slow"):
             yield Finding(Level.ERROR, "its disk is too slow to serve requests", advice, ids)
         elif seconds > SLOW_SYNC_SECONDS:
             message = f"syncs took up to {duration(seconds)} in the last minute"
             yield Finding(Level.WARNING, message, advice, ids)
-        if count := node.view.get("damaged_files"):
+        if count := node.view["damaged_files"]:
             advice = "Check the disk, and replace it if this happens again."
             yield Finding(Level.WARNING, f"damaged files since it started: {count}", advice, ids)
-        if node.view.get("missing_bodies"):
+        if node.view["missing_bodies"]:
             message = "lacks the data of tasks, and cannot fetch it"
             advice = "Follow QuorateBodiesMissing in docs/operating/alerts.md."
             yield Finding(Level.ERROR, message, advice, ids)
-        if node.view.get("lost_backups"):
+        if node.view["lost_backups"]:
             advice = (
                 "Give lost-….backup in its data directory to `quorate resubmit`, and remove it."
             )
@@ -94,15 +90,11 @@ def disks(survey: Survey) -> Iterator[Finding]:
 
 def backups(survey: Survey) -> Iterator[Finding]:
     """Some node makes regular backups, and each such node has a recent one."""
-    unreported = []
     has_backups = False
     advice = "Look for `backup failed` in its log."
     for node in survey.answering:
-        age = node.view.get("backup_age_seconds", node.metric("backup_age_seconds"))
-        interval = node.view.get("backup_interval_seconds", node.metric("backup_interval_seconds"))
+        age, interval = node.view["backup_age_seconds"], node.view["backup_interval_seconds"]
         if age is None or interval is None:
-            if "backup_age_seconds" not in node.view and not node.samples:
-                unreported.append(_unreported("its backups", node))
             continue
         has_backups = True
         if age > BACKUP_INTERVALS * interval:
@@ -113,8 +105,7 @@ def backups(survey: Survey) -> Iterator[Finding]:
         elif node.metric("backup_failing"):
             message = "the backup that was last due has failed, or is incomplete"
             yield Finding(Level.ERROR, message, advice, (node.id,))
-    yield from unreported
-    if not has_backups and not unreported:
+    if not has_backups:
         advice = "Give a node --backup-dir, unless you run `quorate backup` regularly."
         yield Finding(Level.WARNING, "no node that answers makes regular backups", advice)
 
@@ -123,9 +114,7 @@ def certificates(survey: Survey) -> Iterator[Finding]:
     """No certificate expires within two weeks."""
     reported = set()
     for node in survey.answering:
-        if "certificates" not in node.view:
-            yield _unreported("its certificates", node)
-        for option, expires_at in node.view.get("certificates", {}).items():
+        for option, expires_at in node.view["certificates"].items():
             expiry_ms = timestamps.parse(expires_at) or 0
             reported.add(expiry_ms)
             is_reloaded = option.startswith("http")
@@ -178,21 +167,17 @@ def tokens(survey: Survey) -> Iterator[Finding]:
 def protection(survey: Survey) -> Iterator[Finding]:
     """Requests need a token, the nodes prove who they are, and what leaves a host is encrypted."""
     for node in survey.answering:
-        flags = node.view.get("protection")
-        if flags is None:
-            yield _unreported("how it protects the traffic between the nodes", node)
-            flags = {"tokens": node.needs_token, "https": (node.url or "").startswith("https:")}
+        flags = node.view["protection"]
         for finding in (*_http_findings(node, flags), *_raft_findings(node, flags)):
             yield finding._replace(nodes=(node.id,))
 
 
-def _http_findings(node: Node, flags: dict[str, bool | None]) -> Iterator[Finding]:
+def _http_findings(node: Node, flags: dict[str, bool]) -> Iterator[Finding]:
     # For a node that listens on all addresses, `node.url` has the host of its Raft address.
     members = node.view["members"]
     bound = next((member["http"] for member in members if member["id"] == node.id), None)
     is_exposed = any(map(_is_exposed, filter(None, (bound, node.url))))
-    # `tokens` is None if it could not be found out, which is no finding.
-    if flags["tokens"] is False and not flags.get("client_certificates"):
+    if not flags["tokens"] and not flags["client_certificates"]:
         who = "who can reach it" if is_exposed else "on its host"
         yield Finding(
             Level.ERROR if is_exposed else Level.WARNING,
@@ -204,12 +189,12 @@ def _http_findings(node: Node, flags: dict[str, bool | None]) -> Iterator[Findin
         yield Finding(Level.WARNING, "serves plain HTTP, which shows tokens and data", advice)
 
 
-def _raft_findings(node: Node, flags: dict[str, bool | None]) -> Iterator[Finding]:
+def _raft_findings(node: Node, flags: dict[str, bool]) -> Iterator[Finding]:
     members = node.view["members"]
-    if flags.get("second_secret"):
+    if flags["second_secret"]:
         advice = "Finish replacing the secret: see docs/operating/rotation.md."
         yield Finding(Level.WARNING, "accepts a second secret", advice)
-    if "secret" not in flags or len(members) == 1:  # An older release, or a node without peers.
+    if len(members) == 1:
         return
     advice = "Stop all nodes, and start them with the same --secret-file."
     if not flags["secret"] and not flags["raft_tls"]:

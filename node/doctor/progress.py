@@ -14,12 +14,12 @@ def progress(view: Object, views: Iterable[Object]) -> str | None:
     leader = next((other for other in views if is_led_by(view, other)), None)
     if leader is None:
         return None
-    if (received := view.get("received_bytes")) is not None:
+    if (received := view["received_bytes"]) is not None:
         total = max(received, leader["stored_bytes"])
         return f"has received {received / 1e6:,.1f} of about {total / 1e6:,.1f} MB"
     member = next((entry for entry in leader["members"] if entry["id"] == view["node_id"]), None)
     applied, committed = view["applied_index"], leader["commit_index"]
-    if committed - applied > BEHIND_ENTRIES or (member and member.get("new_disk")):
+    if committed - applied > BEHIND_ENTRIES or (member and member["new_disk"]):
         return f"has the log up to entry {applied:,} of {committed:,}"
     return None
 
@@ -27,7 +27,7 @@ def progress(view: Object, views: Iterable[Object]) -> str | None:
 def is_led_by(view: Object, other: Object) -> bool:
     """Whether *other* is the leader's view. A node that receives a snapshot may know no leader."""
     id_ = other["node_id"]
-    if view["leader"] or view.get("received_bytes") is None:
+    if view["leader"] or view["received_bytes"] is None:
         return bool(view["leader"] == id_)
     is_reachable = any(member["reachable"] for member in view["members"] if member["id"] == id_)
     return other["leader"] == id_ and is_reachable

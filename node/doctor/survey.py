@@ -8,31 +8,28 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import re
 import ssl
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from email.utils import parsedate_to_datetime
 from typing import Any, NamedTuple
-from urllib.parse import urlencode, urlsplit
+from urllib.parse import urlsplit
 
 import aiohttp
 from prometheus_client.parser import text_string_to_metric_families
 from prometheus_client.samples import Sample
 
-from quorate.client.calls import PAGE_LIMIT
 from quorate.client.credentials import Credentials
 from quorate.client.failover import Object
 from quorate.client.send_once import SentOnce, why_not
-from quorate.protocol.wire import timestamps
 from quorate.protocol.wire.headers import CLUSTER_ID
 from quorate.protocol.wire.ids import wall_ms
 
 HASH_ROUNDS = 5  # How often the nodes are asked in order to find them at the same index.
 LOG_ENTRIES = 200
-LONG_WAIT_SECONDS = 300  # Longer than an autoscaler needs to start a first worker.
-QUEUES_MAX = 20  # In how many queues with long waits tasks are read.
-SAMPLE_TASKS = 200
 PROBLEMS_PATH = "/statistics/problems"
+_OLDEST_RELEASE = (0, 9)  # The checks need the fields of its views.
 _FAILURES = (aiohttp.ClientError, OSError, ValueError)
 
 
@@ -45,7 +42,6 @@ class Node:
     view: Object = field(default_factory=dict)  # Its `GET /cluster`; empty if nobody could ask it.
     error: str | None = None  # Why `view` is empty.
     samples: list[Sample] = field(default_factory=list)  # Its metrics.
-    needs_token: bool | None = None
     clock_ahead_seconds: float = 0.0  # Compared with this host's clock. It errs towards zero.
     log: list[Object] = field(default_factory=list)  # Its newest entries, if they were wanted.
 
@@ -66,12 +62,6 @@ class Survey:
     # When the certificate behind an HTTPS URL expires. It may be that of a gateway or a proxy.
     served_expiries_ms: dict[str, int] = field(default_factory=dict)
     problems: Object = field(default_factory=dict)  # Empty if they could not be read.
-    # The next four are read only if there is no list of problems, which nodes before 0.8 lack.
-    # A sample of the pending tasks that have waited long; None if it could not be read.
-    waiting: list[Object] | None = None
-    has_more_waiting: bool = False
-    blocked_workers: list[Object] = field(default_factory=list)  # Those with blocked slots.
-    symptoms: Object = field(default_factory=dict)  # Empty if they could not be read.
     now_ms: int = field(default_factory=wall_ms)
 
     @property
@@ -92,7 +82,7 @@ class Survey:
     def uncompared(self) -> list[str]:
         """The answering nodes that were never seen at the same log index as another."""
         compared = {id_ for seen in self.hashes.values() if len(seen) > 1 for id_ in seen}
-        ids = [node.id for node in self.answering if not node.view.get("trouble")]
+        ids = [node.id for node in self.answering if not node.view["trouble"]]
         return [id_ for id_ in ids if id_ not in compared] if len(ids) > 1 else []
 
 
@@ -145,67 +135,9 @@ class _Surveyor:
         served = dict.fromkeys(url for url in self._routes.values() if url.startswith("https:"))
         await asyncio.gather(*map(self._read_certificate, served))
         with_quorum = [url for id_, url in self._routes.items() if self._nodes[id_].view["quorum"]]
-        await self._read_problems(with_quorum)
+        for url in with_quorum:
+            result.problems = result.problems or await self._optional(url, PROBLEMS_PATH)
         return result
-
-    async def _read_problems(self, urls: list[str]) -> None:
-        """Read the list of problems. If all these nodes are too old for it, use `_read_work`.
-
-        The older checks are no fallback if the request times out: they would miss the cause.
-        """
-        are_all_old = True
-        for url in urls:
-            try:
-                self._result.problems = json.loads((await self._get(url, PROBLEMS_PATH)).text)
-            except _FAILURES as error:
-                if not (isinstance(error, aiohttp.ClientResponseError) and error.status == 404):
-                    are_all_old = False
-            else:
-                return
-        if urls and are_all_old:
-            await self._read_work(urls)
-
-    async def _read_work(self, urls: list[str]) -> None:
-        result = self._result
-        for url in urls:
-            result.symptoms = result.symptoms or await self._optional(url, "/statistics/symptoms")
-        with contextlib.suppress(*_FAILURES):
-            result.blocked_workers = await self._read_blocked_workers(urls[0])
-            result.waiting = await self._read_waiting(urls[0])
-
-    async def _read_blocked_workers(self, url: str) -> list[Object]:
-        page = await self._page(url, "/workers", limit=PAGE_LIMIT)
-        workers = page["workers"]
-        while cursor := page.get("next"):
-            page = await self._page(url, "/workers", limit=PAGE_LIMIT, cursor=cursor)
-            workers += page["workers"]
-        return [item for item in workers if item.get("blocked_slots") and item["status"] != "lost"]
-
-    async def _read_waiting(self, url: str) -> list[Object]:
-        page = await self._page(url, "/queues", limit=PAGE_LIMIT)
-        queues = page["queues"]
-        late = (queue for queue in queues if (queue["oldest_seconds"] or 0) > LONG_WAIT_SECONDS)
-        slow = [queue for queue in late if not queue["paused"]]
-        # Queues without workers come first, and then those with the longest waits.
-        slow.sort(key=lambda queue: (bool(queue.get("workers")), -queue["oldest_seconds"]))
-        self._result.has_more_waiting = bool(page.get("next") or slow[QUEUES_MAX:])
-        tasks = [task for queue in slow[:QUEUES_MAX] for task in await self._sample(url, queue)]
-        due_before = _ago(LONG_WAIT_SECONDS)
-        return [task for task in tasks if (task["run_at"] or "") < due_before]
-
-    async def _sample(self, url: str, queue: Object) -> list[Object]:
-        """Sample a queue's long waits. Lists begin with the newest, so ask for the oldest too."""
-        query = {"status": "pending", "queue": queue["name"], "limit": SAMPLE_TASKS}
-        page = await self._page(url, "/tasks", **query, created_before=_ago(LONG_WAIT_SECONDS))
-        if not page["next"]:
-            return list(page["tasks"])
-        self._result.has_more_waiting = True
-        before = _ago(max(LONG_WAIT_SECONDS, queue["oldest_seconds"] - 1))
-        oldest = await self._page(url, "/tasks", **query, created_before=before)
-        return [*page["tasks"], *oldest["tasks"]]
-
-    async def _page(self, url: str, path: str, **query: object) -> Any:
-        return json.loads((await self._get(url, f"{path}?{urlencode(query)}")).text)
 
     async def _discover(self, url: str) -> None:
         try:
@@ -225,9 +157,11 @@ class _Surveyor:
         for entry in (await self._optional(url, "/cluster/nodes")).get("nodes", ()):
             node = self._node(entry["id"])
             node.url = entry["url"] or node.url
-            node.error = entry["error"] or node.error
-            if entry["cluster"] is not None:
-                self._record_view(entry["cluster"])
+            view = entry["cluster"]
+            if error := entry["error"] if view is None else _why_too_old(view):
+                node.error = error
+            elif view is not None:
+                self._record_view(view)
 
     async def _visit(self, node: Node, prefix: str) -> None:
         """Read the details from the node itself, if its URL begins with *prefix*."""
@@ -243,7 +177,6 @@ class _Surveyor:
             return
         self._routes[node.id] = url
         self._record_view(view)
-        node.needs_token = (await self._optional(url, "/access")).get("needs_token")
         with contextlib.suppress(*_FAILURES):  # A token for some queues cannot read the metrics.
             await self._read_metrics(node, url)
         if self._with_log:
@@ -275,7 +208,7 @@ class _Surveyor:
     def _record_view(self, view: Object) -> None:
         node = self._node(view["node_id"])
         node.view = view
-        if not view.get("trouble"):  # A halted node may have applied a part of an entry.
+        if not view["trouble"]:  # A halted node may have applied a part of an entry.
             self._result.hashes.setdefault(view["applied_index"], {})[node.id] = view["state_hash"]
 
     async def _view_at(self, url: str) -> Object:
@@ -283,14 +216,16 @@ class _Surveyor:
         view = None
         with contextlib.suppress(ValueError):
             view = json.loads(response.text)
-        if not isinstance(view, dict) or not {"node_id", "members", "state_hash"} <= view.keys():
+        if not isinstance(view, dict) or not {"node_id", "members", "version"} <= view.keys():
             raise ValueError("it is not a node of Quorate")
-        if cluster_id := view.get("cluster_id") or response.cluster_id:
+        if reason := _why_too_old(view):
+            raise ValueError(reason)
+        if cluster_id := view["cluster_id"] or response.cluster_id:
             self._result.clusters.setdefault(cluster_id, {})[view["node_id"]] = url
         return view
 
     async def _optional(self, url: str, path: str) -> Object:
-        """The JSON response, or `{}` if the release or the token does not allow the request."""
+        """The JSON response, or `{}` if the request fails, or the token does not allow it."""
         value: Any = None
         with contextlib.suppress(*_FAILURES):
             value = json.loads((await self._get(url, path)).text)
@@ -309,8 +244,11 @@ class _Surveyor:
             return _Response(await response.text(), skew, response.headers.get(CLUSTER_ID))
 
 
-def _ago(seconds: float) -> str:
-    return timestamps.format_ms(wall_ms() - round(seconds * 1000))
+def _why_too_old(view: Object) -> str | None:
+    release = tuple(map(int, re.findall(r"\d+", view["version"])))
+    if release >= _OLDEST_RELEASE:
+        return None
+    return f"it runs Quorate {view['version']}, which is too old for this command: upgrade it"
 
 
 def _clock_ahead_seconds(date: str, sent_ms: int) -> float:

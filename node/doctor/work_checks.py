@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from quorate.client.failover import Object
-from quorate.node.doctor import older_work_checks
 from quorate.node.doctor.findings import Finding, Level
 from quorate.node.doctor.survey import Survey
 
@@ -13,35 +12,39 @@ _OF_WORKERS = frozenset(
     {"no_worker", "backlog", "blocked_slots", "lost_worker", "refused_starts", "failing_worker"}
 )
 _LEVELS = {"error": Level.ERROR, "warning": Level.WARNING, "notice": Level.NOTICE}
+_UNREAD = Finding(
+    Level.UNKNOWN,
+    "the list of problems could not be read",
+    "This check needs a leader, and a node that answers within --timeout.",
+)
 
 
 def workers(survey: Survey) -> Iterator[Finding]:
     """The problems that more or other workers would solve."""
     if not survey.problems:
-        return older_work_checks.workers(survey)
-    return _findings(survey.problems, of_workers=True)
+        yield _UNREAD
+        return
+    yield from _findings(survey.problems, of_workers=True)
 
 
 def tasks(survey: Survey) -> Iterator[Finding]:
     """All other problems, also those of kinds that only a newer node knows."""
     if not survey.problems:
-        yield from older_work_checks.tasks(survey)
+        yield _UNREAD
         return
     yield from _findings(survey.problems, of_workers=False)
     if kinds := ", ".join(survey.problems["unchecked"]).replace("_", " "):
         advice = (
-            "A node that has just started must first observe the running tasks. Otherwise, finish"
-            " the upgrade with `quorate cluster upgrade`, or use a token for all queues."
+            "A node that has just started must first observe the running tasks. Otherwise, use a"
+            " token for all queues."
         )
         yield Finding(Level.UNKNOWN, f"these could not all be counted: {kinds}", advice)
-    if "checked" not in survey.problems:
-        yield older_work_checks.NO_PROGRESS
 
 
 def _findings(report: Object, *, of_workers: bool) -> Iterator[Finding]:
     for problem in report["problems"]:
         if (problem["kind"] in _OF_WORKERS) == of_workers:
-            parts = problem["subject"], problem["error"], problem.get("key")
+            parts = problem["subject"], problem["error"], problem["key"]
             detail = ": ".join(filter(None, parts))
             yield _finding(problem, problem["summary"], problem["advice"], detail)
     for problem in report["omitted"]:

@@ -5,8 +5,11 @@ import pytest
 from quorate.node.doctor import cluster_checks, host_checks
 from quorate.node.doctor.findings import Level
 from quorate.node.doctor.survey import Node, Survey
+from quorate.protocol import types
 
-NONE = dict.fromkeys(("tokens", "https", "client_certificates", "secret", "raft_tls"), False)
+NONE = dict.fromkeys(types.Protection.__annotations__, False)
+VIEW = dict.fromkeys(types.Cluster.__annotations__) | {"old_nodes": []}
+MEMBER = dict.fromkeys(types.Member.__annotations__) | {"waits_for": []}
 
 
 @pytest.mark.parametrize(
@@ -40,11 +43,11 @@ def test_a_node_that_other_hosts_reach_needs_more_protection(present, missing):
     [
         ({7: {"node1": "aa", "node2": "aa"}}, []),
         ({7: {"node1": "aa", "node2": "bb"}}, [Level.ERROR]),
-        ({7: {"node1": "aa"}, 8: {"node2": "bb"}}, [Level.UNKNOWN]),
+        ({7: {"node1": "aa"}, 8: {"node2": "bb"}}, []),
     ],
 )
-def test_the_hashes_of_older_nodes_are_compared_at_equal_indexes_only(hashes, levels):
-    nodes = [Node(id_, view={"version": "0.3.0"}) for id_ in ("node1", "node2")]
+def test_the_hashes_are_compared_at_equal_indexes_only(hashes, levels):
+    nodes = [Node(id_, view=VIEW) for id_ in ("node1", "node2")]
 
     found = cluster_checks.hashes(Survey(nodes, hashes=hashes))
 
@@ -60,9 +63,9 @@ def test_clocks_that_agree_with_each_other_can_differ_from_this_hosts():
 
 
 def test_an_empty_node_of_a_restored_cluster_is_neither_old_nor_far_behind():
-    members = [{"id": id_, "reachable": True} for id_ in ("node1", "node2")]
-    shared = {"version": "0.4.0", "members": members, "quorum": True}
-    full = {"rules": 5, "upgrade_pending": False, "applied_index": 10**13, "commit_index": 10**13}
+    members = [MEMBER | {"id": id_, "reachable": True} for id_ in ("node1", "node2")]
+    shared = VIEW | {"version": "0.9.0", "members": members, "quorum": True}
+    full = {"rules": 10, "upgrade_pending": False, "applied_index": 10**13, "commit_index": 10**13}
     empty = {"rules": 1, "upgrade_pending": True, "applied_index": 1, "commit_index": 1}
     full |= {"node_id": "node1", "leader": "node1"}
     empty |= {"node_id": "node2", "leader": "node1"}
@@ -77,8 +80,8 @@ def test_an_empty_node_of_a_restored_cluster_is_neither_old_nor_far_behind():
 
 @pytest.mark.parametrize("is_connected", [True, False])
 def test_a_node_that_receives_a_snapshot_need_not_know_its_leader(is_connected):
-    members = [{"id": f"node{n}", "reachable": is_connected} for n in (1, 2, 3)]
-    shared = {"members": members, "applied_index": 1, "commit_index": 1, "stored_bytes": 8e6}
+    members = [MEMBER | {"id": f"node{n}", "reachable": is_connected} for n in (1, 2, 3)]
+    shared = VIEW | {"members": members, "applied_index": 1, "commit_index": 1, "stored_bytes": 8e6}
     leader = {"node_id": "node1", "leader": "node1", "quorum": True}
     behind = {"node_id": "node2", "leader": None, "quorum": False, "received_bytes": 2e6}
     survey = Survey([Node(each["node_id"], view=shared | each) for each in (leader, behind)])

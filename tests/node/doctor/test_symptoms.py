@@ -4,6 +4,8 @@ import asyncio
 import re
 
 import pytest
+from aiohttp import web
+from aiohttp.test_utils import TestServer
 
 from quorate import BlockingClient, Client, Context, task
 from quorate.cluster.state_machine.tasks.queries import GetCounts
@@ -47,6 +49,25 @@ async def test_a_monitor_learns_of_its_own_queues_only(monitored):
 
 async def test_checks_that_need_metrics_are_unknown_without_them(monitored):
     assert await findings(monitored, "maintenance", "disks", "tokens") == [("unknown", None)] * 3
+
+
+async def test_a_list_of_problems_that_cannot_be_read_is_unknown(quorate_cluster, monkeypatch):
+    monkeypatch.setattr("quorate.node.doctor.survey.PROBLEMS_PATH", "/statistics/problems?limit=0")
+
+    assert await findings(quorate_cluster.url, "workers", "tasks") == [("unknown", None)] * 2
+
+
+async def test_a_node_that_is_too_old_is_named_instead_of_checked():
+    async def view(_request):
+        return web.json_response({"node_id": "node1", "members": [], "version": "0.8.0"})
+
+    app = web.Application()
+    app.router.add_get("/cluster", view)
+    async with TestServer(app) as old:
+        found = await findings(f"http://127.0.0.1:{old.port}", "nodes")
+
+    reason = "it runs Quorate 0.8.0, which is too old for this command: upgrade it"
+    assert found == [("error", reason)]
 
 
 async def test_dead_letters_are_listed_until_they_are_gone(quorate_cluster):
