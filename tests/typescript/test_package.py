@@ -26,7 +26,7 @@ from tests.typescript.scenarios import InPython, scenarios
 from tests.typescript.silent_node import silent_node
 from tests.typescript.values import EVERYTHING, drawn
 from tests.upgrade.conftest import releases
-from tests.upgrade.released import NotInHistory, since, unpack
+from tests.upgrade.released import LAST, NotInHistory, unpack
 
 pytestmark = pytest.mark.slow
 
@@ -42,9 +42,9 @@ def runtime(request, project, urls):
     return Runtime(project, request.param, urls)
 
 
-@pytest.fixture(scope="module", params=releases(*since("0.5.0")))
+@pytest.fixture(scope="module", params=releases(LAST))
 def released(request, urls, tmp_path_factory):
-    """Like `runtime`, with the package, the generated file and the programs of a release."""
+    """Like `runtime`, with the package, the generated file and the programs of the last release."""
     try:
         root = unpack(request.param, tmp_path_factory.mktemp("released"), (".",))
     except NotInHistory as error:

@@ -437,16 +437,3 @@ def test_a_lease_is_kept_while_its_response_is_on_the_way(start, submit, proxy):
     start()
 
     assert handle.ended(timeout=60)["deliveries"] == 1
-
-
-@pytest.mark.parametrize("language", COMMANDS)
-def test_an_older_node_gets_heartbeats_without_the_field_that_it_refuses(start, proxy):
-    start()
-    until(lambda: proxy.requests("lease"))
-    await_heartbeats(proxy, 1)
-    assert "arriving_after" in proxy.requests("heartbeat")[-1].parameters
-
-    proxy.faults["heartbeat"] = Fault(422, "invalid")
-    await_heartbeats(proxy, 3)
-
-    assert "arriving_after" not in proxy.requests("heartbeat")[-1].parameters

@@ -9,7 +9,7 @@ import {
 	TaskType,
 } from "./declarations.js";
 import { Keys, type Method } from "./encryption.js";
-import { InvalidValue, OutcomeUnknown, RequestRefused } from "./errors.js";
+import { InvalidValue, OutcomeUnknown } from "./errors.js";
 import { Caller } from "./failover.js";
 import { type Abortable, Handle } from "./handle.js";
 import { newId, newMoment } from "./ids.js";
@@ -126,10 +126,6 @@ export class Client<T extends TasksOf<T> = AnyTasks> {
 		try {
 			return await this.#caller.call({ name, parameters: body, signal });
 		} catch (error) {
-			if (refusesImplicit(error) && tasks.some((task) => "implicit" in task)) {
-				for (const task of tasks) delete task.implicit;
-				return this.#send(body, tasks, signal);
-			}
 			if (error instanceof OutcomeUnknown) error.taskIds = tasks.map((task) => String(task.id));
 			throw error;
 		}
@@ -153,12 +149,6 @@ function implicitNames(declared: Members, chosen: Members): string[] {
 		.flatMap((name) =>
 			name === "meta" ? Object.keys(declared.meta as Members).map((key) => `meta.${key}`) : name,
 		);
-}
-
-/** Nodes up to 0.7 do not know the field. */
-function refusesImplicit(error: unknown): boolean {
-	const errors = error instanceof RequestRefused ? error.errors : [];
-	return errors.some(({ field }) => /(^|\.)implicit$/.test(field));
 }
 
 /** Data that the cluster compares must be encrypted deterministically. */

@@ -38,7 +38,6 @@ const LEAVE_SECONDS = 5;
 const PAUSE_SECONDS = 1;
 // A silent poll may be delivering leases until it has timed out, and the next one has begun.
 const ARRIVING_SECONDS = 2 * POLL_SECONDS + PATIENCE_SECONDS;
-const OLDER_NODE_SECONDS = 60; // How long heartbeats leave out a field that a node has refused.
 // A task may wait for the program's thread for a tenth of its timeout, within these bounds.
 const START_SECONDS_MIN = 0.05;
 const START_SECONDS_MAX = 1;
@@ -61,7 +60,6 @@ class Session {
 	#wasBlocked = false;
 	/** Set until a poll is answered: how long heartbeats keep the leases that it may be delivering. */
 	#arrivingUntil: number | undefined;
-	#olderNodeUntil = 0;
 	#outcomes: [lease: number, Outcome][] = [];
 	#gathering: ReturnType<typeof setTimeout> | undefined;
 	#stalls = new Stalls();
@@ -136,7 +134,7 @@ class Session {
 		const { signal } = this.#leaving;
 		if (this.#session === undefined || signal.aborted) return;
 		const parameters = { id: this.#session.worker_id };
-		// It is repeated until the worker leaves. Older nodes refuse it.
+		// It is repeated until the worker leaves.
 		this.#caller.call({ name: "announce_stop", parameters, signal }).catch(() => {});
 	}
 
@@ -186,29 +184,20 @@ class Session {
 		});
 	}
 
-	async #heartbeat(session: Registered, signal: AbortSignal): Promise<Orders> {
-		const mayNameArriving = nowSeconds() >= this.#olderNodeUntil;
-		try {
-			return await this.#call({
-				name: "heartbeat",
-				// A repetition with the earlier tokens would give up the leases since then.
-				parameters: () => ({
-					id: session.worker_id,
-					lease_tokens: [...this.#runs.keys()],
-					blocked_slots: [...this.#runs.values()].filter((run) => run.isLost).length,
-					...(mayNameArriving &&
-						nowSeconds() < (this.#arrivingUntil ?? 0) && { arriving_after: 0 }),
-				}),
-				signal,
-				// A frozen node must leave time for another. An answer may be 250 ms late.
-				answerSeconds: 0.25 + Math.max(1, session.heartbeat_seconds / 2),
-			});
-		} catch (error) {
-			if (!(mayNameArriving && error instanceof RequestRefused && error.status === 422))
-				throw error;
-			this.#olderNodeUntil = nowSeconds() + OLDER_NODE_SECONDS;
-			return this.#heartbeat(session, signal);
-		}
+	#heartbeat(session: Registered, signal: AbortSignal): Promise<Orders> {
+		return this.#call({
+			name: "heartbeat",
+			// A repetition with the earlier tokens would give up the leases since then.
+			parameters: () => ({
+				id: session.worker_id,
+				lease_tokens: [...this.#runs.keys()],
+				blocked_slots: [...this.#runs.values()].filter((run) => run.isLost).length,
+				...(nowSeconds() < (this.#arrivingUntil ?? 0) && { arriving_after: 0 }),
+			}),
+			signal,
+			// A frozen node must leave time for another. An answer may be 250 ms late.
+			answerSeconds: 0.25 + Math.max(1, session.heartbeat_seconds / 2),
+		});
 	}
 
 	async #keepLeasing(session: Registered, ended: AbortController): Promise<void> {

@@ -13,7 +13,7 @@ interface Pending {
 	settle(answer: Answer | undefined): void;
 }
 
-const PROTOCOLS = ["quorate.1.4", "quorate.1.3", "quorate.1.2"];
+const PROTOCOLS = ["quorate.1.5"];
 const CALLS_MAX = 900; // A node takes 1,000.
 const FRAMES_MAX = 1_000;
 const MESSAGE_BYTES_MAX = 60 * 1024; // A larger call would hold up the others.
