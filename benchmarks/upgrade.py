@@ -20,7 +20,7 @@ from pathlib import Path
 from statistics import median
 
 from quorate.cluster.compiled import INTERPRETED
-from tests.upgrade.released import RELEASES, NotInHistory, unpack
+from tests.upgrade.released import LAST, NotInHistory, unpack
 from tests.upgrade.rolling import TODAY, rolling
 
 HTTP_PORT, RAFT_PORT = 21_300, 21_400
@@ -61,13 +61,12 @@ def main() -> int:
     """
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--release", choices=RELEASES, default="0.1.0")
     options = parser.parse_args()
     # The released version runs as plain Python. For a fair comparison, do not use the compiled
     # modules of the current version.
     os.environ[INTERPRETED] = "1"
     try:
-        waits = asyncio.run(measure(options.release, options.rounds))
+        waits = asyncio.run(measure(LAST, options.rounds))
     except NotInHistory as error:
         print(error, file=sys.stderr)
         return 2
