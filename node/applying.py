@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 
 from quorate.client.client import Client
 from quorate.client.declarations import Declaration
-from quorate.client.errors import InvalidRequest, RequestRefused, is_too_new
+from quorate.client.errors import InvalidRequest, RequestRefused
 from quorate.client.failover import Object
 from quorate.client.schedules import schedule_body, times_of
 from quorate.cluster.constants import DEFAULT_QUEUE
@@ -96,12 +96,10 @@ async def apply_declarations(
     handlers = handlers_of(modules)
     for name, change in await apply_encryption_rules(client, handlers, dry_run=options.dry_run):
         yield Change("encryption", name, change)
-    writer = _Writer(client)
     for step in steps:
         if not options.dry_run:
-            await writer.carry_out(step)
-        was_not_adopted = step.change == "adopted" and not writer.records_owners
-        yield Change(*step.key, "unchanged" if was_not_adopted else step.change, step.note)
+            await _carry_out(client, step)
+        yield Change(*step.key, step.change, step.note)
 
 
 async def apply_types(client: Client, modules: Modules, options: ApplyOptions) -> list[Change]:
@@ -120,10 +118,9 @@ async def apply_types(client: Client, modules: Modules, options: ApplyOptions) -
     try:
         await _declare_types(client, list(type_options), options)
     except RequestRefused as error:
-        if error.code not in ("not_found", "upgrade_pending"):  # The cluster is not just too old.
-            log.warning("the application of the task types was not recorded: %s", error)
+        log.warning("the application of the task types was not recorded: %s", error)
     notes: dict[str, list[str]] = {name: [] for name in reply["changed"]}
-    for change in reply.get("options", ()):  # Older nodes name only the types.
+    for change in reply["options"]:
         old, new = (_format_value(change[side]) for side in ("old", "new"))
         notes[change["type"]].append(f"{change['option']}: {old} -> {new}")
     return [Change("type", name, "updated", ", ".join(notes[name]) or None) for name in notes]
@@ -314,46 +311,22 @@ class _Plan:
         return (owners & self._ours) | same_application
 
     def _owners(self, key: Key) -> set[str]:
-        return set(self.existing.get(key, {}).get("owners", ()))  # Old nodes name no owners.
+        return set(self.existing.get(key, {}).get("owners", ()))
 
 
-class _Writer:
-    """Sends the requests of steps. It leaves the owners out if the cluster cannot record them."""
-
-    def __init__(self, client: Client) -> None:
-        self.records_owners = True
-        self._client = client
-
-    async def carry_out(self, step: _Step) -> None:
-        kind, name = step.key
-        if step.body is not None:
-            await self._set(_SETTERS[kind], step.body, step.claimed)
-        if step.pause is not None:
-            await self._client.call("pause_schedule", step.pause)
-        if not step.leaving:
-            return
-        try:
-            body = {"name": name, "owners": sorted(step.leaving)}
-            await self._client.call(f"disown_{kind}", body)
-        except RequestRefused as error:
-            if error.code != f"{kind}_unknown":  # A repeated request finds the item deleted.
-                raise
-
-    async def _set(self, call: str, body: Object, owners: set[str]) -> None:
-        if not self.records_owners:
-            await self._client.call(call, body)
-            return
-        try:
-            await self._client.call(call, body | {"owners": sorted(owners)})
-        except RequestRefused as error:
-            if not is_too_new(error, "owners"):
-                raise
-            await self._client.call(call, body)
-            self.records_owners = False
-            log.warning(
-                "the cluster records no owners, so nothing can be pruned or renamed:"
-                " upgrade its nodes, run `quorate cluster upgrade`, and apply again"
-            )
+async def _carry_out(client: Client, step: _Step) -> None:
+    kind, name = step.key
+    if step.body is not None:
+        await client.call(_SETTERS[kind], step.body | {"owners": sorted(step.claimed)})
+    if step.pause is not None:
+        await client.call("pause_schedule", step.pause)
+    if not step.leaving:
+        return
+    try:
+        await client.call(f"disown_{kind}", {"name": name, "owners": sorted(step.leaving)})
+    except RequestRefused as error:
+        if error.code != f"{kind}_unknown":  # A repeated request finds the item deleted.
+            raise
 
 
 async def _check_token(client: Client, steps: list[_Step]) -> None:

@@ -14,6 +14,7 @@ from quorate.cluster.snapshots import file
 from quorate.cluster.snapshots.restore import read_backup, restore
 from quorate.cluster.state_machine.archive.records import DEAD, KEYS, Archive, ArchiveSettings
 from quorate.cluster.state_machine.new_task import Idempotency
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import Leave
 from quorate.protocol.wire.ids import new_id
 from tests.cluster.state_machine.archive.archiving import Archiving
@@ -30,9 +31,9 @@ def runbook():
     return [shlex.split(line, comments=True) for line in lines]
 
 
-def history(rules):
+def history():
     """Three blocks of dead letters and one waiting task, each with stored data and a key."""
-    driver = Archiving(ArchiveSettings(8, 0, 600_000, 1, 8), rules=rules)
+    driver = Archiving(ArchiveSettings(8, 0, 600_000, 1, 8), rules=NEWEST_VERSION)
     driver.wall_ms = round(time.time() * 1000) - 1_000  # Later ids all go into the index `names`.
     driver.worker(slots=TASKS)
     data = {new_id(): f"{number:600}" for number in range(TASKS + 1)}
@@ -93,7 +94,7 @@ def runner(command_line, cluster):
 
 @pytest.mark.slow
 async def test_the_runbook_brings_back_every_task(start_cluster, command_line, tmp_path):
-    machine, data = history(5)
+    machine, data = history()
     state, sections = machine.state, machine.state.of(Archive).sections
     first, second, third = sections[DEAD].blocks
     in_third = machine.state.bodies.get(third.manifest.body)
@@ -115,23 +116,4 @@ async def test_the_runbook_brings_back_every_task(start_cluster, command_line, t
     said = "".join(run(*arguments) for arguments in replacing)
 
     assert re.findall(r"(\d+) tasks (?:would be )?(?:deleted|submitted)", said) == ["10"] * 4
-    await check_restored(cluster, data, is_alerting)
-
-
-@pytest.mark.faults
-async def test_deleting_all_tasks_drops_a_damaged_block_under_released_rules(
-    start_cluster, command_line, tmp_path
-):
-    machine, data = history(4)
-    install(machine, tmp_path, [machine.state.of(Archive).dead.first.body])
-    cluster, is_alerting = await alerting(start_cluster)
-    run = runner(command_line, cluster)
-    url = "--url", cluster.urls[0]
-
-    run("delete", "--all", "--yes")
-
-    assert run("delete", "--all", "--dry-run") == "0 tasks would be deleted\n"
-    assert "upgrade" in command_line.run("delete", "--damaged", "--yes", *url).stderr
-    run("backup", "new.backup")
-    assert "25 tasks submitted" in run("resubmit", "older.backup", "--finished")
     await check_restored(cluster, data, is_alerting)

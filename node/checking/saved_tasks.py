@@ -38,7 +38,7 @@ class SavedTask(NamedTuple):
         """Whether its handler has used steps. Any other task may have signals and dependencies."""
         if self.page is None:
             return False
-        # Nodes of 0.3 do not send `replay`.
+        # A task in an old export may lack `replay`.
         has_steps = any(is_handler_step(step["name"]) for step in self.page["steps"])
         return "replay" in self.task or has_steps or _waits_for_signal(self.task)
 

@@ -15,7 +15,7 @@ import click
 from click.core import ParameterSource
 
 from quorate.client.client import Client
-from quorate.client.errors import RequestRefused, TaskUnknown
+from quorate.client.errors import TaskUnknown
 from quorate.cluster.constants import OVER_SECONDS_MAX
 from quorate.node.commands.options import Span, client_options
 from quorate.node.commands.output import as_json
@@ -97,12 +97,7 @@ yes_option = click.option("--yes", is_flag=True, help="Do not ask for confirmati
 
 async def cluster_name(client: Client) -> str | None:
     """The cluster's name, if it has one. Every token may ask for it."""
-    try:
-        name: str | None = (await client.call("access")).get("cluster_name")
-    except RequestRefused as error:
-        if error.code != "not_found":  # The first release lacks this call.
-            raise
-        return None
+    name: str | None = (await client.call("access"))["cluster_name"]
     return name
 
 

@@ -45,8 +45,7 @@ def cluster(context: click.Context, *, url: str, patience: float, wants_json: bo
     async def work(client: Client) -> int:
         view = await client.cluster()
         _show(view, wants_json=wants_json)
-        is_recent = view.get("lost_backups") is not None  # Older nodes lack the details below.
-        nodes = (await client.call("nodes"))["nodes"] if is_recent else ()
+        nodes = (await client.call("nodes"))["nodes"]
         views = [node["cluster"] for node in nodes if node["cluster"]]
         exceptions = dict.fromkeys(map(_exception_lines, views))  # Without duplicates.
         for lines in (*exceptions, *map(_findings, views)):
@@ -55,7 +54,7 @@ def cluster(context: click.Context, *, url: str, patience: float, wants_json: bo
         for node_view in views:
             if so_far := progress(node_view, views):
                 echo(f"{node_view['node_id']} is catching up, and {so_far}", err=wants_json)
-        has_trouble = any(node_view.get("trouble") for node_view in views)
+        has_trouble = any(node_view["trouble"] for node_view in views)
         return 0 if view["quorum"] and not has_trouble else 1
 
     return with_client(url, patience, work)
@@ -119,7 +118,7 @@ async def lead(client: Client, *, node_id: str | None, wants_json: bool) -> int:
         _show(view, wants_json=True)
     else:
         echo(f"{view['leader']} is the leader")
-    priorities = {member["id"]: member.get("priority") or 0 for member in view["members"]}
+    priorities = {member["id"]: member["priority"] or 0 for member in view["members"]}
     preferred = max(priorities, key=priorities.__getitem__)
     if priorities[preferred] > priorities.get(view["leader"] or "", 0):
         echo(f"{preferred} has a higher priority, and will take over again", err=True)
@@ -147,7 +146,7 @@ async def continue_without(client: Client, *, node_id: str, wants_json: bool) ->
     tasks. Those tasks are lost if you run this command. If the member returns later, it saves them.
     """
     members = (await client.cluster())["members"]
-    waiting = [member["id"] for member in members if node_id in member.get("waits_for", ())]
+    waiting = [member["id"] for member in members if node_id in member["waits_for"]]
     await client.call("continue_without", {"id": node_id})
     message = f"no node waits for {node_id}"
     if waiting:
@@ -202,8 +201,8 @@ async def _show_progress(client: Client, node_id: str) -> None:
 
 async def _copying_leader(client: Client, node_id: str) -> Object | None:
     """Return the leader's view of the cluster, if the leader is copying data to this node."""
-    views = (node["cluster"] or {} for node in (await client.call("nodes"))["nodes"])
-    return next((view for view in views if (view.get("joining") or {}).get("id") == node_id), None)
+    views = (node["cluster"] for node in (await client.call("nodes"))["nodes"] if node["cluster"])
+    return next((view for view in views if (view["joining"] or {}).get("id") == node_id), None)
 
 
 def _format_progress(view: Row) -> str:
@@ -219,7 +218,7 @@ def _format_progress(view: Row) -> str:
 
 def _exception_lines(view: Object) -> tuple[str, ...]:
     """The lines about the exception at which a node has halted."""
-    trouble = view.get("trouble")
+    trouble = view["trouble"]
     if not trouble or not trouble["traceback"]:
         return ()
     *frames, kind = trouble["traceback"].splitlines()
@@ -236,17 +235,17 @@ def _exception_lines(view: Object) -> tuple[str, ...]:
 def _findings(view: Object) -> Iterator[str]:
     """Yield the problems that a node reports about itself in its *view* of the cluster."""
     node = view["node_id"]
-    if view.get("majority_lost"):
+    if view["majority_lost"]:
         new_disks = (member["id"] for member in view["members"] if member["new_disk"])
         yield f"{node} reports that {majority_is_lost(new_disks)}. See {LOST_MAJORITY}"
-    if view.get("lost_backups"):
+    if view["lost_backups"]:
         yield (
             f"{node} has saved tasks that the cluster has lost. Give the file "
             "lost-….backup in its data directory to `quorate resubmit`, and then remove it"
         )
-    if trouble := view.get("trouble"):
+    if trouble := view["trouble"]:
         yield f"{node} has {trouble['message']}. {MANUAL}"
-    elif view.get("evidence_files"):
+    elif view["evidence_files"]:
         yield f"{node} was healed after a bug, and has kept the evidence. {MANUAL}"
 
 
@@ -264,25 +263,25 @@ def _show(view: Row, *, wants_json: bool) -> None:
         return
     omitted = ("members", "trouble", "joining", "received_bytes", "old_nodes")
     print_object({name: value for name, value in view.items() if name not in omitted})
-    quota = ("disk_bytes_max",) if view.get("disk_bytes_max") else ()
-    priority = ("priority",) if any(member.get("priority") for member in view["members"]) else ()
+    quota = ("disk_bytes_max",) if view["disk_bytes_max"] else ()
+    priority = ("priority",) if any(member["priority"] for member in view["members"]) else ()
     contact = ("match_index", "last_contact", "round_trip")
     print_table(
-        [{"round_trip": None, **member} for member in view["members"]],
+        view["members"],
         ("id", "role", *priority, "raft", "http", "reachable", *contact, *quota),
         drop_first=("last_contact", "match_index", *quota, "raft", "http", "round_trip"),
     )
-    if view.get("maintenance"):
+    if view["maintenance"]:
         echo("The cluster is in maintenance mode. To end it, run: quorate maintenance off")
-    if view.get("joining"):
+    if view["joining"]:
         echo(_format_progress(view))
-    if old := view.get("old_nodes"):
+    if old := view["old_nodes"]:
         echo(f"Warning: {describe_old(old)}. See {retirement.OLD_NODES}")
     for member in view["members"]:
-        if other_cluster := member.get("other_cluster"):
+        if other_cluster := member["other_cluster"]:
             message = describe_other(other_cluster, own_id=view["cluster_id"] or "")
             echo(f"{member['id']} {message}. See {retirement.OLD_NODES}")
-        for other in member.get("waits_for", ()):
+        for other in member["waits_for"]:
             echo(
                 f"{member['id']} has an older copy of its data, and does not vote until {other} is "
                 f"back. If {other} is gone for good, give up the tasks that only it has. To do so, "

@@ -142,7 +142,6 @@ def keys(*, pattern: str, url: str, patience: float, wants_json: bool) -> int:
 
 def event_line(event: Row) -> str:
     """Return an event as text: date, kind, and the fields that are set."""
-    # Nodes that run an older version do not send the newer fields.
     names = [name for name in EVENT_FIELDS if event.get(name) is not None]
     fields = " ".join(f"{name}={_format_value(event[name])}" for name in names)
     return f"{event_time(event)}  {event['kind']:<{KIND_WIDTH}}  {fields}".rstrip()

@@ -35,9 +35,9 @@ def limits(context: click.Context, *, url: str, patience: float, wants_json: boo
     async def work(client: Client) -> int:
         listed = await client.limits()
         rows = listed if wants_json else map(_row, listed)
-        columns = (*COLUMNS, "paused") if any(limit.get("pauses") for limit in listed) else COLUMNS
+        columns = (*COLUMNS, "paused") if any(limit["pauses"] for limit in listed) else COLUMNS
         print_table(rows, columns, wants_json=wants_json)
-        for use in (await client.call("limits", {"limit": 1})).get("unknown", ()):
+        for use in (await client.call("limits", {"limit": 1}))["unknown"]:
             echo(
                 f"Tasks of the type {use['type']} in the queue {use['queue']} name the limit"
                 f" {use['name']}, which does not exist, so it does not limit them.",
@@ -155,7 +155,7 @@ def _as_options(settings: Row) -> dict[tuple[str, str], object]:
 
 
 def _row(limit: types.Limit) -> Object:
-    pauses = limit.get("pauses")  # Nodes that run an older version do not send it.
+    pauses = limit["pauses"]
     if not pauses:
         paused = None
     elif limit["per"] is None:

@@ -10,7 +10,6 @@ import base64
 import os
 import webbrowser
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from hashlib import sha256
 from threading import Thread
 from typing import Any
@@ -21,7 +20,6 @@ from aiohttp import web
 
 from quorate.client.client import Client
 from quorate.client.credentials import TOKEN, TOKEN_FILE
-from quorate.client.errors import RequestRefused
 from quorate.client.urls import parse_urls
 from quorate.cluster.errors import QuorateError
 from quorate.node import logins
@@ -120,7 +118,7 @@ async def whoami(client: Client, *, claims: bool, wants_json: bool) -> int:
 
 def _show_claims(signed: Mapping[str, Any] | None) -> None:
     if signed is None:
-        echo("There are no claims: this is a static token, or the node is older than 0.6.")
+        echo("There are no claims: this is a static token.")
         return
     rules = ", ".join(map(str, signed["rules"]))
     echo(f"The token matches these rules of the issuer {signed['issuer']}: {rules}")
@@ -128,9 +126,7 @@ def _show_claims(signed: Mapping[str, Any] | None) -> None:
 
 
 def _choose_issuer(urls: Sequence[str], requested: str | None) -> str:
-    names: list[str] = []
-    with suppress(RequestRefused):  # The node is too old.
-        names = asyncio.run(logins.ask(urls, "/login"))["issuers"]
+    names: list[str] = asyncio.run(logins.ask(urls, "/login"))["issuers"]
     if not names:
         raise QuorateError(
             "the nodes offer no login: their tokens file needs an [[issuer]] with a client_id"

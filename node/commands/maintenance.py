@@ -73,14 +73,8 @@ async def accept(client: Client, *, task_type: str, wants_json: bool) -> int:
 
 def prepare_maintenance(machine: StateMachine, *, is_requested: bool, date_ms: int) -> None:
     """For `quorate restore`: turn maintenance mode on if requested, and print what is on hold."""
-    version = machine.version
     if is_requested:
         new_cluster.hold(machine, "restored from a backup", date_ms=date_ms)
-    if machine.version != version:
-        echo(
-            f"--maintenance raises the version of the rules from {version} to {machine.version}, so"
-            " older releases of Quorate cannot run the new cluster"
-        )
     stopped = machine.answer(GetMaintenance())
     if stopped.mode is not None:
         echo("the new cluster starts in maintenance mode; `quorate maintenance off` ends it")

@@ -37,7 +37,6 @@ from quorate.cluster.state_machine.records.steps import StepOutcome, Steps, chil
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK
 from quorate.cluster.state_machine.records.task_index import SearchStep
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
-from quorate.cluster.state_machine.rule_versions import RESUBMIT_FROM, RESUME_FROM
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
@@ -86,10 +85,6 @@ _DEPENDANT = "with a dependency that the cluster lacks; --finished also submits 
 _DEBOUNCED = "with debounce; --debounced submits them, even if newer data has run since"
 _REPLACED = "with debounce that the cluster has, perhaps with older data; submit the current data"
 _TWIN = "that the cluster has under other ids, with the same key or occurrence:"
-_KEYS_IGNORED = (
-    "warning: until the cluster is upgraded, idempotency keys and `unique` are neither compared nor"
-    " copied. A task that your application submits again runs twice"
-)
 _REMOVED = (
     "whose keys the cluster remembers, so it has probably run and removed them. If they were"
     " deleted instead, or this command was interrupted, --removed submits them:"
@@ -212,14 +207,13 @@ async def _resubmit(
     queues, from_index, has_finished, has_failed, _ = choice
     is_visible = partial(matches, queues_with(await client.call("access"), Role.SUBMIT))
     view = await _cluster_view(client)
-    twins = Twins(client, machine.state, takes_keys=view.get("rules", 0) >= RESUBMIT_FROM)
+    twins = Twins(client, machine.state)
     # The source may be a backup of the same cluster, for example to undo a purge.
     is_same_cluster = view.get("cluster_id") == place.configuration.cluster_id
     flags = flags._replace(
         # A cluster that does not tell its id may be the same one.
         has_removed=flags.has_removed or is_same_cluster or "cluster_id" not in view,
         is_held=bool(view.get("maintenance")) and not is_dry_run,
-        can_resume=view.get("rules", 0) >= RESUME_FROM,
     )
     selection = _Selection(client, machine, flags, twins)
     tasks = filter(
@@ -233,7 +227,7 @@ async def _resubmit(
             echo(as_json({"task_id": task.id}) if wants_json else task.id)
     counts, time = selection.counts, whole_workflows.time_of(machine.state)
     _report(counts, time, selection.lines, is_dry_run=is_dry_run)
-    if not is_dry_run and flags.can_resume and selection.unfinished:
+    if not is_dry_run and selection.unfinished:
         echo("To let the unfinished ones go on, when you have checked them:", err=True)
         print_commands(selection.unfinished, "resume {ids}")
     if is_dry_run and counts["new"] and not is_same_cluster:
@@ -241,8 +235,6 @@ async def _resubmit(
     # A cluster knows how the tasks in its own backups ended, unless it has lost its last entries.
     if from_index or not is_same_cluster:
         await _compare(selection, source, choice, is_visible, is_dry_run=is_dry_run)
-    if twins.has_ignored_keys:
-        echo(_KEYS_IGNORED, err=True)
     if not any(counts.values()):
         criteria = _format_criteria(queues, from_index, has_finished=has_finished)
         echo(f"{source} has no {criteria}", err=True)
@@ -303,7 +295,6 @@ class _Flags(NamedTuple):
     has_debounced: bool
     has_removed: bool
     is_held: bool = False  # Whether the cluster is in maintenance mode.
-    can_resume: bool = False  # Whether the cluster's rules are new enough for `quorate resume`.
 
     def keeps_steps(self, task: Task) -> bool:
         return self.has_workflows and task.spec.has_steps
@@ -312,8 +303,8 @@ class _Flags(NamedTuple):
 async def _cluster_view(client: Client) -> Object:
     try:
         view: Object = await client.call("cluster")
-    except Forbidden:  # The token may not see the cluster. Assume that it can take keys.
-        return {"rules": RESUBMIT_FROM}
+    except Forbidden:  # The token may not see the cluster.
+        return {}
     return view
 
 
@@ -453,7 +444,7 @@ class _Selection:
         """
         if reason := await self._reason_if_present(task) or self._reason_if_excluded(task):
             return reason
-        if self._flags.is_held and not (self._flags.keeps_steps(task) and self._flags.can_resume):
+        if self._flags.is_held and not self._flags.keeps_steps(task):
             return _IN_MAINTENANCE  # The cluster would take its keys, but not the task.
         try:
             if self._flags.keeps_steps(task):

@@ -167,10 +167,9 @@ class _Resume:
             lines += ["", f"Left out, for example: {preview['reason']}"]
         for text in filter(None, (preview["warning"], preview["signals_advice"])):
             lines += ["", text]
-        # Nodes of 0.8 send neither of these.
-        for runs in preview.get("waiting_runs", ()):
+        for runs in preview["waiting_runs"]:
             lines += ["", *_waiting_run_lines(runs)]
-        dependants = [id_ for id_ in preview.get("dependants", ()) if id_ not in self._task_ids]
+        dependants = [id_ for id_ in preview["dependants"] if id_ not in self._task_ids]
         if dependants:
             lines += ["", *_dependant_lines(dependants)]
         echo(*lines, err=not self._is_dry)
@@ -186,7 +185,7 @@ class _Resume:
             words.append(f"--over={self._pace['over']:g}s")
         # To *go forward* is to resume with `--from` and `--keep-keys`, instead of starting over.
         is_forward = "keep_keys" in self._options and "from_step" in self._options
-        step = self._options["from_step"] if is_forward else group.get("forward_from")
+        step = self._options["from_step"] if is_forward else group["forward_from"]
         if step and (is_refused or not is_forward):
             command = advised_resume(*words, "--from", step, "--keep-keys")
             yield f"  To go forward instead, if nothing was undone: {command}"
@@ -218,10 +217,10 @@ def _group_lines(group: types.ResumeGroup) -> Iterator[str]:
     begun = [f"{name} (unfinished)" for name in group["unfinished_compensations"]]
     optional_rows = {
         "discarded signals": group["discarded_signals"],
-        "reused signals": group.get("reused_signals", []),
+        "reused signals": group["reused_signals"],
         "of the tasks": group["signalled"] if count > 1 else [],
     }
-    rows = {"cause": group["causes"]} if group.get("causes") else {}
+    rows = {"cause": group["causes"]} if group["causes"] else {}
     if group["resumed"]:
         rows["run again"] = group["again"]
     rows["stay" if group["resumed"] else "steps"] = group["stay"]

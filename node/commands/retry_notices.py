@@ -71,7 +71,7 @@ class Previewer(NamedTuple):
         keeps_keys = bool(self.keeps_keys)
         try:
             preview = await self._fetch(client, task_id)
-        except RequestRefused:  # The retry reports the reason, unless the node is only too old.
+        except RequestRefused:  # The retry reports the reason.
             return keeps_keys
         if preview["needs_alone"] and not self.is_alone:  # The retry will be refused.
             return keeps_keys

@@ -16,7 +16,6 @@ import click
 from click.core import ParameterSource
 
 from quorate.client.client import Client
-from quorate.client.errors import RequestRefused
 from quorate.client.failover import Object
 from quorate.client.urls import parse_urls, without_password
 from quorate.cluster.errors import QuorateError
@@ -154,12 +153,7 @@ class RollingRestart:
 
     async def _check_role(self) -> None:
         """Before any restart, check that the access token is allowed to transfer leadership."""
-        try:
-            access = await self._client.call("access")
-        except RequestRefused as error:
-            if error.code == "not_found":
-                return  # The node runs an older version that does not support tokens.
-            raise
+        access = await self._client.call("access")
         if Role.ADMIN not in access["roles"]:
             raise Stopped(
                 f"nothing was restarted, because the token {access['name']} does not have the role"
@@ -184,8 +178,7 @@ class RollingRestart:
 
         def not_restarted(nodes: Sequence[MemberStatus]) -> str | None:
             view = next(other.view for other in nodes if other.id == node.id)
-            # Nodes of version 0.1 report no uptime, so they are assumed to have restarted.
-            is_old = view is not None and view.get("uptime_seconds", 0) > clock.time() - began
+            is_old = view is not None and view["uptime_seconds"] > clock.time() - began
             return f"{node.id} was not restarted by the --restart command" if is_old else None
 
         seconds_left = max(1, round(began + self._timeout_seconds - clock.time()))
@@ -289,7 +282,7 @@ def _problem(nodes: Sequence[MemberStatus], committed: int) -> str | None:
     for node in nodes:
         if node.view is None:
             return f"{node.id}: {node.error}"
-        if trouble := node.view.get("trouble"):
+        if trouble := node.view["trouble"]:
             return f"{node.id} has {trouble['message']}"
         if not node.view["quorum"]:
             return f"{node.id} sees no quorum"
@@ -302,7 +295,7 @@ def _problem(nodes: Sequence[MemberStatus], committed: int) -> str | None:
 def _lagging_progress(nodes: Sequence[MemberStatus], committed: int) -> dict[str, tuple[int, int]]:
     """The progress of each lagging node. While a node copies bodies, only its disk use grows."""
     return {
-        node.id: (node.view["applied_index"], node.view.get("disk_bytes", 0))
+        node.id: (node.view["applied_index"], node.view["disk_bytes"])
         for node in nodes
         if node.view and node.view["applied_index"] < committed
     }

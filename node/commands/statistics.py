@@ -76,7 +76,7 @@ def _print(reply: Row, rows: Sequence[Row], columns: Sequence[str], *, wants_jso
     if wants_json:
         print_table(rows, columns, wants_json=True)
     elif rows:
-        if any(row.get("refused_starts") for row in rows):  # Nodes of 0.3 do not count them.
+        if any(row["refused_starts"] for row in rows):
             columns = [*columns, "refused_starts"]
         others = [{columns[0]: "(others)", **reply["other"]}] if reply["other"] else []
         print_table(map(_format_row, [*rows, *others]), columns, drop_first=DROP_FIRST)

@@ -201,7 +201,7 @@ async def _ask_about_signals(client: Client, task_id: str, step: str | None) -> 
         return None
     try:
         later = await client.later_signals(task_id, step)
-    except RequestRefused:  # The retry reports the reason, unless the node is only too old.
+    except RequestRefused:  # The retry reports the reason.
         return None
     if not later:
         return None
@@ -385,7 +385,7 @@ async def confirm_children(client: Client, action: ActionName, task_ids: tuple[s
     for start in range(0, len(task_ids), _PREVIEWED_MAX):
         try:
             preview = await client.preview(action, *task_ids[start : start + _PREVIEWED_MAX])
-        except RequestRefused:  # The action reports the reason, unless the node is only too old.
+        except RequestRefused:  # The action reports the reason.
             return
         if "reach" in preview:
             confirm(_question(action, preview), cluster=await cluster_name(client))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 import shlex
-from contextlib import suppress
 from functools import partial
 from itertools import groupby
 from operator import itemgetter
@@ -15,7 +14,7 @@ import click
 
 from quorate.client.calls import PAGE_LIMIT, SEARCH_SECONDS, as_parameters
 from quorate.client.client import Client
-from quorate.client.errors import InvalidRequest, RequestRefused
+from quorate.client.errors import RequestRefused
 from quorate.node.checking.exports import write_export
 from quorate.node.checking.saved_tasks import read_task
 from quorate.node.commands.calls import with_client
@@ -142,8 +141,7 @@ async def _logs_of(client: Client, task: types.Task) -> types.Logs | None:
     """The lines that are kept with the task, or None if there are none to show."""
     try:
         logs: types.Logs = await client.call("task_logs", {"id": task["id"]})
-    # The node runs an older version, the token lacks the role `read`, or the task is gone by now.
-    except RequestRefused:
+    except RequestRefused:  # The token lacks the role `read`, or the task is gone by now.
         return None
     return logs if logs["lines"] else None
 
@@ -173,9 +171,9 @@ def _print_task(task: Row) -> None:
         if fields.get(name) is not None:
             fields[name] = abridged(as_value(fields[name]), option)
     print_object({**fields, "error": abridged(fields["error"] or "", "--json")})
-    for text in task.get("warnings", []):
+    for text in task["warnings"]:
         echo("", f"warning: {text}")
-    for raised in task.get("exceptions", []):  # Nodes that run an older version do not send them.
+    for raised in task["exceptions"]:
         echo("", f"attempt {raised['attempt']} failed with {raised['type'] or 'an exception'}")
         attributes = raised["attributes"].items()
         print_object({name: abridged(as_value(value), "--json") for name, value in attributes})
@@ -252,8 +250,7 @@ def list_failures(
     async def work(client: Client) -> int:
         await show(client, of_children=children)
         if not (children or wants_json):
-            with suppress(InvalidRequest):  # Nodes of 0.5 and earlier cannot list children.
-                await show(client, of_children=True)
+            await show(client, of_children=True)
         if types_seen and not wants_json:
             first, *others = types_seen
             words = as_arguments({**filters, "type": "TYPE" if others else first})

@@ -35,13 +35,11 @@ SETTLED = (TaskStatus.COMPLETED, TaskStatus.CANCELLED)  # Such a task must not r
 class Twins:
     """The twins that have been found so far."""
 
-    def __init__(self, client: Client, state: State, *, takes_keys: bool) -> None:
+    def __init__(self, client: Client, state: State) -> None:
         self.ids: dict[str, str] = {}  # The twin's id, by the task's id in the backup.
         self.remembered: set[str] = set()  # The tasks whose keys the cluster already has.
-        self.has_ignored_keys = False  # Set if the cluster is too old to take keys.
         self._client = client
         self._state = state
-        self._takes_keys = takes_keys
         # The ids of the cluster's runs, by schedule and `run_at`. Each schedule is read once.
         self._occurrences: dict[str, dict[str | None, str]] = {}
         # The idempotency keys that had not expired at the time of the backup, by task id.
@@ -92,9 +90,6 @@ class Twins:
         """Copy the keys, and update `ids` and `remembered` from their owners in the cluster."""
         rest = iter(keys)
         while batch := list(islice(rest, RECORDS_MAX)):
-            if not self._takes_keys:
-                self.has_ignored_keys = True
-                return
             body = {"keys": msgspec.msgpack.encode(batch), "dry_run": is_dry_run}
             owners = (await self._client.call("copy_keys", body))["task_ids"]
             for key, owner in zip(batch, owners, strict=True):
@@ -153,7 +148,7 @@ class Twins:
 
 
 def _digest_of(key: KeyRecord) -> bytes:
-    """Return only the digest of the whole body, which a cluster of any version can compare."""
+    """Return only the digest of the whole body, because `copy_keys` takes no second one."""
     return key.body[:DIGEST_BYTES]
 
 

@@ -161,7 +161,7 @@ async def print_steps(client: Client, task: types.Task, *, wants_json: bool) -> 
         return
     if task["status"] == "blocked":  # An awaited signal has no step yet.
         echo(f"quorate: {task['waiting_detail']}", err=True)
-    for text in task.get("warnings", ()):
+    for text in task["warnings"]:
         echo(f"quorate: warning: {text}", err=True)
 
 
@@ -175,8 +175,7 @@ async def print_tree(client: Client, task: types.Task, *, wants_json: bool) -> N
 
 
 async def _steps_of(client: Client, task: types.Task) -> list[types.Step]:
-    # Nodes that run an older version have neither the field nor the call.
-    return await client.steps(task["id"]) if task.get("step_counts") else []
+    return await client.steps(task["id"]) if task["step_counts"] else []
 
 
 async def _rows_below(client: Client, task: types.Task, depth: int) -> AsyncIterator[Object]:

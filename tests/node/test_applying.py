@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import shutil
-from pathlib import Path
 
 import pytest
 
@@ -13,7 +11,6 @@ from quorate import Client, Limit, Queue, Submission, schedule, task
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.state_machine.new_task import TypeOptions
 from quorate.node.applying import ApplyOptions, apply_declarations, apply_types
-from tests.fixtures import test_released
 from tests.intervals import DECADE
 
 
@@ -146,19 +143,6 @@ async def test_a_mistake_changes_nothing(client, objects, message):
     assert await owners(client) == {}
 
 
-async def test_earlier_rules_get_the_settings_without_owners(tmp_path, caplog):
-    release = Path(test_released.__file__).with_name("released-0.2.0")
-    shutil.copytree(release / "data", tmp_path / "data")
-    written = json.loads((release / "contents.json").read_text("utf-8"))
-
-    async with test_released.serving(tmp_path / "data", written) as client:
-        first, second = [await apply(client, {"shop": [crm()]}, prune=True) for _ in range(2)]
-
-        assert (first, second) == (["limit crm created"], ["limit crm unchanged"])
-        assert (await client.limit("crm"))["owners"] == []
-    assert "the cluster records no owners" in caplog.text
-
-
 @pytest.mark.slow
 def test_the_command_prints_each_change(command_line, quorate_cluster, tmp_path):
     (tmp_path / "limits.py").write_text("import quorate\ncrm = quorate.Limit('crm', rate='1/s')")
@@ -258,18 +242,6 @@ async def test_a_renamed_application_takes_its_types_over(client, caplog):
     assert await apply_mail(client, caplog, mail(), dry_run=True) == ([], ["old"])
     assert await apply_mail(client, caplog, mail(), **taking) == ([], [])
     assert await apply_mail(client, caplog, mail()) == ([], ["new"])
-
-
-async def test_earlier_rules_get_the_options_without_the_application(tmp_path, caplog):
-    release = Path(test_released.__file__).with_name("released-0.8.0")
-    shutil.copytree(release / "data", tmp_path / "data")
-    written = json.loads((release / "contents.json").read_text("utf-8"))
-
-    async with test_released.serving(tmp_path / "data", written) as client:
-        notes, _ = await apply_mail(client, caplog, mail(ttl=60), application="shop")
-
-    assert notes == ["ttl: unset -> 60"]
-    assert not [each for each in caplog.records if each.name == "quorate.node.applying"]
 
 
 async def test_the_same_times_in_another_queue_are_no_rename(client):

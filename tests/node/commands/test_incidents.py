@@ -6,9 +6,8 @@ from uuid import UUID
 
 import pytest
 
-from quorate import BlockingClient, RequestRefused
+from quorate import BlockingClient
 from quorate.client.copies import copy_id
-from tests.lone_node import node
 
 BANK = "ApiError: the bank answered HTTP "
 
@@ -160,20 +159,3 @@ def test_a_task_shows_its_value_unmistakably_and_briefly(client, run, value, sho
 
     assert dict(line.split(maxsplit=1) for line in printed.splitlines())["data"] == shown
     assert len(printed) < 6_000
-
-
-def test_before_the_upgrade_all_can_be_found_but_new_actions_are_refused(tmp_path):
-    with node(tmp_path / "data", newest_version=7) as (_, client):
-        break_bank(client)
-        (task,) = client.tasks(arguments={"order_id": 1}, error_group=BANK + "503")
-
-        assert client.error_groups()["count"] == 2
-        for action in (
-            lambda: client.retry_tasks(error_variant="503"),
-            lambda: client.cancel_tasks(arguments={"order_id": 1}),
-            lambda: client.delete_tasks(all=True, children=False),
-            lambda: client.run_tasks_now(all=True),
-            lambda: client.run_now(task["id"]),
-        ):
-            with pytest.raises(RequestRefused, match="upgrade_pending"):
-                action()

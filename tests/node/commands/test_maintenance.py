@@ -35,8 +35,8 @@ def test_cancelling_an_operation_fails_if_it_comes_too_late(command_line, quorat
     assert (done.returncode, "had finished already" in done.stdout) == (1, True)
 
 
-def test_a_backup_of_an_older_release_is_held_and_upgraded(command_line, tmp_path):
+def test_a_backup_of_an_older_release_is_held(command_line, tmp_path):
     done = command_line.run("restore", str(OLD_BACKUP), "--data", "new", "--maintenance")
 
-    assert "raises the version of the rules from 3 to 5" in done.stdout
+    assert "starts in maintenance mode" in done.stdout
     assert read_directory(tmp_path / "new").machine.state.of(Maintenance).mode is not None

@@ -9,7 +9,6 @@ import pytest
 
 from quorate import Client, Context, Worker, WorkerSettings, task
 from quorate.cluster.host import RealHost
-from quorate.cluster.state_machine.rule_versions import CHILD_IDS_FROM
 from quorate.cluster.state_machine.schedules.records import Schedules
 from tests.node.commands.test_stray_tasks import Side
 from tests.waiting import wait_until
@@ -65,21 +64,11 @@ async def run_schedule(side, handlers):
         await side.client.close()
 
 
-@pytest.mark.parametrize(
-    ("hosts", "rules", "times"),
-    [
-        (3, CHILD_IDS_FROM, 1),
-        pytest.param(100, CHILD_IDS_FROM, 1, marks=pytest.mark.integration),
-        # Earlier rules give random ids, which shows that the bank would notice.
-        pytest.param(100, CHILD_IDS_FROM - 1, 2, marks=pytest.mark.integration),
-    ],
-)
-async def test_a_scheduled_run_after_the_backup_charges_nobody_twice(
-    tmp_path, command_line, hosts, rules, times
-):
+@pytest.mark.parametrize("hosts", [3, pytest.param(100, marks=pytest.mark.integration)])
+async def test_a_scheduled_run_after_the_backup_charges_nobody_twice(tmp_path, command_line, hosts):
     bank = Bank()
     handlers = billing(bank, hosts)
-    old, new = (Side(tmp_path / name, 1, newest_version=rules) for name in ("old", "new"))
+    old, new = (Side(tmp_path / name, 1) for name in ("old", "new"))
 
     async def is_planned():
         return old.replicas["node1"].machine.state.of(Schedules).by_key["monthly"].occurrences
@@ -98,5 +87,5 @@ async def test_a_scheduled_run_after_the_backup_charges_nobody_twice(
         await run_schedule(new, handlers)
 
     assert bank.requests == 4 * hosts
-    assert Counter(Counter(bank.booked.values()).values()) == {times: 2 * hosts}
+    assert Counter(Counter(bank.booked.values()).values()) == {1: 2 * hosts}
     assert re.search(r"overdue schedules: 1\n.*\nmonthly .*\nTheir runs may have", restored.stdout)

@@ -20,7 +20,6 @@ from quorate import (
     TaskEnded,
     task,
 )
-from tests.lone_node import node
 from tests.waiting import until
 
 pytestmark = pytest.mark.slow
@@ -200,32 +199,6 @@ def test_a_wrong_field_is_named(quorate_cluster):
         client.resume_tasks(all=True, group="12345678")
     with pytest.raises(InvalidRequest, match="signals: discard needs from"):
         client.resume_tasks(all=True, signals="discard")
-
-
-def test_earlier_rules_ask_for_the_upgrade(tmp_path):
-    with node(tmp_path, newest_version=8) as (_url, client):
-        task_id = client.submit("job").id
-        for call in (
-            lambda: client.resume(task_id),
-            lambda: client.resume_tasks(all=True),
-            lambda: client.retry_tasks(all=True, over=60),
-            lambda: client.retry_dead_letters(over=60),
-            lambda: client.signal_in_maintenance(task_id, "go"),
-        ):
-            with pytest.raises(RequestRefused, match="quorate cluster upgrade"):
-                call()
-
-
-def test_the_rules_of_0_8_ask_for_the_upgrade_for_the_newer_options(tmp_path):
-    with node(tmp_path, newest_version=9) as (_url, client):
-        task_id = client.submit("job").id
-        for call in (
-            lambda: client.resume(task_id, from_step="pay", keep_keys=True),
-            lambda: client.resume_tasks(all=True, from_step="pay", signals="keep"),
-            lambda: client.delete_tasks(error_variant="step pay"),
-        ):
-            with pytest.raises(RequestRefused, match="quorate cluster upgrade"):
-                call()
 
 
 def test_the_user_learns_which_signals_to_send_again(shop, run):
