@@ -56,7 +56,7 @@ def submit_direct(
     if (direct := connection.direct) is None:
         # The sockets of gevent and similar libraries cannot pass from one thread to another.
         is_supported = socket.socket.__module__ == "socket" and "@" not in connection.url
-        if not is_supported or not connection.knows_all_calls or connection.address is None:
+        if not is_supported or connection.address is None:
             return None
         if connection.leadership is not None and not connection.leadership.has_room:
             return None

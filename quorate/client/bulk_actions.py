@@ -171,11 +171,12 @@ class BulkActions(Calls):
         body = {"dry_run": True, "id": new_id()}
         if task_ids:
             name, body = "preview", {"action": action, "ids": ",".join(task_ids)}
-        return await self._action(name, {**as_fields(filters), **body}, SEARCH_SECONDS)
+        return await self.call(name, {**as_fields(filters), **body}, answer_seconds=SEARCH_SECONDS)
 
     async def _act_on_tasks(self, name: str, filters: Mapping[str, Any]) -> str:
         # The id makes the request safe to repeat on another node.
         body = {**as_fields(filters), "id": new_id()}
         counts_first = name == "resume_tasks" or "over" in body
-        reply = await self._action(name, body, SEARCH_SECONDS if counts_first else REPLY_SECONDS)
+        seconds = SEARCH_SECONDS if counts_first else REPLY_SECONDS
+        reply = await self.call(name, body, answer_seconds=seconds)
         return str(reply["operation"])

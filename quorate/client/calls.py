@@ -11,10 +11,8 @@ from collections.abc import AsyncGenerator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal, TypedDict, TypeVar, Unpack, cast, overload
 
 from quorate.client.callers import Callers, DefaultCallers
-from quorate.client.errors import InvalidRequest, RequestRefused
 from quorate.client.failover import REPLY_SECONDS, Caller
 from quorate.client.large_values import download
-from quorate.client.older_nodes import KEYS_ONLY_BY_ID, UPGRADE_PENDING
 from quorate.client.signals import Signal, as_sent
 from quorate.client.submissions import without_none
 from quorate.conversion.values import plain
@@ -90,20 +88,6 @@ class Calls:
             answer_seconds=answer_seconds,
         )
         return reply.value
-
-    async def _action(
-        self, name: str, body: Mapping[str, object], answer_seconds: float = REPLY_SECONDS
-    ) -> Any:
-        """Make a call that may have `keep_keys`, which nodes of 0.6 know only in `retry`."""
-        # False is the default, so omit it: then those nodes accept the call.
-        fields = {key: value for key, value in body.items() if (key, value) != ("keep_keys", False)}
-        try:
-            return await self.call(name, fields, answer_seconds=answer_seconds)
-        except InvalidRequest as error:
-            keeps_keys = name.startswith("retry") and fields.get("keep_keys") is True
-            if keeps_keys and any(problem["field"] == "keep_keys" for problem in error.errors):
-                raise RequestRefused(409, {**UPGRADE_PENDING, "detail": KEYS_ONLY_BY_ID}) from None
-            raise
 
     async def _all(
         self, name: str, field: str, filters: Mapping[str, object]
@@ -234,7 +218,7 @@ def as_fields(filters: Mapping[str, Any]) -> dict[str, object]:
 def resume_options(
     from_step: str | None, *, keep_keys: bool, signals: SignalChoice | None
 ) -> ResumeFilters:
-    """Return only the options that are set, because older nodes do not know them all."""
+    """Return the options that are set, as filters."""
     options = {"from_step": from_step, "keep_keys": keep_keys or None, "signals": signals}
     return cast("ResumeFilters", without_none(options))
 
@@ -478,7 +462,7 @@ class Pages(Calls):
             body["alone"] = alone
         if keep_keys:
             body["keep_keys"] = keep_keys
-        if signals is not None and signals != "keep":  # Nodes of 0.3 do not know the field.
+        if signals not in (None, "keep"):  # Nodes accept the field only with `from`.
             body["signals"] = signals
         task = await self.call("retry", body)
         if signals is None and task.get("reused_signals"):

@@ -23,7 +23,6 @@ from quorate.client.addresses import Address, addresses_of, first_to_open
 from quorate.client.client_socket import ClientSocket
 from quorate.client.credentials import Credentials
 from quorate.client.known_cluster import KnownCluster, OtherCluster
-from quorate.client.older_nodes import UPGRADE_PENDING, for_older_node, unknown_extras
 from quorate.client.send_once import AnswerNotReceived, SentOnce, is_unauthorized, why_not
 from quorate.client.urls import without_password
 from quorate.cluster.errors import NotCommitted, OutcomeUnknown
@@ -34,10 +33,6 @@ from quorate.protocol.wire.frames import (
     FRAME_BYTES_MAX,
     MESSAGE_BYTES_MAX,
     NEWEST_PROTOCOL,
-    PROTOCOL,
-    PROTOCOL_1_4,
-    PROTOCOLS,
-    PROTOCOLS_WITH_STEPS,
     Misframed,
     PushFrame,
     ReplyFrame,
@@ -151,12 +146,6 @@ class Connection:
         self._cluster = cluster
         self.closed = asyncio.Event()  # Set once no more calls can be made.
         self.close_reason = ""
-        # Old nodes that speak only the first protocol version do not support `Prefer: wait`, and
-        # refuse some fields of calls.
-        self.is_first_version = socket.protocol == PROTOCOL
-        self.knows_steps = socket.protocol in PROTOCOLS_WITH_STEPS
-        self.knows_all_calls = socket.protocol in (NEWEST_PROTOCOL, PROTOCOL_1_4)
-        self._unknown_extras = unknown_extras(socket.protocol)
         # With `watches_leader`, the node's last report. None once the node stops or is gone.
         self.leadership: frames.Leadership | None = None
         self.on_change: Callable[[], None] = lambda: None  # Called whenever `leadership` is set.
@@ -301,13 +290,6 @@ class Connection:
             raise Unreachable(self.url, f"the connection has ended: {self.close_reason}")
         number = next(self._numbers)
         response: asyncio.Future[Reply] = self._loop.create_future()
-        if not self.knows_all_calls and body is not None:
-            body = for_older_node(name, body, self._socket.protocol)
-            if body is None:  # The node is too old for the call, so refuse it in the node's place.
-                response.set_result(Reply(409, dict(UPGRADE_PENDING), 0))
-                return number, response
-        if extras and (unknown := self._unknown_extras):
-            extras = {key: text for key, text in extras.items() if key not in unknown}
         frame = frames.packed_call(self._packer, number, name, body or {}, extras or {})
         if len(frame) > bytes_max:
             self._packer = msgpack.Packer(default=simplified)  # Its buffer would never shrink.
@@ -539,7 +521,7 @@ async def _handshake(
     try:
         socket = await session.ws_connect(
             f"{url}/connect",
-            protocols=PROTOCOLS,
+            protocols=(NEWEST_PROTOCOL,),
             headers={**credentials.headers(url), **headers},
             ssl=credentials.tls,
             heartbeat=ALIVE_SECONDS,
@@ -570,8 +552,8 @@ def _unreachable(url: str, error: Exception, cluster: KnownCluster) -> Unreachab
 
 def _why_unusable(url: str, socket: ClientSocket, cluster: KnownCluster) -> str | None:
     """Return why a newly opened socket cannot be used, or None if it can."""
-    if socket.protocol not in PROTOCOLS:
-        return f"the server does not support the protocol {PROTOCOL}"
+    if socket.protocol != NEWEST_PROTOCOL:
+        return f"the server does not support the protocol {NEWEST_PROTOCOL}"
     try:
         cluster.meet(url, socket.cluster_id)
     except OtherCluster as error:

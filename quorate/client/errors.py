@@ -217,7 +217,6 @@ class TaskFailed(NoResult):
 
     def __init__(self, task: Mapping[str, Any]) -> None:
         super().__init__(task)
-        # Old nodes and workers do not report exceptions.
         exceptions = task.get("exceptions") or [{}]
         last = exceptions[-1]
         if last.get("lease_token") != task.get("lease_token"):
@@ -244,8 +243,3 @@ NO_RESULTS: Mapping[str, type[NoResult]] = {  # By the task's final status.
     "cancelled": TaskCancelled,
     "expired": TaskExpired,
 }
-
-
-def is_too_new(error: RequestRefused, name: str) -> bool:
-    """Whether a request may have been refused because the nodes or rules lack its field *name*."""
-    return error.code == "upgrade_pending" or any(item["field"] == name for item in error.errors)

@@ -21,14 +21,12 @@ from quorate.client.connection import Connection, Oversized, Reply, ReplyLost, U
 from quorate.client.credentials import Credentials
 from quorate.client.errors import may_blame_value, refusal
 from quorate.client.leader_route import WRITES, LeaderRoute
-from quorate.client.older_nodes import without_fields
 from quorate.client.pool import Connections
 from quorate.client.repeatable_calls import READS, is_repeatable
 from quorate.client.rotation import Rotation
 from quorate.client.urls import without_password
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.errors import NoQuorum, OutcomeUnknown, Overloaded, QuorateError
-from quorate.cluster.frozen_texts import UNKNOWN_FIELD
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS
 from quorate.conversion.refusals import explained
 from quorate.protocol.wire.frames import FRAME_BYTES_MAX
@@ -64,8 +62,6 @@ _OVERLOADED = "overloaded"
 _LEFT_TO_CALLER = ("queue_full", "steps_full")
 # Error codes that concern the whole cluster. If one call gets such an error, others would too.
 _CLUSTER_WIDE = frozenset({_OVERLOADED, "cluster_full", "in_maintenance"})
-_UNKNOWN_FIELD = (UNKNOWN_FIELD, "is not a field that is known here")  # The second is of 0.1.0.
-_HINTS = frozenset({"origin", "origin_tenant", "implicit"})  # Fields that the client adds itself.
 _NOTHING: Mapping[str, object] = {}
 _RETRIED = frozenset({UNREACHED, _FULL, 503, LOST})
 
@@ -310,7 +306,7 @@ class Caller:
                 if call.is_limited and call.name in self._routed:
                     connection = routed = await self._route.begin(home, call.name, call.body)
             call.url = connection.url
-            seconds, extras = self._limits(call, connection)
+            seconds, extras = self._limits(call)
             transfer_seconds = connection.transfers.seconds
             reply = await connection.call(
                 call.name,
@@ -349,16 +345,16 @@ class Caller:
         if is_of_node and connection is not None:
             self._connections.leave_address(connection, lane)
 
-    def _limits(self, call: _Call, connection: Connection) -> tuple[float, Mapping[str, object]]:
+    def _limits(self, call: _Call) -> tuple[float, Mapping[str, object]]:
         """The timeout and the extras of an attempt.
 
         If `call.is_limited` is set and the retry deadline is near, the node is asked with
         `Prefer: wait` to answer by that deadline. Its reply then says whether it executed the
-        call. Old nodes do not support this.
+        call.
         """
         seconds, left = call.answer_seconds, call.until - self._loop.time()
         is_near = call.is_limited and left < seconds + PROPOSE_TIMEOUT_SECONDS
-        if not is_near or connection.is_first_version:
+        if not is_near:
             return seconds, call.extras
         left = max(left, ATTEMPT_SECONDS_MIN)
         return min(seconds, left + LATE_SECONDS), preferring_wait(call.extras, left)
@@ -366,16 +362,11 @@ class Caller:
     async def _prepare_retry(self, url: str, call: _Call, reply: Reply) -> None:
         """Record the failure in *call*, turn to the next node, and pause if needed.
 
-        If the node has refused only hints that it does not know, remove them from *call* instead.
         Raises the call's error if no retry is allowed.
         """
         status, value = reply.status, reply.value
         if not _is_retried(reply):
-            body = _without_unknown_hints(call, value)
-            if body is None:
-                raise refusal(status, value)
-            call.body = body
-            return
+            raise refusal(status, value)
         call.failures += 1
         call.may_be_executed |= status == LOST and call.name not in READS
         self._nodes.avoid(url)
@@ -415,21 +406,3 @@ class Caller:
 
 def _is_retried(reply: Reply) -> bool:
     return reply.status in _RETRIED and reply.value.get("code") not in _LEFT_TO_CALLER
-
-
-def _without_unknown_hints(call: _Call, problem: Object) -> Mapping[str, object] | None:
-    """The body without the hints that an old node has refused, if any.
-
-    The client adds these fields by itself, so they must not make a submission fail.
-    """
-    if call.name not in ("submit", "submit_batch"):
-        return None
-    unknown = _HINTS.intersection(
-        error["field"].rpartition(".")[2]
-        for error in problem.get("errors", ())
-        if error["message"] in _UNKNOWN_FIELD
-    )
-    if not unknown:
-        return None
-    body = without_fields(call.name, call.body, {"submit": unknown})
-    return None if body == call.body else body

@@ -6,9 +6,7 @@ from collections.abc import Mapping
 from typing import Any, Literal, Unpack
 
 from quorate.client.calls import Calls
-from quorate.client.declarations import QueueSettings as QueueSettings  # noqa: PLC0414 - Released here.
-from quorate.client.declarations import Rate as Rate  # noqa: PLC0414 - Released here.
-from quorate.client.declarations import parse_rate
+from quorate.client.declarations import QueueSettings, Rate, parse_rate
 from quorate.client.submissions import requested, without_none
 from quorate.protocol import types
 

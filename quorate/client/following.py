@@ -8,15 +8,13 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import Any, NamedTuple
 
-from quorate.client.errors import NO_RESULTS, OutputGone, RequestRefused, Restarted
+from quorate.client.errors import NO_RESULTS, OutputGone, Restarted
 from quorate.client.failover import Object
 from quorate.protocol import types
 
 FINAL = frozenset({"completed", *NO_RESULTS})
 # How long one poll waits. A node that has lost the leader is noticed only by the next poll.
 WAIT_SECONDS = 5.0
-OLD_NODE_SECONDS = 0.5  # How often a node that cannot report changes is asked.
-_UNKNOWN_CALL = "not_found"  # Old nodes answer new calls with this code.
 
 # Makes a long poll for one task. Its arguments: the call's name, parameters, and seconds to wait.
 Poll = Callable[[str, Object, float], Awaitable[Any]]
@@ -75,11 +73,6 @@ async def output_pages(poll: Poll, task_id: str, *, rewinds: bool) -> AsyncGener
             gone = error  # Treat the gap as an empty page that leads to the oldest kept value.
             page = {"items": [], "next": error.oldest, "restarted": error.is_restarted}
             page["rewound"] = error.rewound
-        except RequestRefused as error:
-            if error.code != _UNKNOWN_CALL:
-                raise
-            detail = "the node cannot store the output of tasks: upgrade the cluster"
-            raise RequestRefused(409, {"code": "upgrade_pending", "detail": detail}) from error
         cursor, values = page["next"], [item["value"] for item in page["items"]]
         # A restart discards all earlier values, and a step that runs again only the newest.
         replaced = received.rewind(received.end if page["restarted"] else page["rewound"])
@@ -127,27 +120,12 @@ def _restarted(task_id: str) -> Restarted:
 
 async def changes(poll: Poll) -> AsyncGenerator[types.Task, None]:
     """Yield the task now and after each change of its status or progress, until it has ended."""
-    cursor: object = None
+    cursor = None
     while True:
-        task, newest = await _next_state(poll, cursor)
-        if newest != cursor:
+        reply = await poll("watch_task", {"cursor": cursor}, WAIT_SECONDS)
+        task = reply["task"]
+        if reply["next"] != cursor:
             yield task
         if task["status"] in FINAL:
             return
-        cursor = newest
-
-
-async def _next_state(poll: Poll, cursor: object) -> tuple[types.Task, object]:
-    """Wait for a change or a timeout. Return the task, and a cursor that changes with the task."""
-    # Old nodes lack `watch_task`. For them, the task's status and progress serve as the cursor.
-    # From then on the cursor is a tuple, and `watch_task` is not tried again.
-    if not isinstance(cursor, tuple):
-        try:
-            reply = await poll("watch_task", {"cursor": cursor}, WAIT_SECONDS)
-        except RequestRefused as error:
-            if error.code != _UNKNOWN_CALL:
-                raise
-        else:
-            return reply["task"], reply["next"]
-    task = await poll("task", {}, OLD_NODE_SECONDS if cursor else 0)
-    return task, (task["status"], task["progress"])
+        cursor = reply["next"]

@@ -160,9 +160,9 @@ class Handle(Generic[R]):
     def _with_types(self, task: types.Task) -> types.Task:
         """Convert `last_progress` and `checkpoint`. The field `progress` stays as it is stored."""
         if "progress" in self._reports.annotations:
-            task["last_progress"] = self._typed_report("progress", task.get("last_progress"))
+            task["last_progress"] = self._typed_report("progress", task["last_progress"])
         if "checkpoint" in self._reports.annotations:
-            task["checkpoint"] = self._typed_report("checkpoint", task.get("checkpoint"))
+            task["checkpoint"] = self._typed_report("checkpoint", task["checkpoint"])
         return task
 
     def _typed_report(self, kind: Report, value: Any) -> Any:
@@ -247,7 +247,7 @@ class Handle(Generic[R]):
 
         An id from an outbox may be an alias, which would later refer to the next debounced task.
         """
-        if task.get("debounce"):
+        if task["debounce"]:
             self.id = task["id"]
         return task
 
@@ -455,10 +455,10 @@ class Handle(Generic[R]):
 
 def _why_waiting(task: types.Task) -> str:
     """Return ": " and the reason why the task has not ended, or "" if the reason is unknown."""
-    why = task.get("waiting_detail")  # Old nodes do not send this field.
+    why = task["waiting_detail"]
     if task["status"] == "retrying" and not why:
         why = f"its last attempt failed, and it will be retried: {task['error']}"
-    if why and task.get("waiting_for") == "worker" and task["type"].startswith("__main__."):
+    if why and task["waiting_for"] == "worker" and task["type"].startswith("__main__."):
         why += (
             "; workers cannot import a handler from a notebook or a prompt, so move it to a module"
         )
@@ -467,7 +467,7 @@ def _why_waiting(task: types.Task) -> str:
 
 def warn_if_stuck(task: types.Task) -> bool:
     """If the task could wait forever, log why it waits and return True."""
-    if task.get("waiting_for") not in _STUCK:
+    if task["waiting_for"] not in _STUCK:
         return False
     log.warning("still waiting for the result of task %s%s", task["id"], _why_waiting(task))
     return True

@@ -34,7 +34,7 @@ class KnownCluster:
         self._left = set() if left is None else left
 
     def meet(self, url: str, cluster_id: str) -> None:
-        """Check the id that the node at *url* has sent. Old nodes and new clusters send none.
+        """Check the id that the node at *url* has sent. A new cluster sends none.
 
         A new id is adopted if it replaces the old one, or comes from an address that had the old
         one, as after a restore. A replaced cluster is never used again.

@@ -22,7 +22,6 @@ if TYPE_CHECKING:
 Body = Mapping[str, Any]
 
 CALLS = frozenset({"submit", "submit_batch", "complete", "add_steps"})  # These accept uploads.
-_UNSUPPORTED = frozenset({"not_found", "upgrade_pending"})
 
 
 class Uploads:
@@ -52,17 +51,10 @@ class Uploads:
         """Upload a valid, packed value. Returns the reference for a request's field `upload`."""
         upload = {"id": new_id(), "result_of": result_of}
         self._ids.append(str(upload["id"]))
-        try:
-            async with self._caller.transfers:
-                for number, start in enumerate(range(0, len(packed), CHUNK_BYTES)):
-                    chunk = {"number": number, "content": packed[start : start + CHUNK_BYTES]}
-                    reply = await self._caller.call("add_chunk", upload | chunk)
-        except RequestRefused as error:
-            if error.code not in _UNSUPPORTED:
-                raise
-            limit = f"the limit is {PAYLOAD_BYTES_MAX:,} until the cluster is upgraded"
-            detail = f"{'result' if result_of else 'data'} has {len(packed):,} bytes, {limit}"
-            raise refusal(413, {"code": "too_large", "detail": detail}) from None
+        async with self._caller.transfers:
+            for number, start in enumerate(range(0, len(packed), CHUNK_BYTES)):
+                chunk = {"number": number, "content": packed[start : start + CHUNK_BYTES]}
+                reply = await self._caller.call("add_chunk", upload | chunk)
         return str(reply.value["upload"])
 
     async def drop(self) -> None:

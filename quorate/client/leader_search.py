@@ -5,7 +5,7 @@ reports each new leader, so the client leaves a leader that hangs or is cut off 
 one is elected. If the home node itself leads, a connection to another node, the *witness*, reports.
 
 Only the given addresses are tried, and the connection on which the leader has answered is kept. An
-address may therefore belong to a proxy or a load balancer. Nodes up to 0.2.0 report no leader.
+address may therefore belong to a proxy or a load balancer.
 """
 
 from __future__ import annotations
@@ -68,8 +68,7 @@ class LeaderSearch:
         with suppress(Unreachable):
             connection = await self._connect(url)
             opened.append(connection)
-            if connection.knows_steps:
-                await asyncio.wait((changed(connection),), timeout=OPEN_SECONDS)
+            await asyncio.wait((changed(connection),), timeout=OPEN_SECONDS)
 
 
 def leads(connection: Connection, home: Connection) -> bool:

@@ -92,7 +92,7 @@ def _identity(pid: int) -> str:
 
 
 def _holder_file(path: Path) -> Path:
-    return path.with_name(f"holder-of-{path.name}")  # Released clients expect only a URL in *path*.
+    return path.with_name(f"holder-of-{path.name}")
 
 
 def _file() -> Path:

@@ -167,7 +167,7 @@ class Window:
             await handles[-1]._read_task(BULK_READ_SECONDS)
             ids = [handle.id for handle in handles]
             reply = await self.client.call("read_results", {"ids": ids})
-        except Exception:  # noqa: BLE001 - Older nodes lack the call. `_follow` reports other errors.
+        except Exception:  # noqa: BLE001 - `_follow` meets the error again, and reports it.
             return {}
         return {item["id"]: item["result"] for item in reply["results"]}
 

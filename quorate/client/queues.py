@@ -99,7 +99,7 @@ class Queues(Calls):
             RequestRefused: the task is no dead letter (`not_retryable`).
             TaskUnknown: there is no task with this id, or it is no longer kept.
         """
-        return await self._action("retry_dead_letter", {"id": task_id, "keep_keys": keep_keys})
+        return await self.call("retry_dead_letter", {"id": task_id, "keep_keys": keep_keys})
 
     async def delete_dead_letter(self, task_id: str) -> types.Reach | None:
         """Delete one dead letter permanently, with its descendants.
@@ -136,7 +136,7 @@ class Queues(Calls):
         body = {**filters, "keep_keys": keep_keys}
         if over is not None:
             body["over"] = in_seconds(over)
-        return str((await self._action("retry_dead_letters", body))["operation"])
+        return str((await self.call("retry_dead_letters", body))["operation"])
 
     async def operation(self, operation_id: str) -> types.Operation:
         """Return an operation's progress: `done`, `total` and `finished`.

@@ -18,6 +18,7 @@ from quorate.cluster.system.sockets import reason_of
 
 _UNAUTHORIZED = 401
 _FORBIDDEN = 403
+_UPGRADE_REQUIRED = 426
 _UNAVAILABLE = 503
 _REASON = re.compile(r'error_description="([\w :.+-]{1,200})"(?:, error_cause="([^"]*)")?')
 _TOO_LARGE = frozenset({400, 431, 494})  # What servers answer to a long header.
@@ -90,8 +91,7 @@ def _why_too_large(status: int, token: str) -> str | None:
         return None
     return (
         f"it answered with HTTP {status} to a token of {len(token):,} bytes: let the reverse proxy"
-        " take longer headers (in nginx: large_client_header_buffers 4 32k), and upgrade nodes and"
-        " gateways of version 0.5"
+        " take longer headers (in nginx: large_client_header_buffers 4 32k)"
     )
 
 
@@ -116,6 +116,11 @@ def _why_refused(error: aiohttp.ClientResponseError) -> str:
         return "it answered with HTTP 503: it is starting or stopping, or has too many clients"
     if error.status in (502, 504):
         return f"its proxy answered with HTTP {error.status}: the node behind it is probably down"
+    if error.status == _UPGRADE_REQUIRED:
+        return (
+            "it answered with HTTP 426: the node is too old for this client, or a proxy does not"
+            " forward WebSockets"
+        )
     # Callers retry even after a 404: a proxy may send one while its nodes start.
     return (
         f"it answered with HTTP {error.status} and did not open a WebSocket:"

@@ -134,7 +134,7 @@ class Spans:
 
     def _wait(self, run: conventions.RunContext, parent: Context) -> None:
         waited = run.waited_seconds
-        if waited is None:  # Older nodes do not send it.
+        if waited is None:
             return
         name = conventions.name_of("wait", [run.type])
         attributes = conventions.attempt(run, "wait")

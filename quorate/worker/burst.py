@@ -11,14 +11,13 @@ from dataclasses import asdict
 
 from quorate.client.client import Client
 from quorate.client.credentials import Credentials
-from quorate.client.errors import RequestRefused, WorkerUnknown
-from quorate.cluster.errors import NoQuorum, QuorateError, UnsupportedVersion
+from quorate.client.errors import WorkerUnknown
+from quorate.cluster.errors import NoQuorum, QuorateError
 from quorate.protocol import types
 
 POLL_SECONDS = 0.5
 PATIENCE_SECONDS = 30.0  # How long the cluster may be unreachable.
 _LABELS = {"behind_key": "behind a key", "over_limit": "over a limit"}
-_OLD_NODE_CODES = ("not_found", "upgrade_pending")
 
 
 async def until_done(
@@ -33,8 +32,7 @@ async def until_done(
     *worker_id* returns None while the worker is not registered.
 
     Raises:
-        QuorateError: the cluster is unreachable, in maintenance mode or too old, or it refuses
-            the token.
+        QuorateError: the cluster is unreachable or in maintenance mode, or it refuses the token.
     """
     async with Client(urls, patience_seconds=PATIENCE_SECONDS, **asdict(credentials)) as client:
         while True:
@@ -58,12 +56,6 @@ async def _fetch_work(client: Client, worker_id: str | None) -> types.WorkerWork
         return None
     except NoQuorum as error:
         raise NoQuorum(f"the burst has stopped: the cluster is unreachable: {error}") from None
-    except RequestRefused as error:
-        if error.code not in _OLD_NODE_CODES:
-            raise
-        raise UnsupportedVersion(
-            "burst mode needs nodes that are newer than Quorate 0.7: upgrade the nodes"
-        ) from None
     return work
 
 

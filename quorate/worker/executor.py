@@ -341,7 +341,6 @@ class HandlerRun:
         """Assign the data to the parameters. If that is ambiguous, the task gets a warning."""
         texts: list[str] = []
         ambiguities.set(texts)
-        # Older nodes do not send `argument`.
         arguments = self._handler.bind(self._lease["data"], self._lease.get("argument"))
         # Only a task that has run before gets a later page of its steps.
         if texts and (self._lease.get("steps") or {}).get("after") is None:

@@ -181,29 +181,18 @@ def _failure_from_retry(retry: Retry) -> Failed:
     return Failed(_truncated(text), exception=describe(retry), choice=retry.choice)
 
 
-def fallback(outcome: Outcome | None, code: object) -> tuple[Failed, str] | None:
-    """What to report if the cluster has refused a `Retry` with this *code*, and what that means.
-
-    None if the outcome is no `Retry`, or if no other report would be accepted.
-    """
-    if not isinstance(outcome, Failed) or not outcome.choice:
+def without_pause(outcome: Outcome | None, code: object) -> Failed | None:
+    """The same `Retry` without its `pause`, if the cluster's *code* has refused only that."""
+    if not isinstance(outcome, Failed) or not outcome.choice or "pause" not in outcome.choice:
         return None
-    if code in ("limit_unused", "limit_unknown") and "pause" in outcome.choice:
-        rest = {name: value for name, value in outcome.choice.items() if name != "pause"}
-        return replace(outcome, choice=rest), "the task is retried without a pause"
-    if code not in ("upgrade_pending", "invalid"):  # Older nodes do not know the fields.
+    if code not in ("limit_unused", "limit_unknown"):
         return None
-    # Under older rules, only a run that has not started uses no attempt.
-    plain = Failed(
-        outcome.error or "Retry", started=not outcome.is_snooze, exception=outcome.exception
-    )
-    return plain, "until the cluster is upgraded, it chooses the delay itself and pauses no limit"
+    rest = {name: value for name, value in outcome.choice.items() if name != "pause"}
+    return replace(outcome, choice=rest)
 
 
-def unsuspended(code: object, detail: str) -> Failed:
+def unsuspended(detail: str) -> Failed:
     """What to report if the cluster has refused to suspend or restart a task."""
-    if code == "upgrade_pending":
-        return failure(Retry(detail, counts=False))
     return Failed(REJECTED.message(detail), retry=False)
 
 

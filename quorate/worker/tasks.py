@@ -1,8 +1,5 @@
 """The `@task` decorator, and the options of the handlers that it makes. It does no I/O."""
 
-# Releases have defined the names that are imported with `as` in this module.
-# ruff: noqa: PLC0414
-
 from __future__ import annotations
 
 import inspect
@@ -17,16 +14,15 @@ from quorate.conversion.annotations import short_repr, signature_of
 from quorate.conversion.reports import Report
 from quorate.runtime.mistakes import suggestion
 from quorate.worker.context import Context
-from quorate.worker.handler import AsyncHandler as AsyncHandler
-from quorate.worker.handler import AsyncHandlerWithoutContext as AsyncHandlerWithoutContext
-from quorate.worker.handler import Handler as Handler
-from quorate.worker.handler import MatchSteps as MatchSteps
-from quorate.worker.handler import PlainHandler as PlainHandler
-from quorate.worker.handler import PlainHandlerWithoutContext as PlainHandlerWithoutContext
-from quorate.worker.kept_values import kept as kept
-from quorate.worker.kept_values import kept_with_size as kept_with_size
+from quorate.worker.handler import (
+    AsyncHandler,
+    AsyncHandlerWithoutContext,
+    Handler,
+    MatchSteps,
+    PlainHandler,
+    PlainHandlerWithoutContext,
+)
 from quorate.worker.outcome_options import RetryOn
-from quorate.worker.readings import may_be_object as may_be_object
 from quorate.worker.signatures import (
     First,
     check_definition,

@@ -175,7 +175,7 @@ class Worker:
         Raises:
             RequestRefused: the cluster rejected the worker's registration.
             ResourceFailed: a resource could not be opened, or failed later.
-            QuorateError: with `burst`, the cluster is unreachable, in maintenance mode or too old.
+            QuorateError: with `burst`, the cluster is unreachable or in maintenance mode.
         """
         await self._runner.run()
 

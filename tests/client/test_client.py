@@ -10,6 +10,8 @@ from contextlib import aclosing
 
 import pytest
 import pytest_asyncio
+from aiohttp import web
+from aiohttp.test_utils import TestServer
 
 from quorate.client import failover
 from quorate.client.client import Client
@@ -143,6 +145,17 @@ async def test_what_is_wrong_with_an_address_is_said(
     address = url.replace("http", scheme) + path
     async with Client(address, patience_seconds=0.1) as client:
         with pytest.raises(NoQuorum, match=re.escape(f"request to {address} failed: {why}")):
+            await client.health()
+
+
+async def test_a_node_that_refuses_the_subprotocol_is_called_too_old() -> None:
+    async def refuse(_request):
+        return web.Response(status=426)
+
+    app = web.Application()
+    app.router.add_get("/connect", refuse)
+    async with TestServer(app) as old, Client(str(old.make_url("")), patience_seconds=0) as client:
+        with pytest.raises(NoQuorum, match="the node is too old for this client"):
             await client.health()
 
 

@@ -14,7 +14,7 @@ import pytest
 
 from quorate import Context, task
 from quorate.conversion.hints import syntax_of
-from quorate.worker.tasks import kept
+from quorate.worker.kept_values import kept
 from tests.conversion import annotated_handlers
 from tests.conversion.annotated_handlers import Price, pay, remind, unknown
 

@@ -23,7 +23,7 @@ from quorate import task
 from quorate.conversion.annotations import Misfit
 from quorate.conversion.values import plain
 from quorate.worker.context import NotStarted
-from quorate.worker.tasks import kept
+from quorate.worker.kept_values import kept
 from tests.conversion.generated_types import Colour, Level, Rank, Stage, Types
 
 T = TypeVar("T")

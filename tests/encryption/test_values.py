@@ -18,7 +18,7 @@ from quorate import Encrypted, EncryptionError, Signal, Submission, decrypt, tas
 from quorate.client.signals import as_sent
 from quorate.conversion.annotations import Annotation
 from quorate.worker.context import Context, GiveUp, NotStarted
-from quorate.worker.tasks import kept
+from quorate.worker.kept_values import kept
 from tests.encryption.bank import Customer, mirror
 from tests.encryption.judge import KEY, MARKER, NEW_KEY, opened, sealed, shows
 

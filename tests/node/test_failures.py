@@ -13,7 +13,8 @@ from quorate import Client
 from quorate.client.errors import TaskFailed
 from quorate.testing.cluster import MemoryCluster
 from quorate.worker.context import Context, GiveUp
-from quorate.worker.tasks import Handler, task
+from quorate.worker.handler import Handler
+from quorate.worker.tasks import task
 from tests.node.working import working
 from tests.worker import process_handlers
 from tests.worker.process_handlers import OutOfStock, order

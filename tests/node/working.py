@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
-from quorate.worker.tasks import Handler
+from quorate.worker.handler import Handler
 from quorate.worker.worker import Worker, WorkerSettings
 
 

@@ -19,7 +19,7 @@ from quorate import (
     Submission,
     types,
 )
-from quorate.client.flow_control import Rate
+from quorate.client.declarations import Rate
 from quorate.testing import MemoryCluster
 from tests.typing.work import (
     Order,

@@ -313,7 +313,7 @@ def test_plain_values_do_not_load_pydantic() -> None:
     program = """
 import sys
 from quorate import Context, task
-from quorate.worker.tasks import kept
+from quorate.worker.kept_values import kept
 
 @task("greet")
 def greet(context: Context, name: str, times: int = 1, more: dict = None) -> str: ...

@@ -19,6 +19,7 @@ from quorate.cluster.constants import LARGE_BYTES_MAX
 from quorate.worker import executor
 from quorate.worker.context import Context, GiveUp, NotStarted
 from quorate.worker.executor import HandlerRun
+from quorate.worker.handler import Handler
 from quorate.worker.outcomes import (
     STOPPED,
     Completed,
@@ -28,7 +29,7 @@ from quorate.worker.outcomes import (
     UnreportableError,
 )
 from quorate.worker.processes.process_pool import Processes
-from quorate.worker.tasks import Handler, task
+from quorate.worker.tasks import task
 from tests.worker import process_handlers
 
 
@@ -102,6 +103,8 @@ class Begun:
                 "type": handler.name,
                 "queue": "default",
                 "attempt": 1,
+                "max_attempts": 4,
+                "deliveries": 1,
                 "lease_token": 7,
                 "meta": {},
                 "traceparent": None,

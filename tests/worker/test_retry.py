@@ -121,18 +121,6 @@ async def test_a_limit_that_cannot_be_paused_leaves_the_rest_of_the_retry(client
 
 
 @pytest.mark.slow
-@in_module_loop
-async def test_under_older_rules_the_cluster_chooses_the_delay(tmp_path, caplog):
-    async with served(tmp_path, newest_version=3) as old:
-        snoozed = await old.submit(on_loop.using(max_attempts=1), 1, {"counts": False})
-        failed = await old.submit(on_loop.using(backoff=NEVER), 1, {"after": 0})
-
-        assert (await retrying(old, failed))["attempts"] == 1
-        assert (await snoozed.result(timeout=60))[:2] == [1, 2]
-    assert "quorate cluster upgrade" in caplog.text
-
-
-@pytest.mark.slow
 def test_a_test_need_not_wait_for_a_snooze_and_its_pause(quorate_cluster):
     quorate_cluster.serve(on_thread)
     with BlockingClient(quorate_cluster.url) as client:

@@ -18,8 +18,9 @@ from quorate.client.errors import InvalidRequest
 from quorate.client.submissions import Backoff
 from quorate.testing.cluster import MemoryCluster
 from quorate.worker.context import Context
+from quorate.worker.handler import Handler
 from quorate.worker.runs.handler_threads import HandlerThread
-from quorate.worker.tasks import Handler, task
+from quorate.worker.tasks import task
 from quorate.worker.worker import Worker, WorkerSettings
 from tests.node.working import working
 from tests.waiting import wait_until

@@ -16,7 +16,7 @@ from quorate.conversion.scrubbing import remember
 
 TAG = "$encrypted"
 # This key is added to the arguments of a task with envelopes. No function has such a parameter, so
-# a worker that expects clear values refuses the task, even a worker of an earlier release.
+# a worker that expects clear values refuses the task.
 # Its value is the field `argument` that the task would have in clear.
 ARGUMENT = "$encrypted_argument"
 

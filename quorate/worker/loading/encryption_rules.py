@@ -7,13 +7,10 @@ from itertools import islice
 from typing import Any
 
 from quorate.client.client import Client
-from quorate.client.errors import RequestRefused
+from quorate.client.errors import Forbidden
 from quorate.cluster.constants import CLEAR_PLACES_MAX
 from quorate.cluster.errors import ConfigurationError
 from quorate.worker.handler import Handler
-
-# The token cannot manage rules, or the cluster is too old to have any.
-_WITHOUT_RULES = frozenset({"forbidden", "not_found", "upgrade_pending"})
 
 
 async def apply_encryption_rules(
@@ -22,20 +19,17 @@ async def apply_encryption_rules(
     """Set or remove the rule of each type. Returns the types that change, each with its change.
 
     Raises:
-        ConfigurationError: a handler cannot require encryption, or the cluster cannot.
+        ConfigurationError: a handler cannot require encryption, or the token may not set the rule.
         QuorateError: a request has failed.
     """
     rules = {name: _rule_of(name, h) for name, h in handlers.items() if h.require_encryption}
     try:
         stored = {rule["type"]: rule for rule in (await client.call("encryption_rules"))["rules"]}
-    except RequestRefused as error:
-        if error.code not in _WITHOUT_RULES:
-            raise
+    except Forbidden as error:
         if not rules:
             return []
         raise ConfigurationError(
-            f"require_encryption of {min(rules)} needs a cluster that is upgraded to Quorate 0.5,"
-            f" and a token for all queues: {error}"
+            f"require_encryption of {min(rules)} needs a token for all queues: {error}"
         ) from error
     changes = []
     for name in sorted(handlers):

@@ -13,7 +13,7 @@ from dataclasses import asdict
 from quorate.client.client import Client
 from quorate.client.credentials import Credentials
 from quorate.client.declarations import Limit
-from quorate.client.errors import Forbidden, LimitUnknown, RequestRefused, is_too_new
+from quorate.client.errors import Forbidden, LimitUnknown, RequestRefused
 from quorate.cluster.errors import QuorateError
 from quorate.logs import Rarely
 
@@ -50,13 +50,8 @@ async def _create(client: Client, limit: Limit) -> None:
         log.debug("the token may not look up the limit %s", limit.name)
         return
     except LimitUnknown:
-        body = {"name": limit.name, **limit.settings}
-        try:
-            stored = await client.call("set_limit", body | {"only_if_missing": True})
-        except RequestRefused as error:
-            if not is_too_new(error, "only_if_missing"):
-                raise
-            stored = await client.call("set_limit", body)
+        body = {"name": limit.name, **limit.settings, "only_if_missing": True}
+        stored = await client.call("set_limit", body)
         log.info("created the limit %s", limit.name)
     if not limit.matches(stored):
         log.info(

@@ -21,7 +21,6 @@ from quorate.worker.resources import Resource
 from quorate.worker.runs.run_meta import RunMeta
 from quorate.worker.session.output import RunOutput
 
-_ATTEMPTS_MAX = 1_000  # No task has more, so no attempt is wrongly taken for the last.
 _NO_SIGNALS: Mapping[str, Any] = MappingProxyType({})
 # One lock is enough for all runs, because each run holds it only briefly.
 _PROGRESS_LOCK = threading.Lock()
@@ -63,9 +62,8 @@ def context_of(
     context.signals = _NO_SIGNALS
     context._workflow = context._around_step = context._returns = context._replay_warning = None
     context._reports = UNDECLARED
-    # Older nodes do not send the remaining fields.
-    context.max_attempts = lease.get("max_attempts", _ATTEMPTS_MAX)
-    context.deliveries = lease.get("deliveries") or context.attempt
+    context.max_attempts = lease["max_attempts"]
+    context.deliveries = lease["deliveries"]
     context.tenant = lease.get("tenant")
     context._origin_tenant = lease.get("origin_tenant")
     context._first_attempt = lease.get("first_attempt")

@@ -9,8 +9,6 @@ from dataclasses import dataclass, replace
 from quorate.cluster.state_machine.step_values import NEWEST_REPLAY
 from quorate.worker.session.actions import Object
 
-CHILD_PROCESSES = "child_processes"  # Nodes of version 0.2 refuse this field of a registration.
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Description:
@@ -50,14 +48,13 @@ class Description:
         if self.is_round_robin:
             body["round_robin"] = True
         if self.has_child_processes:
-            body[CHILD_PROCESSES] = True
+            body["child_processes"] = True
         return body
 
     def without(self, field: str | None) -> Description:
         """Return a copy without the option at *field*, such as `options.images.resize.timeout`.
 
-        If *field* is None or names no task type, all options are left out, because a node with an
-        older version accepts no options at all.
+        If *field* is None or names no task type, all options are left out.
         """
         return replace(self, options=self._options_without(field or ""))
 

@@ -43,7 +43,6 @@ _CLUSTER_ID = "Quorate-Cluster-Id"
 _CHUNK_BYTES = 64 * 1024
 _ACCEPTED = 200
 _REFUSED = (401, 403)
-_INVALID = 422
 _FULL = 429
 _FAILED = 500
 _SESSION_OVER = frozenset({"worker_unknown", "worker_lost"})
@@ -200,11 +199,7 @@ class HeartbeatLoop:
             body["blocked_slots"] = blocked
         if self._arriving_after is not None and not self._is_reply_due:
             body["arriving_after"] = self._arriving_after
-        while True:
-            status, reply = self._node.request(endpoint, body, seconds=session["answer_seconds"])
-            if status != _INVALID or len(body) == 1:
-                return status, reply
-            body.popitem()  # Older nodes refuse the newer fields, so drop the newest one.
+        return self._node.request(endpoint, body, seconds=session["answer_seconds"])
 
     def _handle_reply(self, session: Any, status: int, reply: Any) -> bool:
         """Handle a response. Return False if the heartbeat must be sent to another node."""

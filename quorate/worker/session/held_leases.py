@@ -23,8 +23,8 @@ from quorate.worker.outcomes import (
     Suspended,
     UnreportableError,
     failure,
-    fallback,
     unsuspended,
+    without_pause,
 )
 from quorate.worker.session.actions import Ask, Calls, Object, Start, StartBatch, Stop
 from quorate.worker.session.ahead import WAIT_SECONDS_MAX, Prefetcher
@@ -136,7 +136,6 @@ class HeldLeases:
         self.renewed: Tokens = set()
         self.waiting: OrderedDict[int, HeldLease] = OrderedDict()
         self.is_draining = False
-        self.takes_batches = False  # Whether the connected node supports `complete_batch`.
         self._free_slots = slots
         self._calls = calls
         self._clock = clock
@@ -202,7 +201,7 @@ class HeldLeases:
             timeout = held.lease.get("timeout")
             if timeout is not None and held.since + timeout - now <= COLLECT_SECONDS_MIN:
                 self._may_collect = False
-            self._report(held, may_batch=self.takes_batches)
+            self._report(held, may_batch=True)
         else:
             self._remove(token)
             if not self.is_draining and (batch is None or len(batch.tokens) == 1):
@@ -375,7 +374,6 @@ class HeldLeases:
 
     def report_again(self) -> None:
         """Repeat the unanswered reports on a new connection."""
-        self.takes_batches = False
         self._results = []
         self._batches = self._results_bytes = 0
         for held in self._by_token.values():
@@ -431,9 +429,10 @@ class HeldLeases:
         if status >= 400 and ask.name != "release":
             detail = value.get("detail", f"HTTP {status}")
             code = value.get("code")
-            instead = fallback(held.outcome, code) if ask.name == "fail" else None
+            instead = without_pause(held.outcome, code) if ask.name == "fail" else None
             if instead is not None:
-                held.outcome, effect = instead
+                held.outcome = instead
+                effect = "the task is retried without a pause"
                 log.warning("task %s: Retry was rejected: %s; %s", held.task_id, detail, effect)
                 self._report(held)
                 return
@@ -446,7 +445,7 @@ class HeldLeases:
                 self._report(held)
                 return
             if ask.name in ("suspend", "restart") and code not in ("lease_lost", "task_unknown"):
-                held.outcome = unsuspended(code, detail)
+                held.outcome = unsuspended(detail)
                 self._report(held)
                 return
         if ask.name == "progress":

@@ -39,7 +39,6 @@ UNSENT_BYTES_MAX = 16 << 20
 _LINE_BYTES = 24  # A line without its texts.
 _FAILURES_MAX = 5  # How often a batch is sent to nodes that fail on it.
 _FAILURE_PAUSE_SECONDS = 1.0
-_UNSUPPORTED = frozenset({"not_found", "upgrade_pending"})
 
 log = logging.getLogger(__name__)
 
@@ -349,10 +348,6 @@ class _Batches:
                 return
 
     def _reject(self, error: Exception) -> None:
-        what = self._kind.what
-        if isinstance(error, RequestRefused) and error.code in _UNSUPPORTED:
-            self._sender.rarely.warn(f"discarding {what}: upgrade the cluster to store it", error)
-        else:
-            self._sender.rarely.warn(f"the cluster rejected a task's {what}", error)
-            self.rejection = str(error)
+        self._sender.rarely.warn(f"the cluster rejected a task's {self._kind.what}", error)
+        self.rejection = str(error)
         self.discard()

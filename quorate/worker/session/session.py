@@ -28,7 +28,7 @@ from quorate.worker.context import StopReason
 from quorate.worker.outcomes import Outcome
 from quorate.worker.session.actions import NOW, Action, Ask, Calls, Joined, MoveOn, Object
 from quorate.worker.session.ahead import Prefetcher
-from quorate.worker.session.description import CHILD_PROCESSES, Description
+from quorate.worker.session.description import Description
 from quorate.worker.session.held_leases import LOST, REPORTING, RUNNING, HeldLeases, Hold
 
 log = logging.getLogger(__name__)
@@ -70,12 +70,10 @@ class Session:
         self._offered: int | None = None
         # Whether the cluster has accepted the latest offer of slots.
         self._is_offer_accepted = False
-        self._lacks_batches = False  # Whether the cluster has ignored the `batches` of that offer.
         # The last lease that this connection has delivered, and when.
         self._arrived_token, self._arrived_at = 0, -math.inf
-        self._may_name_arriving = False  # Whether its node knows the field `arriving_after`.
-        # Whether its node prefetches tasks with a timeout, if an offer asks for them.
-        self._may_ask_for_timeouts = False
+        # Until an offer on this connection is accepted, a missing lease was lost with the last one.
+        self._may_name_arriving = False
         self._has_stalled = False  # True until an offer from after the stall is answered.
 
     @property
@@ -146,7 +144,7 @@ class Session:
         """Handle a new connection: register or ask for tasks, and repeat the unanswered calls."""
         self.calls.connection += 1
         self.calls.is_connected = True
-        self._is_leaving = self._may_name_arriving = self._may_ask_for_timeouts = False
+        self._is_leaving = self._may_name_arriving = False
         self._arrived_token, self._arrived_at = 0, -math.inf
         if self.heartbeat_seconds is None:
             self._register()
@@ -180,13 +178,6 @@ class Session:
             self.leases.cancel(frozenset(orders["cancel"]))
         if orders["drain"]:
             self.drain()
-        # Whether the cluster seems to know all about prefetching, so that asking again is useless.
-        is_served = self._may_ask_for_timeouts or (self.leases.takes_batches and self.is_idle)
-        if self._lacks_batches or (self._prefetch.counts and not is_served):
-            # A cluster that has not enabled the current version's features ignores requests to
-            # prefetch or batch tasks. Send the request again, because the cluster may have been
-            # upgraded in the meantime.
-            self._prefetch.has_changed = True
 
     def ended(self, worker_id: str) -> None:
         """Register again, because the cluster has ended the session of *worker_id*."""
@@ -253,7 +244,7 @@ class Session:
         self.drain()
 
     def _announce_stop(self) -> None:
-        """Keep the cluster from blaming the tasks for a kill. Older nodes answer with 404."""
+        """Keep the cluster from blaming the tasks for a kill."""
         if self._is_stop_requested and self.heartbeat_seconds is not None and not self.is_idle:
             self.calls.ask("announce_stop", {"id": self.worker_id})
 
@@ -307,10 +298,6 @@ class Session:
             self._leave_if_done()
         elif value.get("code") in _SESSION_OVER:
             self._register_again()
-        elif status == _INVALID and _is_refused(CHILD_PROCESSES, ask, value):
-            # The next registration tries the field again, because the node may be upgraded by then.
-            body = {name: sent for name, sent in ask.body.items() if name != CHILD_PROCESSES}
-            self.calls.ask("register", body)
         elif status == _INVALID and ask.body.get("options") and _is_about_options(value):
             self._register_without(value["errors"])
         else:
@@ -373,22 +360,22 @@ class Session:
             body["lease_tokens"] = self.tokens
             if self._may_name_arriving:
                 body["arriving_after"] = self._arrived_token
-            body["steps"] = True  # The node that took the registration may have been too old.
+            # The rules at the registration may have lacked the newest version of replays.
+            body["steps"] = True
             body["replay"] = NEWEST_REPLAY
             if self._description.takes_large:
                 body["large"] = True
         if self._prefetch.counts:
             body["ahead"] = dict(self._prefetch.counts)
-            if self._may_ask_for_timeouts:
-                body["ahead_timeouts"] = True
+            body["ahead_timeouts"] = True
         if self._description.batches:
             body["batches"] = self._description.batches
         self.calls.ask("offer", body, after_seconds=after_seconds)
 
     def _offer_replied(self, ask: Ask, status: int, value: Object) -> None:
-        """Handle a reply about the worker. An offer's reply shows which features the node has."""
+        """Handle a reply about the worker."""
         code = value.get("code")
-        self._may_name_arriving |= "arriving_after" in value
+        self._may_name_arriving |= ask.name == "offer" and status < 400
         if code in _SESSION_OVER:
             self.ended(ask.body["id"])
         elif code == "offer_superseded" and self._is_newest(ask):
@@ -396,11 +383,6 @@ class Session:
         elif ask.name == "offer" and self._is_newest(ask):
             if status < 400:
                 self._is_offer_accepted = True
-                self.leases.takes_batches = value.get("complete_batch", False)
-                self._lacks_batches = "batches" in ask.body and "batches" not in value
-                self._may_ask_for_timeouts = "ahead_timeouts" in value
-                if self._may_ask_for_timeouts and "ahead_timeouts" not in ask.body:
-                    self._prefetch.has_changed |= bool(self._prefetch.counts)
             if self._has_stalled:  # All leases from before the stall have arrived by now.
                 self._has_stalled = False
                 self.leases.return_waiting()
@@ -437,11 +419,6 @@ class Session:
             self.calls.ask(ask.name, ask.body, ask.token, after_seconds=AGAIN_SECONDS)
         elif self._is_newest(ask):
             self._offer(after_seconds=AGAIN_SECONDS)
-
-
-def _is_refused(field: str, ask: Ask, problem: Object) -> bool:
-    """Whether a call had *field*, and the node's reply names it as invalid."""
-    return field in ask.body and any(item["field"] == field for item in problem.get("errors", ()))
 
 
 def _is_about_options(problem: Object) -> bool:

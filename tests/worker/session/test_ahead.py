@@ -76,8 +76,8 @@ def wire() -> Wire:
         wire.session.finished(token, Completed(None))
         said = wire.said()
         wire.answer("complete")
-    assert said[-1] == ("offer", "w1", 2, 1, {"t": 64})
-    wire.answer("offer", 200, {"complete_batch": True})
+    assert ("offer", "w1", 2, 1, {"t": 64}) in said
+    wire.answer("offer")
     wire.lease(1, 2, 3, 4)
     assert wire.said() == [("start", 1)]
     return wire
@@ -106,7 +106,7 @@ def test_a_blocked_worker_neither_renews_nor_starts_its_waiting_tasks(wire: Wire
 
     wire.session.finished(1, Completed(7))
 
-    assert wire.said() == [*RETURNED, ("offer", "w1", 3, 1)]
+    assert wire.said() == [*RETURNED, ("offer", "w1", 3, 1), ("complete", "t1", 1, 7)]
 
 
 def test_a_draining_worker_returns_its_waiting_tasks(wire: Wire) -> None:
@@ -220,15 +220,7 @@ def test_a_result_waits_for_others_while_over_a_second_of_its_timeout_is_left(
     assert wire.session.leases.is_batch_due == is_due
 
 
-def test_a_worker_asks_for_tasks_with_timeouts_only_a_node_that_has_offered_them(wire):
-    def offered():
-        return [ask.body for ask in wire.actions() if getattr(ask, "name", "") == "offer"][-1]
-
-    wire.order()  # The cluster may have been upgraded since the last offer.
-    wire.session.return_overdue()
-    before = offered()
-    wire.answer("offer", 200, {"complete_batch": True, "ahead_timeouts": True})
-    after = offered()
+def test_a_worker_prefetches_tasks_with_timeouts_too(wire):
     wire.reconnect()
 
-    assert ["ahead_timeouts" in body for body in (before, after, offered())] == [False, True, False]
+    assert wire.actions()[0].body["ahead_timeouts"]

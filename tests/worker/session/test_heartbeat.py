@@ -260,25 +260,3 @@ async def test_heartbeats_pass_a_proxy_that_wants_a_password() -> None:
             sender.keep(Beat("w", INTERVAL_SECONDS, slots=1))
 
             assert await ear.heard.get() == ("orders", "w", (7,))
-
-
-async def test_a_node_that_refuses_the_blocked_slots_gets_a_heartbeat_without_them() -> None:
-    bodies = []
-
-    async def answer(request: web.Request) -> web.Response:
-        bodies.append(await request.json())
-        if bodies[-1].keys() > {"lease_tokens"}:  # Version 0.1 rejects unknown fields.
-            return web.json_response({"code": "invalid"}, status=422)
-        return web.json_response({"cancel": [], "lost": [], "drain": False})
-
-    app = web.Application()
-    app.router.add_post("/workers/w/heartbeat", answer)
-    ear = Ear(blocked_slots=1)
-    async with (
-        TestServer(app) as server,
-        HeartbeatSender((f"http://127.0.0.1:{server.port}",), ear) as sender,
-    ):
-        sender.keep(Beat("w", INTERVAL_SECONDS, slots=1))  # A late answer blocks all slots.
-
-        assert await ear.heard.get() == ("orders", "w", ())
-    assert bodies[:2] == [{"lease_tokens": [], "blocked_slots": 1}, {"lease_tokens": []}]

@@ -1,7 +1,5 @@
 """How a session puts leases together to batches, and counts their slots."""
 
-import pytest
-
 from quorate.worker.outcomes import Completed
 from quorate.worker.session.actions import StartBatch
 from quorate.worker.session.description import Description
@@ -9,14 +7,14 @@ from quorate.worker.session.session import Session
 
 
 class Worker:
-    def __init__(self, slots=1, **offered):
+    def __init__(self, slots=1):
         self.now = 0.0
         description = Description(
             name="w", slots=slots, queues=(), types=(), batches={"t": {"size": 3}}
         )
         self.session = Session(description, lambda: "w", lambda: self.now)
         self.session.connected()
-        for answer in ({"heartbeat_seconds": 5}, {"complete_batch": True, **offered}):
+        for answer in ({"heartbeat_seconds": 5}, {}):
             self.session.replied(self.session.take_actions()[-1], 200, answer)
 
     def push(self, *tokens, batch, last=None, **fields):
@@ -103,13 +101,3 @@ def test_a_batch_blocks_one_slot_when_all_its_leases_are_lost():
     worker.order(lost=[3])
     assert len(worker.session.blocked) == 1
     assert worker.session.holds_only(worker.session.blocked)
-
-
-@pytest.mark.parametrize(("offered", "calls"), [({}, ["offer"]), ({"batches": True}, [])])
-def test_a_worker_asks_for_batches_until_the_cluster_is_upgraded(offered, calls):
-    worker = Worker(**offered)
-
-    worker.order()
-    worker.session.return_overdue()
-
-    assert [each.name for each in worker.session.take_actions()] == calls

@@ -29,6 +29,8 @@ class Wire:
 
     def actions(self) -> list[Action]:
         """Take the session's pending actions, and remember its calls so that `answer` works."""
+        if self.session.leases.is_batch_due and not self.session.leases.waiting:
+            self.session.leases.send_batch()
         actions = self.session.take_actions()
         self.asked += [action for action in actions if isinstance(action, Ask)]
         return actions
@@ -64,11 +66,8 @@ def _plain(action: Action) -> tuple[Any, ...]:
     match action:
         case Ask(name, body, after_seconds):
             delay = (after_seconds,) if after_seconds else ()
-            return (
-                name,
-                *(value for field, value in body.items() if field not in ("steps", "replay")),
-                *delay,
-            )
+            hidden = ("steps", "replay", "arriving_after", "ahead_timeouts")
+            return (name, *(value for field, value in body.items() if field not in hidden), *delay)
         case Start(lease):
             return ("start", lease["lease_token"])
         case Stop(token):
@@ -99,19 +98,6 @@ def test_a_suspension_of_a_task_that_was_taken_back_is_no_warning(wire: Wire, ca
     wire.answer("suspend", 409, {"code": "lease_lost"})
 
     assert not caplog.records
-
-
-def test_a_retry_that_an_older_node_refuses_is_reported_as_a_plain_failure(wire: Wire) -> None:
-    wire.lease(1)
-    wire.actions()
-    wire.session.finished(1, Failed("Retry", choice={"retry_after": 30}))
-    assert wire.said() == [("fail", "t1", 1, "Retry", True, 30)]
-
-    wire.answer("fail", 422, {"code": "invalid"})
-    assert wire.said() == [("fail", "t1", 1, "Retry", True)]
-
-    wire.answer("fail", 422, {"code": "invalid"})
-    assert (wire.said(), wire.session.is_idle) == ([], True)
 
 
 def test_a_worker_registers_then_offers_its_slots() -> None:
@@ -148,25 +134,6 @@ def test_a_worker_whose_options_are_refused_registers_without_them() -> None:
 
     assert before == [("register", "w1", "w", 2, ("q",), ("t",), (), {"t": {"max_attempts": 0}})]
     assert wire.said() == [("register", "w1", "w", 2, ("q",), ("t",), ())]
-
-
-def test_a_node_that_knows_no_child_processes_still_gets_the_options() -> None:
-    options = {"t": {"timeout": 5}}
-    wire = Wire()
-    wire.session = Session(
-        Description(
-            name="w", slots=2, queues=(), types=("t",), options=options, has_child_processes=True
-        ),
-        lambda: "w1",
-    )
-    wire.session.connected()
-    before = wire.said()
-
-    errors = [{"field": "child_processes", "message": "unknown field"}]
-    wire.answer("register", 422, {"code": "invalid", "errors": errors})
-
-    assert before == [("register", "w1", "w", 2, (), ("t",), (), options, True)]
-    assert wire.said() == [("register", "w1", "w", 2, (), ("t",), (), options)]
 
 
 def test_only_the_wrong_options_are_left_out() -> None:
@@ -628,16 +595,6 @@ def test_a_stop_is_announced_even_during_a_drain_and_on_each_connection(wire: Wi
     assert ("announce_stop", "w1") in wire.said()
 
 
-def test_a_stop_goes_on_if_the_node_does_not_know_its_announcement(wire: Wire) -> None:
-    wire.lease(7)
-    wire.session.stop()
-    assert ("drain", "w1") in wire.said()
-
-    wire.answer("announce_stop", 404, {"code": "not_found"})
-
-    assert (wire.said(), wire.session.tokens) == ([], (7,))
-
-
 def test_the_cluster_may_ask_for_a_drain(wire: Wire) -> None:
     wire.order(drain=True)
     wire.order(drain=True)
@@ -742,10 +699,10 @@ def test_a_session_that_ended_while_draining_is_not_begun_anew(wire: Wire) -> No
 
 def test_leases_count_as_arriving_only_while_this_connection_delivers(wire: Wire) -> None:
     session = wire.session
-    assert session.arriving_after(0) is None  # This node does not know the field.
     wire.reconnect()
     wire.actions()
-    wire.answer("offer", 200, {"arriving_after": True})
+    assert session.arriving_after(0) is None  # The last connection may have lost some.
+    wire.answer("offer")
     assert (session.arriving_after(9), session.arriving_after(0)) == (None, 0)
 
     wire.lease(7)
@@ -753,7 +710,7 @@ def test_leases_count_as_arriving_only_while_this_connection_delivers(wire: Wire
     wire.now += 2.5
     assert (session.arriving_after(9), session.arriving_after(0)) == (None, 7)
     session.drain()
-    assert ("offer", "w1", 3, 0, (7,), 7) in wire.said()
+    assert wire.actions()[-2].body["arriving_after"] == 7
 
     wire.reconnect()
-    assert ("offer", "w1", 4, 0, (7,)) in wire.said()
+    assert wire.actions()[0].body.keys() & {"lease_tokens", "arriving_after"} == {"lease_tokens"}

@@ -17,6 +17,7 @@ from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import DELIVERIES_KILLED_MAX, Lease, TaskStatus
 from quorate.cluster.state_machine.new_task import Backoff, NewTask, Policy
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Leave, Offer, Register
 from quorate.cluster.state_machine.scheduling.queries import GetWorker, WorkerLeases
 from quorate.cluster.state_machine.searches.queries import GetTask
@@ -49,7 +50,7 @@ class Cluster:
         self.now_ms = 0
         self.completions: Counter[str] = Counter()
         self._index = 0
-        self.do(RaiseVersion(3))
+        self.do(RaiseVersion(NEWEST_VERSION))
 
     def do(self, command: Command[Any]) -> Any:
         """Apply one command in its own log entry."""
@@ -75,7 +76,7 @@ class Cluster:
         refused = next((reply for reply in replies if isinstance(reply, Refused)), None)
         if refused is not None:
             return STATUS_OF[refused.refusal], {"code": refused.refusal.value}
-        return 200, {"heartbeat_seconds": HEARTBEAT_MS / 1000, "complete_batch": True}
+        return 200, {"heartbeat_seconds": HEARTBEAT_MS / 1000}
 
     def leases(self, worker_id: str) -> tuple[Lease, ...]:
         """The worker's leases, as the cluster knows them."""
