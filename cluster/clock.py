@@ -20,7 +20,6 @@ from quorate.cluster.raft.driver import Driver
 from quorate.cluster.raft.peer_clock import Bounds, Measured
 from quorate.cluster.state_machine.commands import SetCalendar
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.rule_versions import DATES_FROM, SET_BACKS_FROM
 from quorate.cluster.stopwatch import Stopwatch
 from quorate.cluster.transport.connection import PeerConnection
 
@@ -72,8 +71,6 @@ class MajorityClock:
 
     def now_ms(self) -> int:
         """The wall time to write into a new log entry. A term's first call sets the stopwatch."""
-        if self._machine.version < DATES_FROM:
-            return self._calendar_ms()
         if not self._has_begun:
             self._has_begun = True
             self._resume()
@@ -92,7 +89,7 @@ class MajorityClock:
         now_ms = self._loop_ms()
         before_ms, self._wall_minus_loop_ms = self._wall_minus_loop_ms, self._wall_ms() - now_ms
         jump_ms = abs(self._wall_minus_loop_ms - before_ms)
-        if jump_ms < JUMP_MS or self._machine.version < DATES_FROM:
+        if jump_ms < JUMP_MS:
             return False
         self._jumped_ms = now_ms
         self._driver.mesh.ask_clocks()
@@ -104,8 +101,6 @@ class MajorityClock:
         Returns:
             Whether wall time has jumped, and a command that must begin the next log entry.
         """
-        if self._machine.version < DATES_FROM:
-            return False, None
         error_ms = self._confirmed_error_ms()
         elapsed_ms, command = 0, None
         if error_ms:
@@ -120,12 +115,10 @@ class MajorityClock:
 
     def is_unmeasured(self) -> bool:
         """Whether the followers have no measurement from which a next leader could continue."""
-        return not self.stopwatch.is_complete and self._machine.version >= DATES_FROM
+        return not self.stopwatch.is_complete
 
     def may_be_behind(self) -> bool:
         """Whether `follow` may soon jump forward: a majority's clocks are ahead, or not known."""
-        if self._machine.version < DATES_FROM:
-            return False
         agreed = self.agreed()
         if agreed is None or _distance_ms(self.date_ms(), agreed) < -TOLERANCE_MS:
             return True
@@ -248,8 +241,7 @@ class MajorityClock:
                 abs(by_ms) / 1000,
             )
         self._offset_ms = self._calendar_offset_ms() + by_ms
-        hides_outage = self._machine.version >= SET_BACKS_FROM and self._may_hide_outage(by_ms)
-        return SetCalendar(self._offset_ms, hides_outage)
+        return SetCalendar(self._offset_ms, self._may_hide_outage(by_ms))
 
     def _may_hide_outage(self, by_ms: int) -> bool:
         """Whether time has passed unmeasured, and the clocks that moved *by_ms* are behind."""
@@ -259,11 +251,6 @@ class MajorityClock:
 
     def _calendar_offset_ms(self) -> int:
         return self._machine.calendar_offset_ms if self._offset_ms is None else self._offset_ms
-
-    def _calendar_ms(self) -> int:
-        """This host's wall time, clamped to the range that a majority's clocks agree on."""
-        host_ms = self._wall_ms()
-        return host_ms - _distance_ms(host_ms, self.agreed())
 
     def _confirmed_error_ms(self) -> int:
         """How far the cluster's calendar time is ahead of a majority's clocks; negative if behind.

@@ -10,7 +10,7 @@ say how they are converted (`field_conversions.py`).
 
 A new field is added at the end of its command, and is marked with `since` in its metadata. Its
 default value must mean the same as leaving the field out. Such fields are omitted from the end of a
-command if they have their default values, so that older versions of Quorate can still read it.
+command if they have their default values, so that the last release can still read it.
 
 Each section of a snapshot (see `state_machine/snapshot/format.py`) is packed separately. References
 to bodies are extension types, so this module finds all of them, wherever the state keeps them. It

@@ -18,6 +18,7 @@ from quorate.cluster.replication.body_reads import BodyReads
 from quorate.cluster.replication.disk_quotas import DiskQuotas
 from quorate.cluster.replication.event_stream import Watches
 from quorate.cluster.replication.membership_changes import MembershipChanges
+from quorate.cluster.replication.old_rules import OldRules
 from quorate.cluster.replication.priorities import Priorities
 from quorate.cluster.replication.proposals import Proposal, Proposals
 from quorate.cluster.replication.read_index import AppliedWaiters, ReadIndex
@@ -88,6 +89,9 @@ class Components:
         self.membership_changes = MembershipChanges(driver, machine=machine, upgrade=self.upgrade)
         self.read_index = ReadIndex(driver)
         self.applied_waiters = AppliedWaiters(lambda: self.engine.applied_index, driver.after_tick)
+        self.old_rules = OldRules(
+            driver, machine, self.read_index, self.applied_waiters, self.snapshots.run
+        )
         self.watches = Watches(machine, events_max=settings.kept_events)
         self.topics = Topics(driver)
         bodies = self.snapshots.bodies
@@ -179,6 +183,7 @@ class Components:
             sequencer=sequencer,
             origin=f"{settings.node_id}/{host.token()}",  # Different after each start.
             look_up=ArchiveLookups(self.reads, propose, self.snapshots.run).start,
+            is_held=machine.has_old_rules,
             on_slow=self.slow_write_listeners,
         )
         self.disk_quotas = DiskQuotas(driver, machine, self.proposals, settings)

@@ -121,8 +121,7 @@ def parse(expression: str) -> Cron:
 def without_wrapping(expression: str) -> str:
     """Return *expression* with each range that wraps split in two: `22-2` becomes `22-23,0-2`.
 
-    Schedules are stored in this form, because Quorate 0.2.0 cannot read the other one, and takes
-    `sun-sun` for every day. An expression without such ranges is returned unchanged.
+    Schedules are stored in this form. An expression without such ranges is returned unchanged.
 
     Raises:
         ValueError: the number of fields is wrong, or a range is invalid.

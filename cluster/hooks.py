@@ -18,6 +18,7 @@ from quorate.cluster.results import OUT_OF_SERVICE
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.snapshots.file import SnapshotPoint
 from quorate.cluster.snapshots.recovery import Recovered
+from quorate.cluster.state_machine.rule_versions import FIRST_VERSION
 from quorate.cluster.transport.connection import PeerConnection
 from quorate.cluster.transport.wire import Channel
 
@@ -34,6 +35,7 @@ class Hooks:
         self._leadership: tuple[int, str | None, PeerConnection | None] = (-1, None, None)
         self._was_serving = False  # `Engine.is_serving`, as `engine_moved` last saw it.
         self._applied_term = 0
+        self._rules = recovered.machine.version  # As `_follow_rules` last saw them.
         self._planned_index = 0  # The applied index for which `plan` was last scheduled.
         self.parts = Components(
             settings,
@@ -73,6 +75,10 @@ class Hooks:
                 parts.proposals.committed(group.request, applied.replies[start:stop], index, term)
             elif group.origin == NOBODY:  # A leader has generated these commands itself.
                 parts.sequencer.duty_applied(group.request)
+                # A new cluster has no entries of older rules that would have to leave the disk.
+                if FIRST_VERSION < self._rules < parts.machine.version:
+                    parts.snapshots.eraser.raised_index = index
+                self._follow_rules()
             start = stop
 
     def engine_moved(self) -> None:
@@ -89,7 +95,7 @@ class Hooks:
             for planner in parts.planners:
                 planner.stop()
             if self._was_serving:
-                parts.sequencer.begin()
+                parts.sequencer.begin(parts.upgrade.first_command())
                 for planner in parts.planners:
                     planner.begin()
                 parts.upkeep.begin()
@@ -179,14 +185,22 @@ class Hooks:
             parts.upkeep.poll()
         else:
             parts.clock.follow_leader(parts.driver.leader_connection)
+            parts.old_rules.check_leader()
             if parts.watches.are_awaited:
                 parts.engine.want_entries()
+
+    def _follow_rules(self) -> None:
+        machine = self.parts.machine
+        if machine.version != self._rules and not machine.has_old_rules:
+            self.parts.proposals.release()
+        self._rules = machine.version
 
     def _installed(self, place: SnapshotPoint) -> None:
         """Fail sent proposals, whose outcome is now unknown, and let event readers catch up."""
         parts = self.parts
         self._applied_term = max(self._applied_term, place.term)
         parts.proposals.skipped()
+        self._follow_rules()
         if parts.watchdog.installed():
             parts.watches.restart()
         elif not parts.engine.is_out:

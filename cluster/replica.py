@@ -173,14 +173,16 @@ class Replica:
 
         Raises:
             NoQuorum: no leader confirmed the read in time.
-            NotCaughtUp: this node did not apply *min_index* in time.
+            NotCaughtUp: this node did not apply *min_index*, or leave old rules, in time.
             Overloaded: the read would have to wait, and too many requests are waiting.
         """
         self._parts.check_in_service()
         if min_index:
             self._engine.want_entries()
         is_linearizable = consistency is Consistency.LINEARIZABLE
-        if not is_linearizable and min_index <= self._engine.applied_index:
+        is_applied = not is_linearizable and min_index <= self._engine.applied_index
+        # An empty state gives the same answers under all rules.
+        if is_applied and not (self.machine.has_old_rules and self.machine.applied_index):
             return
         self._parts.proposals.check_backlog(Traffic.READ)
         with self._parts.backlog.one_more():
@@ -189,6 +191,8 @@ class Replica:
             if is_linearizable:
                 index = max(index, await self._parts.read_index.index(deadline))
             await self._parts.applied_waiters.wait(index, deadline)
+            if self.machine.has_old_rules:
+                await self._parts.old_rules.wait_until_raised(deadline)
 
     async def read_now(
         self, query: Query[A], timeout_seconds: float = PROPOSE_TIMEOUT_SECONDS

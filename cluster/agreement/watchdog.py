@@ -30,7 +30,6 @@ from quorate.cluster.transport.wire import Channel
 
 logger = logging.getLogger(__name__)
 
-REPORTS_FROM = 5  # Nodes that support this version of the rules understand reports.
 REPORT_SECONDS = 0.5
 DISPUTE_SECONDS = 3.0  # A difference is a dispute if no majority has decided it for this long.
 CONFIRM_SECONDS = 10.0  # How long a received snapshot waits for a majority to confirm it.
@@ -47,7 +46,6 @@ class Watchdog:
         snapshots: Snapshots,
         on_out: Callable[[], None],
     ) -> None:
-        self._settings = settings
         self._driver = driver
         self._engine = driver.engine
         self._machine = machine
@@ -193,12 +191,9 @@ class Watchdog:
         return Report({}, is_out=True, wanted_index=max(self._engine.applied_index + 1, min_index))
 
     def _send(self, report: Report) -> None:
-        if self._settings.newest_version < REPORTS_FROM:
-            return
         content = report.serialize()
-        for peer, connection in self._driver.mesh.connections.items():
-            if connection.handshake and connection.handshake.machine_version >= REPORTS_FROM:
-                self._driver.tell(peer, content, channel=Channel.HASHES)
+        for peer in self._driver.mesh.connections:
+            self._driver.tell(peer, content, channel=Channel.HASHES)
 
     # Healing.
 

@@ -13,8 +13,7 @@ from quorate.cluster.raft.driver import Driver
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.packing import REFERENCE, pack_reference
 from quorate.cluster.state_machine.payloads import Stored
-from quorate.cluster.state_machine.rule_versions import STORED_FROM
-from quorate.cluster.transport.wire import FRAME_BYTES_MAX, Channel
+from quorate.cluster.transport.wire import Channel
 
 # Heartbeats share the connection, so little is requested at a time.
 REQUEST_BYTES = 512 * 1024
@@ -22,7 +21,6 @@ REQUESTS_MAX = 4
 # Version 4 of the rules can make blocks of the archive that take seconds to send.
 LARGE_BYTES = 4 * 1024 * 1024  # The time limit is extended for a body above this size.
 BYTES_PER_SECOND_MIN = 4 * 1024 * 1024  # The extension assumes a link of this speed.
-_OVERSIZED_FROM = 5  # A node with older rules closes the connection at a frame that is too large.
 
 RunInBackground = Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]]
 
@@ -98,9 +96,7 @@ class Peers:
         self, peer: str, bodies: list[Stored], found: dict[Stored, bytes], timeout_seconds: float
     ) -> bool:
         """Add what *peer* sends to *found*. Return whether it has answered all requests."""
-        connection = self._driver.mesh.connections.get(peer)
-        handshake = connection.handshake if connection else None
-        if handshake is None or handshake.machine_version < STORED_FROM:
+        if peer not in self._driver.mesh.connections:
             return False
         batches = list(pack.batches(bodies, REQUEST_BYTES))
         keys = [self._request(peer, batch) for batch in batches]
@@ -133,10 +129,6 @@ class Peers:
         requester = self._driver.mesh.connections.get(peer)
         if any(stored.number > self._machine.newest_body for stored in bodies):
             bodies = []  # They may be in this node's log. An empty reply counts as silence.
-        handshake = requester.handshake if requester else None
-        is_old = handshake and handshake.machine_version < _OVERSIZED_FROM
-        if is_old and pack.size_of(bodies) > FRAME_BYTES_MAX - REQUEST_BYTES:
-            bodies = []
         found = await self._read(bodies)
         # A restarted peer reuses request numbers, so respond only on the same connection.
         if self._driver.mesh.connections.get(peer) is requester:

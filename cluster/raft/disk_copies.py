@@ -35,7 +35,6 @@ class DiskComparison(MemberTracking):
         self._led_term = 0  # The newest term in which this node was the leader.
         self._is_older_copy = settings.memory.is_unverified
         self._peer_ends: dict[str, Position] = {}  # The end of each peer's log, as last reported.
-        self._old_peers: set[str] = set()  # Peers whose version of Quorate sends no reports.
         super().__init__(settings)
         # The term at startup. Any vote in a later term was cast by this process.
         self._first_term = self.term
@@ -87,8 +86,7 @@ class DiskComparison(MemberTracking):
         return [member.id for member in self.configuration.members if member.id != self.node_id]
 
     def _unreported(self) -> tuple[str, ...]:
-        heard = self._peer_ends.keys() | self._old_peers
-        return tuple(peer for peer in self._others() if peer not in heard)
+        return tuple(peer for peer in self._others() if peer not in self._peer_ends)
 
     def _holders(self) -> tuple[str, ...]:
         """The members that may have the entries that this disk has lost."""
@@ -162,11 +160,6 @@ class DiskComparison(MemberTracking):
         self._check_commit(sender, committed)
         self._verify_if_all_heard()
         self._give_up_lost_entries()
-
-    def skip_report(self, peer: str) -> None:
-        """Stop waiting for a report from *peer*, whose version of Quorate sends none."""
-        self._old_peers.add(peer)
-        self._verify_if_all_heard()
 
     def continue_without(self, peer: str) -> None:
         """On an operator's order, treat *peer* as if it had reported an empty log."""

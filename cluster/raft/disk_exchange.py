@@ -29,9 +29,6 @@ from quorate.cluster.transport.wire import Channel, pack_frame
 
 logger = logging.getLogger(__name__)
 
-# Nodes that support at least this state machine version understand these reports.
-DISKS_VERSION = 3
-_WAITS_VERSION = 4  # Nodes that support this version understand "waits_for" and "continue_without".
 SAVE_SECONDS = 2.0  # How often changed records are saved and sent.
 
 Frame = tuple[PeerConnection, Channel, Any]
@@ -72,7 +69,7 @@ class DiskExchange:
 
     def continue_without(self, member: str) -> None:
         """Tell this node and all connected nodes to stop waiting for *member*."""
-        self._send_to_all(["continue_without", member], since=_WAITS_VERSION)
+        self._send_to_all(["continue_without", member])
         self._continue_without(member)
 
     def _continue_without(self, member: str) -> None:
@@ -106,20 +103,11 @@ class DiskExchange:
         self._early.append((connection, channel, content))
 
     def peer_connected(self, connection: PeerConnection) -> None:
-        """Send this node's records before any other message.
-
-        If the peer runs an older version of Quorate, it sends no records, so stop waiting for it.
-        """
-        assert connection.handshake is not None
-        if connection.handshake.machine_version < DISKS_VERSION:
-            self._engine.skip_report(connection.peer)
-            self._heard(connection.peer, is_starting=False)
-            return
+        """Send this node's records before any other message."""
         self._engine.update_records()
         connection.write(pack_frame(Channel.DISKS, self._report()))
         self._waits.pop(connection.peer, None)
-        waits = self._waits.get(self._engine.node_id)
-        if waits and connection.handshake.machine_version >= _WAITS_VERSION:
+        if waits := self._waits.get(self._engine.node_id):
             connection.write(pack_frame(Channel.DISKS, ["waits_for", waits]))
 
     def received(self, connection: PeerConnection, content: Any) -> None:
@@ -164,7 +152,7 @@ class DiskExchange:
         if self.is_waiting or waits == self._waits.get(self._engine.node_id, ()):
             return
         self._waits[self._engine.node_id] = waits
-        self._send_to_all(["waits_for", waits], since=_WAITS_VERSION)
+        self._send_to_all(["waits_for", waits])
         for member in waits:
             logger.warning(
                 "this node does not vote until %s is back, which may have the only copy of some "
@@ -217,13 +205,12 @@ class DiskExchange:
             self._save_if_changed()
 
     def _broadcast_report(self) -> None:
-        self._send_to_all(self._report(), since=DISKS_VERSION)
+        self._send_to_all(self._report())
 
-    def _send_to_all(self, content: list[Any], *, since: int) -> None:
+    def _send_to_all(self, content: list[Any]) -> None:
         frame = pack_frame(Channel.DISKS, content)
         for connection in self._mesh.connections.values():
-            if connection.handshake is not None and connection.handshake.machine_version >= since:
-                connection.write(frame)
+            connection.write(frame)
 
     def _report(self) -> list[Any]:
         engine, memory = self._engine, self._engine.memory

@@ -10,7 +10,6 @@ disk lacks a startup or an entry that a peer has recorded for it, the disk must 
 
 The records are in a small file, which is written every few seconds and at each start. If the
 changes of the last seconds are lost, an older copy may remain undetected, but nothing else fails.
-Quorate 0.1.0 ignores the file.
 """
 
 from __future__ import annotations
@@ -156,7 +155,6 @@ class Memory:
         self.is_changed = False
         fields = [self.incarnation, self.start, self.tokens, self.former_end, self.committed]
         if self.is_unverified:
-            # Quorate 0.2.0 rejects a file with this field, and so also treats the disk as a copy.
             fields.append(True)
         return with_checksum(msgpack.packb([_VERSION, fields, list(self._records.values())]))
 

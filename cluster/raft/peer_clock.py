@@ -1,8 +1,7 @@
 """Estimates a peer's wall clock from its pings. The network delay limits the accuracy.
 
 Each ping contains the sender's wall clock and the time of the last ping that it received, so that
-both sides can compute the round trip (Mills, RFC 5905, section 8). Older versions of Quorate send
-empty pings, from which no clock can be read. Between newer versions, a ping also contains the
+both sides can compute the round trip (Mills, RFC 5905, section 8). A ping also contains the
 sender's measurement of the cluster's wall time (`cluster/stopwatch.py`).
 """
 
@@ -10,9 +9,6 @@ from __future__ import annotations
 
 import math
 from typing import Any, NamedTuple
-
-# Nodes that support at least this state machine version understand pings with a measurement.
-MEASURED_VERSION = 4
 
 
 class Bounds(NamedTuple):

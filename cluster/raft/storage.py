@@ -21,7 +21,7 @@ from quorate.cluster.system import files
 from quorate.cluster.system.volumes import describe_error
 
 # Holds disk space for a node whose disk is full (`node/reserve.py`). It is named like a draft,
-# so it is removed at each start, also by released versions.
+# so it is removed at each start.
 RESERVE_FILE = "reserve.tmp"
 _DRAFT_SYNC_BYTES = 1024 * 1024
 

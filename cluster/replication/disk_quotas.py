@@ -26,7 +26,6 @@ from quorate.cluster.state_machine.disk.part import SetDiskQuota
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.memory import disk_quota
 from quorate.cluster.state_machine.records.disk_use import RESERVED_BYTES, capacity_of
-from quorate.cluster.state_machine.rule_versions import DISK_QUOTA_FROM
 from quorate.cluster.state_machine.state import State
 
 logger = logging.getLogger(__name__)
@@ -64,7 +63,7 @@ class DiskQuotas:
 
     def poll(self) -> None:
         """Propose a correction if one is needed. Called often, on all nodes."""
-        if self._is_proposing or self._machine.version < DISK_QUOTA_FROM:
+        if self._is_proposing or self._machine.has_old_rules:
             return
         command = self._correction()
         if command is None:

@@ -16,7 +16,6 @@ from dataclasses import replace
 from quorate.cluster.replication.status import View
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.records.workers import Worker
-from quorate.cluster.state_machine.rule_versions import WHOLE_LEASES_FROM
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat
 
 ROUNDS_PER_INTERVAL = 20  # The number of rounds in one heartbeat interval of the workers.
@@ -55,9 +54,8 @@ class IdleHeartbeats:
             self._round = None
 
     def _is_routine(self, heartbeat: Heartbeat) -> bool:
-        state = self._machine.state
-        worker = state.tables.workers.get(heartbeat.worker_id)
-        if worker is None or state.machine_version < WHOLE_LEASES_FROM:
+        worker = self._machine.state.tables.workers.get(heartbeat.worker_id)
+        if worker is None:
             return False
         return self._is_punctual(worker) and not self._has_changes(worker, heartbeat)
 

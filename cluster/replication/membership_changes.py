@@ -302,7 +302,7 @@ class MembershipChanges:
         if leader is None:
             raise NoQuorum("no leader can be reached")
         if action == "upgrade":
-            # A leader that runs an older version of Quorate would not understand this request.
+            # A leader of the last release would take its own rules for the newest.
             self._upgrade.check_program(leader)
         self._requests += 1
         request = self._requests

@@ -21,7 +21,6 @@ from quorate.cluster.raft.driver import Driver
 logger = logging.getLogger(__name__)
 
 PRIORITY_MAX = 100
-PRIORITY_VERSION = 6  # Nodes that support this state machine version understand an offer.
 STEADY_SECONDS = 10.0  # How long a member must have been fit, if it has had at most one setback.
 SETBACK_FACTOR = 4  # Each further setback multiplies `STEADY_SECONDS` by this factor.
 SETBACK_SECONDS = 3_600.0  # How long a setback counts.
@@ -106,9 +105,8 @@ class Priorities:
         engine = self._engine
         reaches_majority = len(engine.connected_voters()) + 1 >= engine.configuration.votes_needed
         offer = ["priority", self._priority, reaches_majority, self._driver.disk_speed.is_slow]
-        for peer, connection in self._driver.mesh.connections.items():
-            if connection.handshake and connection.handshake.machine_version >= PRIORITY_VERSION:
-                self._driver.tell(peer, offer, is_urgent=True)
+        for peer in self._driver.mesh.connections:
+            self._driver.tell(peer, offer, is_urgent=True)
 
     def _is_preferred(self, peer: str) -> bool:
         return self._offers[peer].priority > self._priority

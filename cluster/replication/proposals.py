@@ -15,7 +15,8 @@ term. So if a node reconnects to the same leader and resends a batch, the leader
 duplicate.
 
 A batch contains either only submissions or only other commands, so that an overloaded leader can
-refuse the submissions and accept the rest. Submissions are sent last.
+refuse the submissions and accept the rest. Submissions are sent last. A follower sends nothing
+while its state has old rules, because the leader may be of the last release and still use them.
 
 While a slow link carries a large command, deadlines are extended, and workers' heartbeats overtake
 the command. Their batches use a separate origin, so the leader still sees each origin in order.
@@ -103,10 +104,12 @@ class Proposals:
         sequencer: Sequencer,
         origin: str,
         look_up: LookUp,
+        is_held: bool,
         on_slow: Iterable[Callable[[], None]],
     ) -> None:
         """Each of *on_slow* is called regularly while a slow link delays a proposal."""
         self.origin = origin  # Identifies this process in log entries.
+        self._is_held = is_held  # Whether commands must wait for `release`.
         self._on_slow = on_slow
         self._notified_at = -math.inf
         self._driver = driver
@@ -184,6 +187,11 @@ class Proposals:
             self._is_dispatching = True
             self._loop.call_soon(self._dispatch)
 
+    def release(self) -> None:
+        """Begin to send commands, because this node's state has left the old rules."""
+        self._is_held = False
+        self.dispatch_soon()
+
     def leader_changed(self) -> None:
         """Resend the batches that may have been lost when the previous connection broke.
 
@@ -205,12 +213,15 @@ class Proposals:
         self._schedule_expiry()
         connection = self._driver.leader_connection
         if connection is not None:
-            if self._pause is None:
+            if self._is_held:
+                self._engine.want_entries()
+            elif self._pause is None:
                 if connection.is_backed_up:
                     self._forward_heartbeats(connection)
                 for batch in self._take_batches():
                     self._forward(batch, connection)
         elif self._engine.is_serving:
+            # This leader's first command raises old rules, so its other commands need not wait.
             for batch in self._take_batches():
                 self._sequencer.add(self.origin, batch.number, batch.commands)
             # During a write of the log, the driver calls this again when that has ended.

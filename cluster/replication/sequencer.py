@@ -3,7 +3,7 @@
 Nodes send their commands to the leader in numbered batches (see `proposals.py`). A leader
 accepts each batch at most once, and only in the term for which the batch was sent. It accepts none
 until it is ready to serve. If too many commands are not applied yet, the leader refuses new
-commands, submissions first (`admission.py`).
+commands, submissions first (`admission.py`). Under old rules, the first command raises them.
 
 The leader gives each entry two timestamps. *Cluster time* continues from the last value in the log,
 so it does not advance while there is no leader. *Wall time* comes from `clock.py`. A new leader
@@ -30,7 +30,7 @@ from quorate.cluster.errors import CommandTooLarge, Overloaded, UnsupportedVersi
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.replication.admission import Backlog
 from quorate.cluster.replication.upkeep_failures import UpkeepFailures
-from quorate.cluster.state_machine.commands import Command, Tick
+from quorate.cluster.state_machine.commands import Command, RaiseVersion, Tick
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.machine import Deadline, StateMachine
 from quorate.cluster.state_machine.maintenance.records import Maintenance
@@ -159,9 +159,12 @@ class Sequencer:
         # The applied index when the timer was set; -1 makes `plan_tick` set the timer again.
         self._planned_index = -1
         self._busy: set[int] = set()  # The duties whose last command is not applied yet.
+        self._raise: RaiseVersion | None = None  # Must precede all other commands of this term.
 
-    def begin(self) -> None:
+    def begin(self, first: RaiseVersion | None) -> None:
         """Start serving as the leader: resume cluster time, and extend every worker's session.
+
+        The command *first* comes before that, and even before a change of the calendar.
 
         This is also called after a failed leadership transfer. The term is then unchanged, so the
         commands that were already accepted are kept.
@@ -185,6 +188,7 @@ class Sequencer:
             memory_bytes_max=self._memory_bytes_max(),
         )
         self._forget()
+        self._raise = first
         self.add(NOBODY, 0, [codec.pack_command(begin)])  # No `Duty` has the number 0.
         self._retake_held()
         self._dispatch()
@@ -250,6 +254,10 @@ class Sequencer:
         self._is_clock_behind |= self._clock.detect_jump() or self._clock.is_unmeasured()
         if self._is_clock_behind and not self._catch_up_clock():
             return
+        if self._raise is not None:
+            self.add(NOBODY, 0, [codec.pack_command(self._raise)])
+            self._intake.insert(0, self._intake.pop())
+            self._raise = None
         while self._intake:
             size = commands = count = 0
             for _, _, packed in self._intake:
@@ -330,9 +338,9 @@ class Sequencer:
         return True
 
     def is_busy(self, duty: Duty) -> bool:
-        """Whether *duty* waits for its last command to be applied, or for maintenance to end."""
+        """Whether *duty* waits for its last command, for maintenance to end, or for newer rules."""
         is_held = self._machine.state.of(Maintenance).mode is not None and duty in _HELD_DUTIES
-        return is_held or duty in self._busy
+        return is_held or duty in self._busy or self._machine.has_old_rules
 
     def duty_applied(self, number: int) -> None:
         """Record that the leader's own command with this batch number was applied."""
@@ -368,6 +376,7 @@ class Sequencer:
 
     def _forget(self) -> None:
         """Drop accepted commands that are not appended, and reset the backlog."""
+        self._raise = None
         self._intake.clear()
         self._appended.clear()
         self.backlog.clear()

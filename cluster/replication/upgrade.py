@@ -1,9 +1,11 @@
 """Decides when to switch to the newest state machine version that every member supports.
 
-A new cluster switches at once. After an upgrade of Quorate, the cluster keeps its old state machine
-version and file formats until an operator asks for the new ones, or until every member has
-supported them for an hour. Until the cluster switches, any node can be downgraded to the previous
-version of Quorate. Every node runs the one-hour timer, so a change of leader does not reset it.
+A new cluster switches at once. After a rolling upgrade, the cluster keeps the state machine version
+and the file formats of the last release until an operator asks for the new ones, or until every
+member has supported them for an hour. Until the cluster switches, any node can be downgraded to
+that release. Every node runs the one-hour timer, so a change of leader does not reset it.
+
+Still older rules are raised to those of the last release at once, without waiting for any member.
 """
 
 from __future__ import annotations
@@ -14,7 +16,11 @@ from quorate.cluster.errors import ChangeRefused, UnsupportedVersion
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.rule_versions import FIRST_VERSION, NEWEST_VERSION
+from quorate.cluster.state_machine.rule_versions import (
+    FIRST_VERSION,
+    NEWEST_VERSION,
+    OLDEST_SERVED_VERSION,
+)
 
 _POLL_SECONDS = 0.1
 
@@ -95,6 +101,18 @@ class Upgrade:
                 f"versions up to {supported}, not {self._newest}; upgrade it first"
             )
 
+    def first_command(self) -> RaiseVersion | None:
+        """On a new leader, return the command that must precede all others, if the rules are old.
+
+        Every node that may connect supports `OLDEST_SERVED_VERSION`.
+        """
+        if not self._machine.has_old_rules:
+            return None
+        self._update_versions(self._loop.time())
+        is_new_cluster = self._machine.version == FIRST_VERSION
+        wanted = self._possible_version() if is_new_cluster else OLDEST_SERVED_VERSION
+        return RaiseVersion(max(wanted, OLDEST_SERVED_VERSION))
+
     def decision(self) -> RaiseVersion | None:
         """On the leader, return the `RaiseVersion` command if an upgrade is due."""
         version = self._possible_version()
@@ -104,7 +122,7 @@ class Upgrade:
         return RaiseVersion(version) if all(self._is_connected(m.id) for m in members) else None
 
     def _is_due(self) -> bool:
-        if self._is_asked or self._machine.version == FIRST_VERSION:  # That is a new cluster.
+        if self._is_asked:
             return True
         since = self._possible_since
         return since is not None and self._loop.time() - since >= self._after_seconds

@@ -27,7 +27,6 @@ from quorate.cluster.state_machine.commands import Command, Tick
 from quorate.cluster.state_machine.idempotency.records import Keys
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.rule_versions import ARCHIVE_FROM, KEY_RETENTION_FROM
 from quorate.cluster.state_machine.scheduling.commands import ResumeNode, SuspendNode
 from quorate.cluster.state_machine.tasks.commands import SetKeyRetention
 from quorate.cluster.state_machine.tasks.queries import GetCounts
@@ -157,13 +156,11 @@ class Upkeep:
     def _key_retention(self) -> SetKeyRetention | None:
         """Put this node's retention of idempotency keys into the state, if it differs."""
         is_set = self._machine.state.of(Keys).retention_ms == self._key_retention_ms
-        if is_set or self._machine.version < KEY_RETENTION_FROM:
-            return None
-        return SetKeyRetention(self._key_retention_ms)
+        return None if is_set else SetKeyRetention(self._key_retention_ms)
 
     def _archive_settings(self) -> SetArchive | None:
         is_set = self._machine.state.of(Archive).settings == self._archive
-        return None if is_set or self._machine.version < ARCHIVE_FROM else SetArchive(self._archive)
+        return None if is_set else SetArchive(self._archive)
 
     def _tick_if_quiet(self, now: float) -> Tick | None:
         """Record cluster time in the log if tasks wait and nothing else writes entries.

@@ -39,7 +39,6 @@ from quorate.cluster.snapshots.turns import IDLE, WAITING, WRITING, SnapshotTurn
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.memory.disk_quota import stored_bytes
 from quorate.cluster.state_machine.operations.records import Operations
-from quorate.cluster.state_machine.rule_versions import STORED_FROM
 
 logger = logging.getLogger(__name__)
 
@@ -171,8 +170,7 @@ class Snapshots:
             self._turns.report(IDLE)
             return
         self.scrubber.poll()
-        if self._machine.version >= STORED_FROM:
-            self.eraser.poll(self._machine.state.of(Operations).erase_before)
+        self.eraser.poll(self._machine.state.of(Operations).erase_before)
         if not self._has_checked_bodies and self._engine.leader is not None:
             self._has_checked_bodies = True  # The node can now fetch missing bodies from its peers.
             self.collect()

@@ -5,7 +5,8 @@ all dead bodies (large values that nothing refers to), and deletes the log from 
 round. So a deleted task is gone after two rounds.
 
 The *erasure* of a tenant sets `Operations.erase_before` to a log index. A round then begins at
-once, and keeps none of the earlier log.
+once, and keeps none of the earlier log. The same happens after the rules were raised, so that no
+entry of the older rules stays on the disk.
 """
 
 from __future__ import annotations
@@ -48,9 +49,11 @@ class Eraser:
         self._retry_at = 0.0
         self.erased_before = 0  # The newest `erase_before` that is done. It is not persisted.
         self.wants_snapshot = False
+        self.raised_index = 0  # The entry that has last raised the rules of existing data.
 
     def poll(self, erase_before: int) -> None:
         """Begin a round if one is due. Called often, with `Operations.erase_before`."""
+        erase_before = max(erase_before, self.raised_index)
         now = self._loop.time()
         if self._task is not None and not self._task.done():
             return

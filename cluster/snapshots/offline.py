@@ -42,7 +42,7 @@ THE_END = Until()
 
 
 def read_directory(data: Path, until: Until = THE_END) -> Backup:
-    """Read a snapshot in *data*, and apply the log after it.
+    """Read a snapshot in *data*, apply the log after it, and raise old rules.
 
     Raises:
         StorageError: *data* is no data directory, a node is using it, a needed file is damaged, or
@@ -83,6 +83,7 @@ def read_files(files: Files, until: Until = THE_END) -> Backup:
         apply(machine, [entry])
         _, index, term = entry
         place = place._replace(log_index=index, term=term)
+    machine.leave_old_rules()
     return Backup(machine, place)
 
 

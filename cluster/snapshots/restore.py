@@ -52,7 +52,7 @@ class Backup(NamedTuple):
 
 
 def read_backup(source: Path | BinaryIO) -> Backup:
-    """Read and check the whole file. This blocks for about 10 seconds per million tasks.
+    """Read and check the whole file, and raise old rules. A million tasks take about 10 seconds.
 
     Raises:
         StorageDamaged: the file is incomplete, damaged, or not a backup.
@@ -85,6 +85,7 @@ def read_parts(parts: Iterable[bytes], name: str, bodies: BackupBodies) -> Backu
             f"{machine.version}; this program supports versions up to {NEWEST_VERSION}. "
             "Upgrade Quorate first"
         )
+    machine.leave_old_rules()
     return Backup(machine, place)
 
 

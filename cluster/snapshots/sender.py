@@ -28,10 +28,7 @@ logger = logging.getLogger(__name__)
 # A frame is sent if fewer bytes than this are unacknowledged. This allows 10 MB/s even if a round
 # trip takes 0.8 s.
 FLIGHT_BYTES = 8 * 1024 * 1024
-# A frame is also sent if fewer frames than this are unacknowledged. Nodes that do not support state
-# machine version `_FLIGHT_BYTES_FROM` accept no more than that.
-FLIGHT_FRAMES = 4
-_FLIGHT_BYTES_FROM = 4
+FLIGHT_FRAMES = 4  # A frame is also sent if fewer frames than this are unacknowledged.
 
 
 class SnapshotSender:
@@ -53,12 +50,10 @@ class SnapshotSender:
 
     def send(self, peer: str, index: int) -> None:
         """Start sending *peer* a snapshot with the entry *index*, unless one is being sent."""
-        connection = self._driver.mesh.connections.get(peer)
-        if peer in self._transfers or connection is None or connection.handshake is None:
+        if peer in self._transfers or peer not in self._driver.mesh.connections:
             return
-        is_recent = connection.handshake.machine_version >= _FLIGHT_BYTES_FROM
         self._count += 1
-        transfer = _Transfer(peer, self._count, FLIGHT_BYTES if is_recent else 0)
+        transfer = _Transfer(peer, self._count)
         self._transfers[peer] = transfer
         self._run(self._send(transfer, index))
 
@@ -74,14 +69,11 @@ class SnapshotSender:
         for transfer in self._transfers.values():
             if transfer.paused_at is None or transfer.is_resuming:
                 continue
-            connection = self._driver.mesh.connections.get(transfer.peer)
             is_current = self._engine.is_leader and self._engine.term == transfer.term
             if not is_current or self._engine.clock() > transfer.paused_at + RESUME_SECONDS:
                 transfer.stop()
-            elif connection is not None and connection.can_resume:
+            else:  # Without a connection, this sends nothing.
                 transfer.is_resuming = self._tell(transfer, "resume", transfer.term)
-            elif connection is not None:  # The peer is back, but cannot resume.
-                transfer.stop()
 
     def message(self, peer: str, content: list[Any]) -> None:
         """Process a reply from the receiver. Raises `WireError` if the reply is invalid."""
@@ -150,11 +142,11 @@ class SnapshotSender:
 class _Transfer:
     """A transfer to a follower."""
 
-    def __init__(self, peer: str, number: int, flight_bytes: int) -> None:
+    def __init__(self, peer: str, number: int) -> None:
         self.peer = peer
         self.number = number
         self.sent = 0
-        self._credit_bytes = flight_bytes
+        self._credit_bytes = FLIGHT_BYTES
         self.in_flight: deque[bytes] = deque()  # The unacknowledged frames.
         self.term: int | None = None  # The leader's term; None until the transfer has begun.
         self.is_whole = False  # Whether there are no further frames.

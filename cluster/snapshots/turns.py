@@ -13,9 +13,6 @@ from quorate.cluster.errors import WireError
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.transport.wire import Channel
 
-# Nodes that do not support this state machine version reject this module's messages.
-TURNS_FROM = 3
-
 # The stages that a node goes through to take a snapshot.
 IDLE = "idle"
 WAITING = "waiting"
@@ -65,10 +62,8 @@ class SnapshotTurns:
         leader = self._driver.leader_connection
         if self._engine.is_leader:
             self._note(self._engine.node_id, stage)
-        elif leader and leader.handshake and leader.handshake.machine_version >= TURNS_FROM:
+        elif leader:
             self._driver.tell(leader.peer, ["stage", stage], channel=Channel.SNAPSHOT)
-        elif leader:  # An older leader grants no turns, so this node does not wait for one.
-            self.has_turn = stage == WAITING
 
     def _note(self, node_id: str, stage: str) -> None:
         self._stages.pop(node_id, None)

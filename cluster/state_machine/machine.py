@@ -28,7 +28,7 @@ from typing import Any, NamedTuple, TypeVar
 from quorate.cluster.state_machine import calendar, event_dates, timers
 from quorate.cluster.state_machine.all_parts import PARTS
 from quorate.cluster.state_machine.bodies import Bodies
-from quorate.cluster.state_machine.commands import Command, NotLookedUp, innermost
+from quorate.cluster.state_machine.commands import Command, NotLookedUp, RaiseVersion, innermost
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.handlers import COMMANDS, QUERIES
@@ -39,7 +39,12 @@ from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES
 from quorate.cluster.state_machine.records.tasks import EntryStamp
-from quorate.cluster.state_machine.rule_versions import ERASING_FROM, ONE_ORDER_FROM, TERMS_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    ERASING_FROM,
+    OLDEST_SERVED_VERSION,
+    ONE_ORDER_FROM,
+    TERMS_FROM,
+)
 from quorate.cluster.state_machine.scheduling import scheduler
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics import sampling
@@ -105,6 +110,11 @@ class StateMachine:
     def version(self) -> int:
         """The state machine version currently in use."""
         return self.state.machine_version
+
+    @property
+    def has_old_rules(self) -> bool:
+        """Whether the rules are only fit for replaying a log. Those of an empty state are, too."""
+        return self.state.machine_version < OLDEST_SERVED_VERSION
 
     @property
     def heartbeat_ms(self) -> int:
@@ -200,6 +210,21 @@ class StateMachine:
             step_output.remove_replaced_copies(state)
         state.ring.extend(state.events, erases=state.machine_version >= ERASING_FROM)
         return Applied(tuple(replies), tuple(state.events))
+
+    def leave_old_rules(self) -> None:
+        """Raise old rules outside a cluster, as in a backup. In a cluster, only an entry may.
+
+        No timer runs, so an operation that a restore is about to hold gets no further.
+        """
+        if not self.has_old_rules:
+            return
+        state, now = self.state, self.state.now
+        state.now = EntryStamp(now.index + 1, now.term, now.cluster_ms, now.wall_ms)
+        state.events = []
+        state.units_left = timers.UNITS_MAX
+        self._apply_commands([RaiseVersion(OLDEST_SERVED_VERSION)])
+        self.running = None
+        state.ring.extend(state.events, erases=True)
 
     def _apply_commands(self, commands: Sequence[Command[Any]]) -> list[Any]:
         """Apply each command, and lease the tasks that can start after it."""

@@ -6,12 +6,10 @@ use any log position or lease token that the old one may have used since then.
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance
 from quorate.cluster.state_machine.maintenance.records import Maintenance, Restriction
 from quorate.cluster.state_machine.records.tasks import EntryStamp
-from quorate.cluster.state_machine.rule_versions import MAINTENANCE_FROM
 
 # The new log index and lease token are at least this much higher than those in the backup.
 LEAP = 1_000_000_000
@@ -39,16 +37,15 @@ def leap(machine: StateMachine, *, log_index: int, wall_ms: int) -> None:
 
 
 def hold(machine: StateMachine, reason: str, *, date_ms: int) -> None:
-    """Turn the maintenance mode on, and raise the version to one that has it.
+    """Turn the maintenance mode on.
 
     Call it before `leap`. If the mode was on already, it begins anew, so that all unfinished
     operations are held.
     """
     now = machine.state.now
     machine.state.of(Maintenance).mode = None
-    # The mode comes first, so that nothing happens between the two commands.
     machine.apply_entry(
-        [BeginMaintenance(reason), RaiseVersion(MAINTENANCE_FROM)],
+        [BeginMaintenance(reason)],
         index=now.index + 1,
         term=now.term,
         cluster_time_ms=now.cluster_ms,

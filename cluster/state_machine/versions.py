@@ -1,8 +1,8 @@
 """Switches to a later version of the rules. `rule_versions.py` says what each version changes.
 
-The leader raises the version (`cluster/replication/upgrade.py`). In a new cluster, it does so
-immediately. In an upgraded cluster, it does so on an operator's request or after an hour. Until
-then, nodes can be rolled back to the previous release.
+The leader raises the version (`cluster/replication/upgrade.py`). In a new cluster, or one with old
+rules, it does so immediately. After a rolling upgrade, it does so on an operator's request or after
+an hour. Until then, nodes can be rolled back to the previous release.
 """
 
 from __future__ import annotations

@@ -15,7 +15,6 @@ from quorate.cluster.raft.driver import Driver
 from quorate.cluster.topics.buffer import GAP, OVERHEAD_BYTES, Message, MessageBuffer
 from quorate.cluster.transport.wire import Channel, FrameReader, pack_frame
 
-TOPICS_FROM = 4  # Nodes that support only earlier versions of the rules do not know the channel.
 MESSAGE_BYTES_MAX = 1 << 20
 PIECE_BYTES = 32 << 10
 UNSENT_BYTES_MAX = 4 << 20  # While this much waits for a peer, it misses new messages.
@@ -52,10 +51,9 @@ class Topics:
         self.published += 1
         self.buffer.add(message)
         frame = pack_frame(Channel.TOPICS, message)
-        for peer, connection in self._driver.mesh.connections.items():
-            if connection.handshake and connection.handshake.machine_version >= TOPICS_FROM:
-                self._append(self._outgoing[peer], frame)
-                self._send(peer)
+        for peer in self._driver.mesh.connections:
+            self._append(self._outgoing[peer], frame)
+            self._send(peer)
 
     def message(self, peer: str, content: Any) -> None:
         """Process a piece or a confirmation.

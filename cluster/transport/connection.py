@@ -13,10 +13,10 @@ from typing import Any, Protocol, cast
 
 from quorate.cluster.crash_points import reach
 from quorate.cluster.errors import QuorateError, WireError
-from quorate.cluster.raft.peer_clock import MEASURED_VERSION, Measured, PeerClock
+from quorate.cluster.raft.peer_clock import Measured, PeerClock
 from quorate.cluster.transport import remains
 from quorate.cluster.transport.auth import Security
-from quorate.cluster.transport.pacing import PACED_VERSION, Pacer
+from quorate.cluster.transport.pacing import Pacer
 from quorate.cluster.transport.wire import (
     OVERSIZED_BYTES_MAX,
     Channel,
@@ -131,7 +131,7 @@ class PeerConnection(asyncio.Protocol):
         self._parts.bytes_max = OVERSIZED_BYTES_MAX
         self._remains = b""  # The start of a frame from the last connection.
         self._part_at = -math.inf  # When a part of entries or of commands last arrived.
-        self._pacer: Pacer | None = None  # Set once the peer is known to understand parts.
+        self._pacer: Pacer | None = None  # Set once the peer is authenticated.
         self._transport: asyncio.Transport | None = None
         self._loop = asyncio.get_running_loop()
         self._closed: asyncio.Future[None] = self._loop.create_future()
@@ -153,23 +153,15 @@ class PeerConnection(asyncio.Protocol):
     def ping(self, *, wall_ms: int, is_question: bool = False) -> None:
         """Send a ping with this node's wall clock. With *is_question*, ask for the peer's too."""
         now_ms = round(self._loop.time() * 1000)
-        is_understood = self.handshake and self.handshake.machine_version >= MEASURED_VERSION
         ping = self.clock.ping(
             wall_ms=wall_ms,
             now_ms=now_ms,
             is_question=is_question,
-            measured=self._owner.measured() if is_understood else None,
+            measured=self._owner.measured(),
         )
         self.write_urgent(pack_frame(Channel.PING, ping))
         if self._pacer is not None:
             self._pacer.poll(self.clock.delay_ms / 1000)
-
-    @property
-    def can_resume(self) -> bool:
-        """Whether both sides can resume frames and transfers after a broken connection."""
-        assert self.handshake is not None
-        version = min(self.handshake.machine_version, self._own_handshake.machine_version)
-        return version >= remains.RESUMED_VERSION
 
     def take_remains(self) -> bytes:
         """After the close, return the start of an incomplete frame for the next connection."""
@@ -180,7 +172,7 @@ class PeerConnection(asyncio.Protocol):
 
     def offer_remains(self, start: bytes) -> None:
         """Tell the peer that this node already has *start*, the beginning of a frame."""
-        if start and self.can_resume:
+        if start:
             self._remains = start
             self.write_urgent(pack_frame(Channel.REMAINS, ["have", *remains.Remains.of(start)]))
 
@@ -388,9 +380,7 @@ class PeerConnection(asyncio.Protocol):
             return
         self._reader.bytes_max = OVERSIZED_BYTES_MAX  # Only now may the peer send large frames.
         self.peer = self.handshake.node_id
-        version = min(self.handshake.machine_version, self._own_handshake.machine_version)
-        if version >= PACED_VERSION:
-            self._pacer = Pacer(self.write_urgent, self._loop.time)
+        self._pacer = Pacer(self.write_urgent, self._loop.time)
         self._owner.authenticated(self)
 
     def _prove(self, side: bytes) -> None:

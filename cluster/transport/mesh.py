@@ -21,6 +21,7 @@ from quorate.cluster.crash_points import reach
 from quorate.cluster.errors import WireError
 from quorate.cluster.lineage import VALID_ID, replaces
 from quorate.cluster.raft.peer_clock import Measured
+from quorate.cluster.state_machine.rule_versions import OLDEST_SERVED_RELEASE, OLDEST_SERVED_VERSION
 from quorate.cluster.transport.accepting import finish_accepting
 from quorate.cluster.transport.auth import Security, reason_of
 from quorate.cluster.transport.connection import PeerConnection, Receiver
@@ -172,8 +173,8 @@ class Mesh:
         """Accept known peers, and unknown nodes that belong to the same cluster.
 
         Raises:
-            WireError: the node belongs to another cluster, or it is unknown and does not name this
-                cluster.
+            WireError: the node belongs to another cluster, is unknown and does not name this
+                cluster, or runs a release that is too old.
         """
         peer, theirs, ours = handshake.node_id, handshake.cluster_id, self.cluster_id
         if theirs and ours and theirs != ours:
@@ -182,6 +183,12 @@ class Mesh:
         is_ours = bool(ours) and theirs == ours and peer != self._handshake.node_id
         if peer not in self._peers and not is_ours:
             raise WireError(f"{peer!r} is not a member of this cluster")
+        if handshake.machine_version < OLDEST_SERVED_VERSION:
+            raise WireError(
+                f"{peer} runs a release of Quorate before {OLDEST_SERVED_RELEASE}, which cannot be "
+                "in one cluster with this node. Stop all nodes, install this version on each, and "
+                "start them again: see docs/operating/upgrading.md"
+            )
 
     def is_relative(self, handshake: Handshake) -> bool:
         """Whether the sender's cluster replaces this node's, or is replaced by it."""
@@ -222,8 +229,7 @@ class Mesh:
         if older is None:
             return True
         assert older.handshake is not None
-        processes = {older.handshake.process, connection.handshake.process}
-        if len(processes) == 2 and "" not in processes:  # Older releases send no process id.
+        if older.handshake.process != connection.handshake.process:
             self._resolve_conflict(older, connection)
             return False
         should_dial = self._handshake.node_id < peer

@@ -16,7 +16,6 @@ from quorate.cluster.errors import WireError
 from quorate.cluster.transport.remains import HEADER_BYTES, Remains
 from quorate.cluster.transport.wire import Channel, channel_of, pack_frame
 
-PACED_VERSION = 6  # Nodes that support this state machine version understand parts and receipts.
 QUEUED_SECONDS = 0.1  # How long bytes may wait in the network, beyond the shortest round trip.
 WINDOW_BYTES_MIN = 32 * 1024
 WINDOW_BYTES_MAX = 8 * 1024 * 1024

@@ -13,7 +13,6 @@ from __future__ import annotations
 from hashlib import blake2b
 from typing import NamedTuple
 
-RESUMED_VERSION = 7  # Nodes that support this state machine version resume frames and transfers.
 RESUME_SECONDS = 30.0  # How long a transfer waits for a new connection.
 BYTES_MIN = 64 * 1024  # Smaller remains are not worth keeping.
 BYTES_MAX = 16 * 1024 * 1024  # Larger remains would take too long to hash on the event loop.

@@ -18,7 +18,7 @@ import msgspec
 from quorate.cluster.errors import UnsupportedVersion, WireError
 
 WIRE_VERSION = 1
-FRAME_BYTES_MAX = 64 * 1024 * 1024  # Every release accepts this, and current rules need no more.
+FRAME_BYTES_MAX = 64 * 1024 * 1024  # The current rules need no more.
 # Version 4 of the rules can make larger blocks of the archive, and Quorate 0.3.0 could put four of
 # them into one log entry. These must still reach the other members.
 OVERSIZED_BYTES_MAX = 1024 * 1024 * 1024
@@ -35,7 +35,6 @@ class Channel(IntEnum):
     PROOF = 5  # Proves that the sender knows the cluster's secret.
     SNAPSHOT = 4  # A part of a snapshot transfer.
     PING = 3  # A heartbeat with the sender's wall clock.
-    # The remaining channels are used only with nodes whose version understands them.
     DISKS = 6  # Reports about the members' disks.
     TOPICS = 7  # Published messages.
     HASHES = 8  # Reports of a node's hashes.
@@ -62,9 +61,8 @@ class Handshake(NamedTuple):
 
     @property
     def process(self) -> str:
-        """The random id of the sending process; empty if an older version of Quorate sent none."""
-        name, colon, _ = self.nonce.partition(":")
-        return name if colon else ""
+        """The random id of the sending process."""
+        return self.nonce.partition(":")[0]
 
 
 def pack_frame(channel: Channel, content: Any) -> bytes:

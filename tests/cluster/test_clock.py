@@ -160,16 +160,6 @@ async def test_a_leader_whose_clock_is_far_off_lets_another_lead(cluster: MakeCl
     await submit_until(leader, lambda: leader.status().leader not in (None, leader.node_id))
 
 
-async def test_a_cluster_of_old_rules_knows_no_calendar(cluster: MakeCluster) -> None:
-    nodes = await cluster(1, newest_version=2)
-    node = nodes.replicas["node1"]
-
-    await submit_until(node, lambda: node.machine.version == 2)
-
-    assert abs(node.machine.wall_time_ms - RealHost().wall_ms()) < MINUTE_MS
-    assert node.machine.calendar_offset_ms == 0
-
-
 async def test_a_delay_that_is_submitted_right_after_an_outage_is_not_cut_short(
     cluster: MakeCluster,
 ) -> None:

@@ -13,6 +13,7 @@ from quorate.cluster.errors import ChangeRefused, UnsupportedVersion
 from quorate.cluster.replica import Replica
 from quorate.cluster.snapshots.file import index_of
 from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION, OLDEST_SERVED_VERSION
 from quorate.cluster.state_machine.scheduling.commands import Offer, Register
 from quorate.cluster.state_machine.searches.queries import GetTask
 from tests.cluster.conftest import Cluster, MakeCluster, a_task
@@ -71,11 +72,10 @@ async def test_a_silent_nodes_workers_wait_until_it_is_back(cluster: MakeCluster
 
 
 async def test_the_version_rises_once_every_member_supports_it(cluster: MakeCluster) -> None:
-    nodes = await cluster(3, start=(), newest_version=2)
-    nodes.options["newest_version"] = 2
+    nodes = await cluster(3, start=(), upgrade_after_seconds=0)
     await nodes.start("node1")
     await nodes.start("node2")
-    nodes.options["newest_version"] = 1
+    nodes.options["newest_version"] = OLDEST_SERVED_VERSION
     await nodes.start("node3")
     node1 = nodes.replicas["node1"]
     for _ in range(20):
@@ -83,20 +83,20 @@ async def test_the_version_rises_once_every_member_supports_it(cluster: MakeClus
     before = {replica.machine.version for replica in nodes.replicas.values()}
 
     await nodes.stop("node3")
-    nodes.options["newest_version"] = 2
+    nodes.options["newest_version"] = NEWEST_VERSION
     await nodes.start("node3")
-    await until_version(node1, 2)
+    await until_version(node1, NEWEST_VERSION)
 
-    assert before == {1}
+    assert before == {OLDEST_SERVED_VERSION}
 
 
 async def test_an_upgrade_is_refused_while_a_member_knows_only_older_rules(
     cluster: MakeCluster,
 ) -> None:
-    nodes = await cluster(3, start=(), newest_version=2)
+    nodes = await cluster(3, start=())
     node1 = await nodes.start("node1")
     await nodes.start("node2")
-    nodes.options["newest_version"] = 1
+    nodes.options["newest_version"] = OLDEST_SERVED_VERSION
     await (await nodes.start("node3")).propose(a_task(), timeout_seconds=PATIENCE_SECONDS)
     await nodes.stop("node3")  # So that one of the others leads.
     await node1.read(GetTask("any"), timeout_seconds=PATIENCE_SECONDS)
@@ -109,15 +109,15 @@ async def test_an_upgrade_is_refused_while_a_member_knows_only_older_rules(
 async def test_a_node_that_knows_only_older_rules_stops_and_says_what_to_do(
     cluster: MakeCluster,
 ) -> None:
-    nodes = await cluster(3, newest_version=2)
-    await until_version(nodes.replicas["node1"], 2)
+    nodes = await cluster(3)
+    await until_version(nodes.replicas["node1"], NEWEST_VERSION)
     await nodes.stop("node3")
-    nodes.options["newest_version"] = 1
+    nodes.options["newest_version"] = OLDEST_SERVED_VERSION
 
     older = await start_or_fail(nodes, "node3")
 
     assert isinstance(older, UnsupportedVersion)
-    assert "machine version 2" in str(older)
+    assert f"machine version {NEWEST_VERSION}" in str(older)
     assert "install" in str(older)
 
 
@@ -134,9 +134,9 @@ async def start_or_fail(nodes: Cluster, node_id: str) -> BaseException:
 async def test_a_node_that_knows_only_older_rules_does_not_start_from_a_newer_snapshot(
     cluster: MakeCluster, tmp_path: Path
 ) -> None:
-    nodes = await cluster(1, newest_version=2, snapshot_bytes=1)
+    nodes = await cluster(1, snapshot_bytes=1)
     node = nodes.replicas["node1"]
-    await until_version(node, 2)
+    await until_version(node, NEWEST_VERSION)
     index = node.status().applied_index
     async with asyncio.timeout(PATIENCE_SECONDS):
         while not any(
@@ -144,7 +144,7 @@ async def test_a_node_that_knows_only_older_rules_does_not_start_from_a_newer_sn
         ):
             await node.propose(a_task())
     await nodes.stop("node1")
-    nodes.options["newest_version"] = 1
+    nodes.options["newest_version"] = OLDEST_SERVED_VERSION
 
-    with pytest.raises(UnsupportedVersion, match="machine version 2"):
+    with pytest.raises(UnsupportedVersion, match=f"machine version {NEWEST_VERSION}"):
         await nodes.start("node1")

@@ -6,6 +6,7 @@ import asyncio
 from types import TracebackType
 from typing import Any, Self
 
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.transport.auth import Security
 from quorate.cluster.transport.wire import (
     FRAME_BYTES_MAX,
@@ -89,7 +90,13 @@ class Impostor(Stranger):
         super().__init__(nodes, victim=victim)
         self._security = Security(secret=secret)
         self.greeting = Handshake(
-            WIRE_VERSION, cluster_id, name, nodes.newest[name].incarnation, "", nonce, 1
+            WIRE_VERSION,
+            cluster_id,
+            name,
+            nodes.newest[name].incarnation,
+            "",
+            nonce,
+            NEWEST_VERSION,
         )
 
     async def __aenter__(self) -> Self:

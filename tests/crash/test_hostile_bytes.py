@@ -18,6 +18,7 @@ import msgpack
 import pytest
 import pytest_asyncio
 
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.transport.mesh import UNAUTHENTICATED_MAX
 from quorate.cluster.transport.wire import FRAME_BYTES_MAX, Channel, pack_frame, pack_handshake
 from tests.crash.conftest import Report
@@ -85,7 +86,7 @@ def memory_bytes(ledger: Ledger) -> int:
 
 def greeting(**changes: Any) -> bytes:
     fields = {"version": 1, "cluster": "", "node": ABSENT, "incarnation": "i", "http": "", "n": "n"}
-    fields |= {"machine_version": 1}
+    fields |= {"machine_version": NEWEST_VERSION}
     return pack_frame(Channel.GREETING, list((fields | changes).values()))
 
 
@@ -108,6 +109,7 @@ UNWELCOME: dict[str, tuple[bytes, str]] = {
     "a_greeting_of_another_shape": (pack_frame(Channel.GREETING, [1, 2]), "not a greeting"),
     "a_newer_wire_version": (greeting(version=99, news="news"), "uses wire version 99"),
     "a_stranger_to_this_cluster": (greeting(node="node9"), "'node9' is not a member"),
+    "an_old_release": (greeting(machine_version=9), "Stop all nodes"),
     "another_cluster": (greeting(cluster="ffff"), "belongs to cluster ffff"),
     "a_proof_of_nothing": (
         greeting() + pack_frame(Channel.PROOF, b""),

@@ -224,14 +224,6 @@ def test_an_older_copy_waits_for_the_only_member_that_has_its_entries(node: Stan
     assert node.engine.waits_for == ("node2",)
 
 
-def test_an_older_copy_does_not_wait_for_a_member_that_cannot_report(node: Stand) -> None:
-    node.engine.skip_report("node2")
-
-    tell(node, Held(1, 1, 5), by="node3")
-
-    assert asks_for_a_vote(node, term=2, log_index=9)
-
-
 def test_an_older_copy_does_not_stand_before_it_has_caught_up(node: Stand) -> None:
     tell(node, Held(1, 1, 5))
 

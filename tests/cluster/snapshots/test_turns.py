@@ -116,13 +116,6 @@ async def test_nodes_stop_waiting_when_the_log_is_twice_its_limit(cluster: MakeC
     assert len({await next_writer(writers) for _ in range(3)}) == 3
 
 
-@pytest.mark.slow
-async def test_followers_do_not_ask_a_leader_of_an_older_version(cluster: MakeCluster) -> None:
-    _, writers = await due_everywhere(cluster, newest_version=2)
-
-    assert len({await next_writer(writers) for _ in range(3)}) == 3
-
-
 async def test_an_unknown_stage_is_rejected(cluster: MakeCluster) -> None:
     node = (await cluster(1)).leader()
 
