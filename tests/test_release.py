@@ -108,4 +108,5 @@ def test_a_new_version_adds_one_folder_of_fixtures_that_pass_their_tests(tmp_pat
 
     clone.release(status=0)
 
-    assert clone.git("status", "--porcelain") == f"?? {RECORDED}/"
+    changed = clone.git("status", "--porcelain", "--", ".", ":!tests/upgrade/public_names.json")
+    assert changed == f"?? {RECORDED}/"

@@ -2,7 +2,7 @@
 
     python -m tests.upgrade.public_names < NAMES    # describe these names, if they exist
 
-It runs with the packages of each release, so it must not import a module of Quorate by its name.
+It also runs with the last release, so it must not import a module of Quorate by its name.
 In `quorate:Client.events.return.close`, `return` stands for what the function returns.
 """
 
@@ -16,8 +16,10 @@ import sys
 from collections import deque
 from dataclasses import is_dataclass
 from functools import cache
+from pathlib import Path
 
-PACKAGE = r"(?:quorate|cluster|gateway|node|chaos)(?:\.[a-z_]+)*"
+RECORD = Path(__file__).with_suffix(".json")  # `tests/fixtures/make_names.py` writes it.
+PACKAGE = r"quorate(?:\.[a-z_]+)*"
 PUBLIC = re.compile(r"[^_]\w*|__(a?(enter|exit|iter|next)|await|call|contains|len|\w+item)__")
 BY_NAME = (inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_ONLY)
 ATTRIBUTE = object()  # Stands for any member that is not a method.

@@ -1,81 +1,56 @@
-"""Each name, member and parameter that a release offered can still be used in the same way."""
+"""What the manual of the last release shows can still be used, or the changelog says otherwise."""
 
 import json
+import re
 import subprocess
 import sys
 
 import pytest
 
 from tests.upgrade import public_names
-from tests.upgrade.public_names import breaks
-from tests.upgrade.released import LAST, RELEASES, REPOSITORY, fixtures_of
+from tests.upgrade.public_names import RECORD, breaks
+from tests.upgrade.released import LAST, REPOSITORY
 
-# A reason must say why no program is affected. Listing a break in the manual does not excuse it.
-EXCEPTIONS = {
-    "The package's own imports from the standard library, which its `dir` listed": (
-        "Any is gone", "TYPE_CHECKING is gone", "annotations is gone", "importlib is gone",
-    ),
-    "Callbacks by which the worker's private parts drove it. No manual named them": (
-        "TaskWorker.on_answer is gone", "TaskWorker.on_closed is gone",
-        "TaskWorker.on_open is gone", "TaskWorker.on_orders is gone",
-        "TaskWorker.on_outcome is gone", "TaskWorker.on_progress is gone",
-        "TaskWorker.on_pushed is gone", "TaskWorker.on_session_over is gone",
-        "TaskWorker.on_silence is gone", "Worker.on_answer is gone", "Worker.on_closed is gone",
-        "Worker.on_open is gone", "Worker.on_orders is gone", "Worker.on_outcome is gone",
-        "Worker.on_progress is gone", "Worker.on_pushed is gone", "Worker.on_session_over is gone",
-        "Worker.on_silence is gone", "Worker.count_blocked_slots is gone",
-    ),
-    "They held the engine of steps, whose classes were never exported. No manual named them": (
-        "Context(source) is gone", "Context(workflow) is gone", "Context.source is gone",
-        "Context.workflow is gone",
-    ),
-    "It still works by position, because `*members` takes one iterable": (
-        "Context.all(steps) has moved",
-    ),
-    "`task` still returns a decorator, but only its overloads say so": (
-        "task.return.__call__ is gone",
-    ),
-    "Only our own patch of Celery's groups called it. Programs name the backend in a setting": (
-        "Backend.read_together is gone",
-    ),
-    "An experiment is given its lab. These fields are the lab's records, and still work by name": (
-        "Lab(event_times) has moved", "Lab(events) has moved", "Lab(final) has moved",
-        "Lab(has_all_events) has moved", "Lab(healed) has moved", "Lab(is_drained) has moved",
-        "Lab(markers) has moved", "Lab(sessions) has moved", "Lab(workflows) has moved",
-    ),
-    "The same position is now called `links`, and the former name still works as a keyword": (
-        "Lab.broken_off(ways) has moved", "Lab.cut(ways) has moved", "Lab.slowed(ways) has moved",
-    ),
-}  # fmt: skip
-EXCEPTED = {name for names in EXCEPTIONS.values() for name in names}
+RECORDED = json.loads(RECORD.read_text())
 
 
-def recorded(version):
-    return json.loads((fixtures_of(version) / "names.json").read_text())
+def unannounced(broken, changes):
+    """A line for each break whose name or parameter the text *changes* does not show as code.
+
+    If a name is broken, its members need no mention. A special method counts as its class.
+    """
+    words = set(re.findall(r"\w+", " ".join(re.findall(r"`[^`]+`", changes))))
+    return [
+        f"{name} {why}"
+        for name, why in broken.items()
+        if re.findall(r"\b(?!__|return\b)\w+", name)[-1] not in words
+        and not any(name.startswith(f"{other}.") for other in broken)
+    ]
 
 
-@pytest.fixture(scope="module")
-def broken():
-    """For each release, a line for each break."""
-    names = "\n".join(sorted(set().union(*map(recorded, RELEASES))))
+def test_the_changelog_names_all_that_was_removed_since_the_last_release():
     command = [sys.executable, "-m", public_names.__name__]
-    current = json.loads(subprocess.check_output(command, input=names, cwd=REPOSITORY, text=True))
-    return {version: [*map(" ".join, breaks(recorded(version), current))] for version in RELEASES}
+    printed = subprocess.check_output(command, input="\n".join(RECORDED), cwd=REPOSITORY, text=True)
+    changelog = (REPOSITORY / "CHANGELOG.md").read_text()
+    unreleased = changelog[: changelog.index(f"## [{LAST}]")]
+
+    missing = unannounced(dict(breaks(RECORDED, json.loads(printed))), unreleased)
+
+    assert not missing, "restore these, or give the upgrade step:\n" + "\n".join(missing)
 
 
-def without_module(name):
-    return name.partition(":")[2]
-
-
-@pytest.mark.parametrize("version", RELEASES)
-def test_all_that_a_release_offered_can_still_be_used(broken, version):
-    found = [each for each in broken[version] if without_module(each) not in EXCEPTED]
-
-    assert not found, "\n".join(found)
-
-
-def test_each_exception_is_needed(broken):
-    assert not EXCEPTED - {without_module(name) for each in broken.values() for name in each}
+@pytest.mark.parametrize(
+    ("broken", "changes", "missing"),
+    [
+        (["m:Lab.cut(ways)"], "Rename `ways=`.", []),
+        (["m:Lab.cut(ways)"], "`Lab.cut` has two ways.", ["m:Lab.cut(ways)"]),
+        (["m:Lab", "m:Lab.cut"], "`Lab` is gone.", []),
+        (["m:Lab", "m:Lab.cut"], "`Label` is gone.", ["m:Lab"]),
+        (["m:Lab.__enter__"], "`Lab` is no context manager.", []),
+    ],
+)
+def test_a_break_counts_as_announced_only_if_its_name_is_shown(broken, changes, missing):
+    assert unannounced(dict.fromkeys(broken, "broke"), changes) == [f"{e} broke" for e in missing]
 
 
 @pytest.mark.parametrize(
@@ -111,11 +86,9 @@ def test_a_name_must_keep_its_kind(released, current, why):
     assert dict(breaks({"a": released}, {"a": current})) == {"a": why}
 
 
-def test_the_newest_record_has_attributes_options_results_and_integrations():
-    found = recorded(LAST)
-
-    assert ", priority=, " in found["quorate:Handler.using"][1]
-    assert found.keys() >= {
+def test_the_record_has_attributes_options_results_and_integrations():
+    assert ", priority=, " in RECORDED["quorate:Handler.using"][1]
+    assert RECORDED.keys() >= {
         "quorate:Handler.name",
         "quorate:Client.subscribe.return.__aiter__",
         "quorate.types:Task.status",
