@@ -1,6 +1,6 @@
 """Measure how long clients wait during a rolling upgrade, compared with a plain rolling restart.
 
-Each round begins with a cluster of the released version. Its nodes are restarted one by one. Then
+Each round begins with a cluster of the last release. Its nodes are restarted one by one. Then
 the cluster is upgraded to the current version, downgraded, and restarted again. Meanwhile, clients
 of both versions send requests. The plain rolling restart is measured both at the beginning and at
 the end, because the state grows during a round.
@@ -29,11 +29,11 @@ RESTART, UPGRADE, WAY_BACK = "restart", "upgrade", "way back"
 Waits = dict[str, list[float]]
 
 
-async def measure(release: str, rounds: int) -> Waits:
+async def measure(rounds: int) -> Waits:
     """Run the rounds. Return the clients' longest wait in each phase, in seconds, by phase name."""
     waits: Waits = defaultdict(list)
     with tempfile.TemporaryDirectory(prefix="quorate-upgrade-") as directory:
-        root = unpack(release, Path(directory) / "released")
+        root = unpack(LAST, Path(directory) / "released")
         for number in range(1, rounds + 1):
             for name, seconds in await _round(root, Path(directory, f"round{number}")):
                 waits[name].append(seconds)
@@ -66,7 +66,7 @@ def main() -> int:
     # modules of the current version.
     os.environ[INTERPRETED] = "1"
     try:
-        waits = asyncio.run(measure(LAST, options.rounds))
+        waits = asyncio.run(measure(options.rounds))
     except NotInHistory as error:
         print(error, file=sys.stderr)
         return 2

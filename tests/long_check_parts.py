@@ -93,7 +93,6 @@ INTEGRATIONS = Check(
         "browser": ["tests/browser"],
         "experiments": ["tests/docker/test_experiments.py"],
         "crash": ["tests/crash"],
-        "upgrade-rolling": ["tests/upgrade/test_rolling_upgrade.py"],
         "upgrade": ["tests/upgrade", "tests/fixtures"],
         "celery": ["tests/celery"],
         "typescript": ["tests/typescript"],

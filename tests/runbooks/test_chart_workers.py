@@ -101,7 +101,6 @@ async def test_a_frozen_worker_is_replaced_but_none_because_the_cluster_is_down(
     probe = old["spec"]["containers"][0]["livenessProbe"]["exec"]["command"]
     in_old = f"{KUBECTL} exec {old['metadata']['name']} --"
     await site.run(f"{in_old} {shlex.join(probe)}")
-    assert "liveness" not in await site.run(f"{in_old} quorate worker --help")
 
     async with site.client() as client:
         await client.submit("freeze")

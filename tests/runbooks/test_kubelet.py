@@ -23,7 +23,7 @@ from tests.runbooks import pages
 from tests.runbooks.installation import SECONDS, Installation, Node
 from tests.runbooks.site import DISK_KIBIBYTES
 from tests.runbooks.test_bugs import seen
-from tests.upgrade.released import unpack
+from tests.upgrade.released import LAST, unpack
 from tests.waiting import wait_until
 
 pytestmark = [
@@ -123,7 +123,7 @@ def images(tmp_path_factory):
     if reason := why_not():
         skip_out_loud(reason)
     built, file = Engine.connect().image_of(ROOT), tmp_path_factory.mktemp("images") / "all.tar"
-    released = unpack("0.6.0", file.with_name("released"))
+    released = unpack(LAST, file.with_name("released"))
     try:
         for tag, line in IMAGES.items():
             dockerfile = f"FROM {built}\n{line}\n".encode()

@@ -25,7 +25,6 @@ from tests.typescript.project import RUNTIMES, Project, Runtime
 from tests.typescript.scenarios import InPython, scenarios
 from tests.typescript.silent_node import silent_node
 from tests.typescript.values import EVERYTHING, drawn
-from tests.upgrade.conftest import releases
 from tests.upgrade.released import LAST, NotInHistory, unpack
 
 pytestmark = pytest.mark.slow
@@ -42,11 +41,11 @@ def runtime(request, project, urls):
     return Runtime(project, request.param, urls)
 
 
-@pytest.fixture(scope="module", params=releases(LAST))
-def released(request, urls, tmp_path_factory):
+@pytest.fixture(scope="module")
+def released(urls, tmp_path_factory):
     """Like `runtime`, with the package, the generated file and the programs of the last release."""
     try:
-        root = unpack(request.param, tmp_path_factory.mktemp("released"), (".",))
+        root = unpack(LAST, tmp_path_factory.mktemp("released"), (".",))
     except NotInHistory as error:
         pytest.skip(str(error))
     project = Project(tmp_path_factory.mktemp("typescript"))

@@ -1,7 +1,13 @@
-"""A workflow whose steps fail with Quorate's own exceptions. It runs with releases too."""
+"""A workflow whose steps fail with Quorate's own exceptions. It runs with releases too.
+
+`own_exceptions URL` submits it, waits until it is halfway, and prints its id.
+"""
+
+import sys
 
 import quorate
-from quorate import Context, GiveUp, StepFailed, task
+from quorate import BlockingClient, Context, GiveUp, StepFailed, task
+from tests.waiting import until
 
 
 def give_up():
@@ -36,3 +42,10 @@ def own_exceptions(context: Context):
     before = list(failures())
     context.signal("go").result()
     return before, list(failures())
+
+
+if __name__ == "__main__":
+    with BlockingClient(sys.argv[1]) as client:
+        handle = client.submit("own_exceptions")
+        until(lambda: "signal:go#" in str(handle.task().get("blocked_on")))
+    sys.stdout.write(handle.id)

@@ -5,6 +5,7 @@ This file imports nothing from Quorate, because the released packages must be fo
 
 from __future__ import annotations
 
+import asyncio
 import io
 import json
 import re
@@ -84,6 +85,14 @@ def program(root: Path, module: str | None = None) -> tuple[str, ...]:
     """
     module = module or ("quorate" if (root / "quorate").exists() else "node")
     return (__spec__.name, str(root), module)
+
+
+async def output_of(command: tuple[str, ...], *arguments: str) -> str:
+    """Run a `program` to its end, and return what it has printed. It must succeed."""
+    command = (sys.executable, "-m", *command, *arguments)
+    return await asyncio.to_thread(
+        subprocess.check_output, command, cwd=REPOSITORY, text=True, timeout=300
+    )
 
 
 def main() -> None:

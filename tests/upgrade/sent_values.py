@@ -6,11 +6,20 @@ import signal
 import socket
 import sys
 import warnings
+from importlib import import_module
 
-from benchmarks.comparison.typed_values import kept_result
 from quorate import task
-from quorate.worker.kept_values import kept
 from tests.conversion.samples import SAMPLES, cases_of
+
+# Up to 0.6.0, the worker's package had another name.
+kept_values = import_module(task.__module__.rpartition(".")[0] + ".kept_values")
+kept = kept_values.kept
+
+
+def kept_result(value, annotation):
+    if not hasattr(kept_values, "kept_result"):  # In 0.5.0, the annotation has no say in a result.
+        return kept_values.kept_with_size(value, 10_000)[0]
+    return kept_values.kept_result(value, annotation, 10_000)[0]
 
 
 class Spinning(BaseException):
@@ -30,7 +39,7 @@ def forms_of(case):
     handler = task("any", context=False)(handle)
     ways = {
         "it": lambda: kept(handler.submission(case.value).data),
-        "return": lambda: kept_result(case.value, handler.returns, 10_000)[0],
+        "return": lambda: kept_result(case.value, handler.returns),
         "untyped": lambda: kept(case.value),
     }
     for way, send in ways.items():

@@ -6,11 +6,14 @@ import json
 import sys
 from datetime import date
 from functools import cache
+from importlib import import_module
 from typing import Any, TypedDict
 
 from quorate import Context, task
-from quorate.worker.context import NotStarted
-from quorate.worker.kept_values import kept
+
+WORKER = task.__module__.rpartition(".")[0]  # Up to 0.6.0, the package had another name.
+NotStarted = import_module(f"{WORKER}.context").NotStarted
+kept = import_module(f"{WORKER}.kept_values").kept
 
 
 class Filter(TypedDict, total=False):

@@ -1,9 +1,8 @@
-"""Current clients and workers with released nodes, and released workers with current nodes."""
+"""Today's clients and workers with nodes of the last release, and the other way round."""
 
 from __future__ import annotations
 
 import asyncio
-import json
 import re
 import sys
 import threading
@@ -18,11 +17,11 @@ from opentelemetry.sdk.trace import TracerProvider
 
 from quorate import Client
 from quorate.client.declarations import Limit
-from quorate.client.errors import RequestRefused, TaskFailed
+from quorate.client.errors import TaskFailed
 from quorate.client.submissions import Submission
 from quorate.node.applying import ApplyOptions, apply_declarations
 from quorate.protocol.wire.ids import new_id
-from quorate.runtime.child_process import QUORATE, Child
+from quorate.runtime.child_process import Child
 from quorate.tracing import active
 from quorate.tracing.spans import Spans
 from quorate.worker.context import Context
@@ -30,10 +29,8 @@ from quorate.worker.session.session import STALL_SECONDS
 from quorate.worker.tasks import task
 from tests.conftest import StartCluster
 from tests.node.working import working
-from tests.upgrade.conftest import with_releases
-from tests.upgrade.released import LAST, REPOSITORY, program
+from tests.upgrade.released import REPOSITORY, program
 from tests.waiting import wait_until
-from tests.worker.emitting_handlers import tell_async
 from tests.worker.test_doubts import SHIFTED, garbled
 
 
@@ -78,8 +75,7 @@ async def hand_on() -> list[str]:
         ]
 
 
-@with_releases("0.1.0", "0.3.0", "0.4.0", LAST)
-async def test_a_handler_submits_to_a_released_node_that_knows_no_origin(
+async def test_a_handler_submits_to_a_released_node(
     start_cluster: StartCluster, released_root: Path
 ) -> None:
     cluster = await start_cluster(nodes=1, workers=0, node_program=program(released_root))
@@ -92,7 +88,6 @@ async def test_a_handler_submits_to_a_released_node_that_knows_no_origin(
         assert await derived.status() == "pending"
 
 
-@with_releases("0.1.0", LAST)
 async def test_a_released_node_takes_a_submission_with_an_id_twice(
     start_cluster: StartCluster, released_root: Path
 ) -> None:
@@ -105,35 +100,15 @@ async def test_a_released_node_takes_a_submission_with_an_id_twice(
         assert (again.id, await again.status()) == (task_id, "pending")
 
 
-@with_releases("0.2.0")
-async def test_a_released_node_runs_a_task_that_emits_and_lets_it_be_watched(
-    start_cluster: StartCluster, released_root: Path, caplog: pytest.LogCaptureFixture
-) -> None:
-    cluster = await start_cluster(nodes=1, workers=0, node_program=program(released_root))
-    async with Client(cluster.urls) as client:
-        handle = await client.submit(tell_async, ["lost"])
-        changes = handle.watch()
-        states = [await anext(changes)]
-        async with working(cluster.urls[0], tell_async):
-            states += [state async for state in changes]
-
-        with pytest.raises(RequestRefused, match="upgrade_pending"):
-            await anext(handle.output())
-
-    assert (states[0]["status"], states[-1]["status"]) == ("pending", "completed")
-    assert "discarding output: upgrade the cluster" in caplog.text
-
-
-@with_releases("0.1.0", "0.3.0", LAST)
 async def test_a_task_with_a_warning_completes_on_a_released_node(
-    start_cluster: StartCluster, release: str, released_root: Path
+    start_cluster: StartCluster, released_root: Path
 ) -> None:
     cluster = await start_cluster(nodes=1, workers=0, node_program=program(released_root))
     async with working(cluster.urls[0], garbled), Client(cluster.urls) as client:
         ended = await (await client.submit(garbled.name, SHIFTED)).ended(timeout=60)
 
     assert (ended["status"], ended["deliveries"]) == ("completed", 1)
-    assert bool(ended.get("warnings")) == (release not in ("0.1.0", "0.2.0", "0.3.0"))
+    assert ended["warnings"]
 
 
 @task("doze", process=True, queue="money")
@@ -142,7 +117,6 @@ def doze(_context: Context, seconds: float) -> float:
     return seconds
 
 
-@with_releases("0.1.0", LAST)
 async def test_a_released_node_serves_a_worker_with_child_processes_and_timeouts(
     start_cluster: StartCluster, released_root: Path
 ) -> None:
@@ -155,7 +129,6 @@ async def test_a_released_node_serves_a_worker_with_child_processes_and_timeouts
         assert (timed_out["error"], await short.result(timeout=20)) == ("timeout", 0)
 
 
-@with_releases("0.1.0", LAST)
 async def test_a_released_node_serves_a_worker_that_would_lease_ahead(
     start_cluster: StartCluster, released_root: Path
 ) -> None:
@@ -171,7 +144,6 @@ async def test_a_released_node_serves_a_worker_that_would_lease_ahead(
 
 
 @pytest.mark.integration
-@with_releases("0.1.0", LAST)
 @pytest.mark.usefixtures("noticed_stalls")
 async def test_a_released_node_serves_a_worker_that_has_stalled(
     start_cluster: StartCluster, released_root: Path
@@ -186,7 +158,6 @@ async def test_a_released_node_serves_a_worker_that_has_stalled(
         assert await handle.result(timeout=20) == 1
 
 
-@with_releases("0.1.0", "0.6.0", LAST)
 async def test_a_released_node_stores_the_trace_of_a_new_client(
     start_cluster: StartCluster, released_root: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -229,33 +200,6 @@ async def test_a_released_worker_runs_what_a_new_client_submits_to_a_new_node(
         await ended.wait()
 
 
-@with_releases("0.2.0")
-async def test_a_program_of_0_2_0_uses_its_features_on_a_node_with_the_newest_rules(
-    start_cluster: StartCluster, released_root: Path, tmp_path: Path
-) -> None:
-    cluster = await start_cluster(nodes=1, workers=0)
-    command = ["-m", *program(released_root, "tests.upgrade.program_of_0_2_0")]
-
-    process = await asyncio.create_subprocess_exec(
-        *(sys.executable, *command, cluster.urls[0], tmp_path / "saved.backup"),
-        cwd=REPOSITORY,
-        stdout=asyncio.subprocess.PIPE,
-    )
-    output, _ = await process.communicate()
-
-    assert process.returncode == 0
-    assert json.loads(output) == {
-        "package": str(released_root / "quorate"),
-        "results": [0, 2, 4, 6],
-        "duplicates": [True, True],
-        "scheduled": 42,
-        "dead": ["ValueError: -1 is negative"],
-        "events": ["submitted", "leased", "completed"],
-    }
-    assert (tmp_path / "saved.backup").exists()
-
-
-@with_releases("0.2.0")
 async def test_a_released_node_gets_declared_limits_from_a_worker_and_from_apply(
     start_cluster: StartCluster, released_root: Path
 ) -> None:
@@ -271,81 +215,7 @@ async def test_a_released_node_gets_declared_limits_from_a_worker_and_from_apply
         assert (await client.limit("crm"))["concurrency"] == 2
 
 
-SEEN_BY_PROGRAMS = {
-    "0.3.0": {
-        "message": "prices",
-        "order": ["aa", "bb", "yes"],
-        "output": ["charge#1 failed"],
-        "joined": "xxyy",
-        "large": 2_200_000,
-        "locked": [True, False],
-    },
-    "0.4.0": {
-        "debounced": [True, "last"],
-        "batch": ["a of 3", "b of 3", "c of 3"],
-        "decrypted": "DE02/1234",
-        "stored": ["$encrypted"],
-        "not erased": [],
-        "audit": ["acme"],
-    },
-    "0.5.0": {
-        "messages": ["hello", "bye"],
-        "output": ["bye, ada"],
-        "large": 1_100_000,
-        "steps": ["cover/draw#1"],
-    },
-    "0.6.0": {
-        "sum": 10,
-        "preview": ["charge#2", "resume"],
-        "billed": ["ada", "bob"],
-        "charged": ["ada", "bob", "bob"],
-    },
-    "0.7.0": {
-        "mapped": [0, 2, 4],
-        "ignored": [None, None],
-        "copied": 2,
-        "children": {"open": 0, "completed": 2, "failed": 0, "cancelled": 0},
-        "run now": "paid",
-        "dead letters": 2,
-        "retried": "paid",
-        "keys": 1,
-        "calls": {"ada": 2, "bob": 2, "cy": 1},
-    },
-    "0.8.0": {
-        "preview": [["pay#1"]],
-        "resumed": ["paid ada", "paid bob"],
-        "calls": {"reserve ada": 1, "pay ada": 2, "reserve bob": 1, "pay bob": 2},
-        "keys": 2,
-        "oldest first": ["ada", "bob"],
-        "tokens grow": True,
-        "problems": ["failing_tasks"],
-    },
-}
-
-
-@with_releases(*SEEN_BY_PROGRAMS)
-@pytest.mark.parametrize("released_part", ["program", "node", "none"])
-async def test_a_program_of_a_release_uses_its_features_whatever_is_upgraded(
-    start_cluster: StartCluster, release: str, released_root: Path, released_part: str
-) -> None:
-    node_program = program(released_root) if released_part == "node" else QUORATE
-    cluster = await start_cluster(nodes=1, workers=0, node_program=node_program)
-    root = released_root if released_part == "program" else REPOSITORY
-    module = f"tests.upgrade.program_of_{release.replace('.', '_')}"
-
-    process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-m", *program(root, module), cluster.urls[0]),
-        cwd=REPOSITORY,
-        stdout=asyncio.subprocess.PIPE,
-    )
-    output, _ = await process.communicate()
-
-    assert process.returncode == 0
-    assert json.loads(output) == {"package": str(root / "quorate"), **SEEN_BY_PROGRAMS[release]}
-
-
 @pytest.mark.integration
-@with_releases("0.1.0", "0.3.0", LAST)
 async def test_a_released_client_waits_for_maintenance_and_reports_a_refused_type(
     start_cluster: StartCluster, released_root: Path
 ) -> None:

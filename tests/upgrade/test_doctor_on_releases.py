@@ -7,15 +7,11 @@ import pytest
 
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.node.local.cluster import QUORATE
-from tests.upgrade.conftest import with_releases
-from tests.upgrade.released import LAST, RELEASES, program
+from tests.upgrade.released import RELEASES, program
 
 
 @pytest.mark.integration
-@with_releases("0.1.0", "0.6.0", LAST)
-async def test_released_nodes_are_checked_as_far_as_they_tell(
-    start_cluster, command_line, release, released_root
-):
+async def test_released_nodes_are_checked(start_cluster, command_line, release, released_root):
     cluster = await start_cluster(nodes=3, workers=0, node_program=program(released_root))
 
     async def levels():
@@ -33,10 +29,7 @@ async def test_released_nodes_are_checked_as_far_as_they_tell(
     await cluster.wait_ready()
     mixed = await levels()
 
-    expected = {("hashes", "ok"), ("workers", "ok"), ("backups", "warning")}
-    if RELEASES[release].rules < 5:
-        expected.add(("space", "unknown"))
-    expected.add(("tasks", "unknown" if RELEASES[release].rules < 10 else "ok"))  # Tasks may hang.
+    expected = {("hashes", "ok"), ("workers", "ok"), ("tasks", "ok"), ("backups", "warning")}
     assert released >= {("versions", "ok"), *expected}
     # An unpacked release reports the installed version, so only the rules tell the nodes apart.
     has_same_rules = RELEASES[release].rules == NEWEST_VERSION

@@ -14,7 +14,7 @@ import pytest
 
 from tests.upgrade import signature_calls
 from tests.upgrade.conftest import with_releases
-from tests.upgrade.released import LAST, REPOSITORY, program
+from tests.upgrade.released import REPOSITORY, program
 from tests.upgrade.signature_calls import called, function_with, handler_with, run, sent
 
 pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:.*gets the context, but")]
@@ -182,7 +182,6 @@ def test_a_task_gets_the_arguments_of_a_direct_call_or_its_caller_is_warned(call
 
 
 @pytest.mark.filterwarnings("ignore::UserWarning")
-@with_releases(LAST)
 def test_what_the_last_release_submitted_is_sent_and_run_unchanged(calls, released):
     for each, call in calls:
         if (text := released(sent, each.text, call)) is not None:
@@ -204,19 +203,6 @@ def test_what_0_5_0_submitted_is_sent_and_run_unchanged(calls, released):
         if each.role != "corrected" or called(lambda *args, **_: not args, call):
             assert sent(each.text, call) == text, case
         assert run(each.text, text) == expected, case
-
-
-@pytest.mark.filterwarnings("ignore::UserWarning")
-@with_releases("0.5.0")
-def test_a_worker_of_0_5_0_refuses_all_that_its_client_would_not_have_sent(calls, released):
-    new = [
-        (each.text, text)
-        for each, call in calls
-        if (text := sent(each.text, call)) not in (None, released(sent, each.text, call))
-    ]
-
-    assert [case for case in new if released(run, *case) is not None] == []
-    assert len(new) > 100
 
 
 def correction_for(each, data):

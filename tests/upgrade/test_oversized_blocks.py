@@ -12,6 +12,7 @@ from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.commands import Tick
 from quorate.cluster.state_machine.memory import disk_quota
 from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS, NewTask, TypeOptions
+from quorate.cluster.state_machine.rule_versions import OLDEST_SERVED_VERSION
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import DeleteTask, Submit
@@ -72,7 +73,7 @@ async def reach_the_quota(nodes, root):
     return ids
 
 
-async def test_a_cluster_whose_leaders_die_of_a_rewrite_serves_with_the_same_rules(
+async def test_a_cluster_whose_leaders_die_of_a_rewrite_serves_after_an_upgrade(
     released_root, make_nodes
 ):
     nodes = make_nodes(size=2, **OPTIONS)
@@ -97,7 +98,7 @@ async def test_a_cluster_whose_leaders_die_of_a_rewrite_serves_with_the_same_rul
     assert [each and each[0] for each in found["tasks"]] == [None, "expired", "pending"]
     statuses = await nodes.whole()
     assert {(each["rules_version"], each["state_hash"]) for each in statuses} == {
-        (4, statuses[0]["state_hash"])
+        (OLDEST_SERVED_VERSION, statuses[0]["state_hash"])
     }
     assert (len(statuses), nodes.count_lines("upkeep failed")) == (2, 0)
 

@@ -5,13 +5,11 @@ import trustme
 
 from quorate import Client
 from quorate.node.local.cluster import QUORATE
-from tests.upgrade.conftest import with_releases
-from tests.upgrade.released import LAST, program
+from tests.upgrade.released import program
 from tests.waiting import wait_until
 
 
 @pytest.mark.integration
-@with_releases("0.1.0", LAST)
 async def test_a_cluster_with_a_secret_and_tls_is_upgraded_node_by_node(
     start_cluster, released_root, tmp_path, monkeypatch
 ):

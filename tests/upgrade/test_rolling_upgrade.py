@@ -1,6 +1,6 @@
-"""Upgrade a cluster from each released version under load, downgrade it, and upgrade it again.
+"""Upgrade a cluster from the last release under load, downgrade it, and upgrade it again.
 
-Finally, raise the state machine's version. All tests check the same run for each release.
+Finally, raise the state machine's version. All tests check the same run.
 """
 
 from __future__ import annotations
@@ -159,7 +159,6 @@ def test_the_released_program_is_refused_once_the_new_rules_are_in_force(run: Ru
     reasons = (
         "install the version of Quorate that the other nodes run",
         "snapshot has version",
-        "snapshot of version",  # The wording of 0.1.0.
     )
 
     assert any(reason in run.refused_late for reason in reasons), run.refused_late

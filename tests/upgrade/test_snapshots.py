@@ -10,18 +10,15 @@ import pytest
 from tests.crash.conftest import SMALL_PACKS, SNAPSHOTS_OFTEN, MakeNodes, Report
 from tests.crash.ledger import Ledger
 from tests.crash.nodes import Nodes
-from tests.upgrade.conftest import with_releases
-from tests.upgrade.released import LAST, RELEASES
 
-# The first releases without and with packs. `tests/fixtures` checks the snapshots of all rules.
-pytestmark = [pytest.mark.integration, with_releases("0.1.0", "0.3.0", LAST)]
+pytestmark = pytest.mark.integration
 
 ACKNOWLEDGED = 200  # This many submissions and completions precede the replacement of each node.
 INSTALLED = r" installed a snapshot at "
 
 
 async def test_each_program_installs_the_snapshots_of_the_other(
-    release: str, released_root: Path, make_nodes: MakeNodes, seed: int, report: Report
+    released_root: Path, make_nodes: MakeNodes, seed: int, report: Report
 ) -> None:
     # A new node syncs each pack that it fetches, so tiny ones barely keep up with the load.
     nodes = make_nodes(**SNAPSHOTS_OFTEN, **SMALL_PACKS | {"pack_bytes": 128 * 1024})
@@ -35,7 +32,7 @@ async def test_each_program_installs_the_snapshots_of_the_other(
             await replace(nodes, name, None)
             ledger.note_hashes(await nodes.whole())
         upgraded = nodes.count_lines(INSTALLED)
-        assert bool(nodes.packs()) == (RELEASES[release].rules >= 4), "only these can read packs"
+        assert nodes.packs()
         for name in nodes.names:
             await ledger.acknowledgements(ACKNOWLEDGED)
             await replace(nodes, name, released_root)

@@ -13,6 +13,7 @@ import pytest
 from quorate.cluster.state_machine.rule_versions import OLDEST_SERVED_VERSION
 from quorate.node.local.cluster import LocalCluster, LocalSettings
 from tests.ports import next_base
+from tests.upgrade.conftest import with_releases
 from tests.upgrade.released import RELEASES, program
 from tests.waiting import wait_until
 
@@ -72,6 +73,7 @@ async def submit_in_vain(cluster, leader):
     return task["id"]
 
 
+@with_releases(*RELEASES)
 @pytest.mark.parametrize("dead", ["follower", "leader"])
 async def test_a_majority_opens_all_data_and_leaves_old_rules(
     release, released_root, dead, tmp_path

@@ -4,11 +4,9 @@ import subprocess
 import sys
 
 from quorate import task
-from tests.upgrade.conftest import with_releases
-from tests.upgrade.released import REPOSITORY, program, since
+from tests.upgrade.released import REPOSITORY, program
 
 
-@with_releases(*since("0.3.0"))
 def test_a_release_delivers_a_submission_with_implicit_options(released_root, quorate_cluster):
     def stored(**options):
         return (

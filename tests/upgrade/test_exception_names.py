@@ -1,0 +1,40 @@
+"""Modules have moved since 0.6.0, but the stored names of our exceptions are the same."""
+
+from celery import Celery
+
+from quorate import Client, GiveUp
+from quorate.runtime.child_process import QUORATE
+from tests.upgrade import own_exceptions
+from tests.upgrade.conftest import install, with_releases
+from tests.upgrade.released import LAST, output_of, program
+
+STORED = [
+    "quorate.node.worker.context.GiveUp",
+    "quorate.node.worker.steps.errors.SignalTimeout",
+    "quorate.gateway.client.errors.TaskFailed",
+]
+
+
+@with_releases("0.6.0", LAST)
+async def test_a_workflow_with_failed_steps_goes_on_after_an_upgrade(start_released, released_root):
+    cluster = await start_released(nodes=1, modules=(own_exceptions.__name__,))
+    task_id = await output_of(program(released_root, own_exceptions.__name__), cluster.urls[0])
+    await cluster.stop()
+    await install(cluster, QUORATE, "node1")
+    await cluster.start_worker("new")
+
+    async with Client(cluster.urls) as client:
+        await client.signal(task_id, "go")
+        halves = await client.handle(task_id).result(timeout=60)
+
+    assert [names for *names, _source in halves] == [STORED, STORED]
+    assert [source.startswith(str(released_root)) for *_, source in halves] == [True, False]
+
+
+def test_celery_stores_and_reads_our_exceptions_under_their_released_names():
+    backend = Celery(backend="quorate://127.0.0.1:1", set_as_current=False).backend
+
+    stored = backend.prepare_exception(GiveUp("no such card"))
+
+    assert f"{stored['exc_module']}.{stored['exc_type']}" == STORED[0]
+    assert type(backend.exception_to_python(stored)) is GiveUp
