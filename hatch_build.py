@@ -51,7 +51,7 @@ STATE_MACHINE = (
     "scheduling.agenda", "scheduling.scheduler", "scheduling.workers", "scheduling.assignments",
     "scheduling.former_passes", "scheduling.hidden_lists", "flow_control.saver_search",
     "scheduling.batches", "scheduling.dropped_leases", "records.ready.gathering",
-    "memory.notification_room", "submitting.origins", "submitting.adding", "submitting.same_id",
+    "memory.notification_space", "submitting.origins", "submitting.adding", "submitting.same_id",
     "submitting.triage", "idempotency.idempotency_keys", "event_dates",
     "tasks.backoff", "tasks.cancellation", "tasks.deadlines", "tasks.dependencies", "tasks.holds",
     "tasks.family", "tasks.urgency",
@@ -70,7 +70,7 @@ CLUSTER = (
 # Do not compare plain tuples with `is` in compiled modules: mypyc copies tuples of a fixed length.
 # Do not add `bytes` with `+` there, but use `join`: this mypyc never frees the left operand.
 # `scripts/test-python` must run the tests of every compiled module on the optimized wheel.
-WORKER = ("session.ahead", "session.held_leases", "session.lease_board")
+WORKER = ("session.prefetch", "session.held_leases", "session.lease_board")
 MODULES = (
     *(f"quorate.cluster.state_machine.{name}" for name in STATE_MACHINE),
     *(f"quorate.cluster.{name}" for name in CLUSTER),

@@ -15,7 +15,7 @@ from quorate.cluster.state_machine.flow_control.part import LIMITS, SAVINGS
 from quorate.cluster.state_machine.flow_control.pauses import PAUSES
 from quorate.cluster.state_machine.idempotency.part import IDEMPOTENCY_KEYS
 from quorate.cluster.state_machine.maintenance.part import MAINTENANCE
-from quorate.cluster.state_machine.memory.notification_room import NOTIFICATION_SPACE
+from quorate.cluster.state_machine.memory.notification_space import NOTIFICATION_SPACE
 from quorate.cluster.state_machine.messages.hand_over import MESSAGES
 from quorate.cluster.state_machine.operations.part import OPERATIONS
 from quorate.cluster.state_machine.output.part import OUTPUT

@@ -213,7 +213,7 @@ CHILDREN_KEPT_FROM: Final = 5
 HIDDEN_OPTIONS_FROM: Final = 5
 # A task's key and schedule stay busy until its descendants have stopped (`holds.py`).
 HOLDS_FROM: Final = 5
-# A task with `notify` starts only if its notification fits (`memory/notification_room.py`).
+# A task with `notify` starts only if its notification fits (`memory/notification_space.py`).
 NOTIFICATION_SPACE_FROM: Final = 5
 # The next task follows from the tasks, workers and counters alone, by one rule that does not depend
 # on the indexes (`scheduling/agenda.py`). No two tenants of a queue have the same turn.

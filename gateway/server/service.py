@@ -52,7 +52,6 @@ from quorate.gateway.schema.queries import FRESH, Reading
 from quorate.gateway.server import clear_values, recorded_reads
 from quorate.gateway.server.arrival_order import ArrivalOrder
 from quorate.gateway.server.auditing import audited, current_actions
-from quorate.gateway.server.costly_answers import ResultCache
 from quorate.gateway.server.event_readers import Readers
 from quorate.gateway.server.gathering import Gathering
 from quorate.gateway.server.history import Recorder
@@ -61,6 +60,7 @@ from quorate.gateway.server.measurements import Measures
 from quorate.gateway.server.member_views import MemberViews
 from quorate.gateway.server.readiness import Readiness
 from quorate.gateway.server.recorded_reads import Read, RecordedReads
+from quorate.gateway.server.result_cache import ResultCache
 from quorate.gateway.server.shared_reads import SharedReads
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.server.transfers import Transfers

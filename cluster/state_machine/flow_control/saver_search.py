@@ -15,7 +15,7 @@ from collections.abc import Iterator
 
 from quorate.cluster.state_machine.flow_control import lines, savings
 from quorate.cluster.state_machine.flow_control.savings import Claim, Saving, first_of, is_ahead
-from quorate.cluster.state_machine.memory import notification_room
+from quorate.cluster.state_machine.memory import notification_space
 from quorate.cluster.state_machine.records.limiters import Limiter, Waiter
 from quorate.cluster.state_machine.records.ready.sub_queues import (
     Bundle,
@@ -271,7 +271,7 @@ def _is_held_for_tenant(state: State, task: Task) -> bool:
     for limiter, units in state.flow.limiters_of(task.spec):
         if limiter.siblings is not None and not limiter.admits(units, state.flow.now_ms):
             return True
-    if notification_room.holds_back(state, task):
+    if notification_space.holds_back(state, task):
         return True
     return _per_tenant_saving(state, task, None) is not None
 

@@ -21,7 +21,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from quorate.cluster.state_machine.flow_control import lines, usage
-from quorate.cluster.state_machine.memory import notification_room
+from quorate.cluster.state_machine.memory import notification_space
 from quorate.cluster.state_machine.records.limit_registry import Limiters
 from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.ready.precedence import weighted_order
@@ -166,7 +166,7 @@ def _is_blocked(state: State, saver: Task) -> bool:
 
 def _may_save(state: State, saver: Task, sub_queue: SubQueue, saved: Limiter) -> bool:
     """Whether *saver* can run, and only tasks behind it keep it from other limiters."""
-    if notification_room.holds_back(state, saver):
+    if notification_space.holds_back(state, saver):
         return False
     for limiter, units in state.flow.limiters_of(saver.spec):
         if limiter.concurrency is not None and units > limiter.concurrency:

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Final
 
 from quorate.cluster.state_machine.maintenance.records import Maintenance
-from quorate.cluster.state_machine.memory import notification_room
+from quorate.cluster.state_machine.memory import notification_space
 from quorate.cluster.state_machine.model import BLOCKED, PENDING, RETRYING, SCHEDULED, WAITING
 from quorate.cluster.state_machine.problems.census import (
     Census,
@@ -135,7 +135,7 @@ def _state_of_pending(state: State, task: Task) -> str:
             return "paused"
         if limiter.concurrency is not None and units > limiter.concurrency:
             return "over_limit"
-    return "over_limit" if task.spec.notify and notification_room.holds_back(state, task) else DUE
+    return "over_limit" if task.spec.notify and notification_space.holds_back(state, task) else DUE
 
 
 def _is_about_to_wake(view: Viewpoint, task: Task) -> bool:

@@ -11,7 +11,7 @@ from itertools import islice
 from typing import Final
 
 from quorate.cluster.state_machine.flow_control.queries import ListUnknownLimits, list_unknown
-from quorate.cluster.state_machine.memory import notification_room
+from quorate.cluster.state_machine.memory import notification_space
 from quorate.cluster.state_machine.model import PENDING, WorkerStatus
 from quorate.cluster.state_machine.problems.census import (
     CHUNK,
@@ -112,7 +112,7 @@ def _tally_for(
         if not unserved.count and (seen_ms := judge.observations.last_served_ms(spec)) is not None:
             unserved.served_ms = view.as_wall_ms(seen_ms)
         return unserved
-    if not has_worker or (spec.notify and notification_room.holds_back(state, task)):
+    if not has_worker or (spec.notify and notification_space.holds_back(state, task)):
         return None
     if obstacle := judge.obstacle_of(task):
         return judge.stall_behind(obstacle, spec.queue)

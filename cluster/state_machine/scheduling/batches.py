@@ -15,7 +15,7 @@ from typing import Final
 
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.flow_control import saver_search, savings
-from quorate.cluster.state_machine.memory import notification_room
+from quorate.cluster.state_machine.memory import notification_space
 from quorate.cluster.state_machine.model import (
     ARRIVALS_PER_MS,
     WorkerStatus,
@@ -227,7 +227,7 @@ def _order(task_list: TaskList) -> int:
 
 
 def _may_ride(state: State, task: Task, batching: Batching) -> bool:
-    if transitions.is_expired(state, task) or notification_room.holds_back(state, task):
+    if transitions.is_expired(state, task) or notification_space.holds_back(state, task):
         return False
     if not task.spec.has_limiters:
         return True

@@ -10,7 +10,7 @@ from __future__ import annotations
 from quorate.cluster.state_machine.flow_control import saver_search, savings
 from quorate.cluster.state_machine.flow_control.saver_search import Findings
 from quorate.cluster.state_machine.flow_control.savings import Claim, Saving, list_of
-from quorate.cluster.state_machine.memory import notification_room
+from quorate.cluster.state_machine.memory import notification_space
 from quorate.cluster.state_machine.model import PENDING
 from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.ready.precedence import weighted_order
@@ -117,9 +117,9 @@ def task_to_lease(state: State, task: Task) -> Task | None:
 
     In that case, return the notification that *task* waits for if it is in the same list, or None.
     """
-    if task.spec.notify is None or not notification_room.holds_back(state, task):
+    if task.spec.notify is None or not notification_space.holds_back(state, task):
         return task
-    newest = notification_room.unfinished_newest(state)
+    newest = notification_space.unfinished_newest(state)
     is_behind = newest is not None and list_of(task).tasks.get(newest.sort_key) is newest
     return newest if is_behind else None
 

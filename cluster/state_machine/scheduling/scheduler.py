@@ -15,7 +15,7 @@ from typing import Final
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.maintenance.records import Maintenance
-from quorate.cluster.state_machine.memory import notification_room
+from quorate.cluster.state_machine.memory import notification_space
 from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.records import keys
 from quorate.cluster.state_machine.records.items import RIDERS_MAX
@@ -93,7 +93,7 @@ def _serve_next(state: State, token_max: int) -> bool:
         flow.sub_queues
         or flow.postponed
         or state.ready.gathering.ending
-        or notification_room.is_short(state)
+        or notification_space.is_short(state)
     ):
         return _serve_agenda(state, token_max)
     task = _next_task(state, sub_queue)
@@ -196,7 +196,7 @@ def _may_wait_in_worker(state: State, task: Task, takes_timeouts: bool = False) 
     # A shorter timeout could be over before a heartbeat has confirmed it: see `leases.grant`.
     if timeout_ms is not None and not (takes_timeouts and timeout_ms >= 2 * state.lease_ms):
         return False
-    if spec.notify is not None and notification_room.holds_back(state, task):
+    if spec.notify is not None and notification_space.holds_back(state, task):
         return False
     # The waits of all tasks with one key would add up.
     if task.has_key and (state.machine_version < KEYS_PREFETCHED_FROM or keys.is_awaited(task)):

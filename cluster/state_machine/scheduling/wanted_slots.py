@@ -14,7 +14,7 @@ from typing import TypeVar
 
 from quorate.cluster.state_machine.flow_control.savings import first_of, is_suspect
 from quorate.cluster.state_machine.maintenance.records import Maintenance
-from quorate.cluster.state_machine.memory import notification_room
+from quorate.cluster.state_machine.memory import notification_space
 from quorate.cluster.state_machine.model import PENDING, PROCESSING
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.limit_registry import Limiters
@@ -146,7 +146,7 @@ class _SlotCounter:
     def _start(self, task_list: TaskList) -> int:
         """Note the units of the list's tasks that could start, and return the slots they need."""
         state, first, count = self._state, first_of(task_list), len(task_list.tasks)
-        if first.spec.notify and notification_room.is_short(state) and not is_suspect(first):
+        if first.spec.notify and notification_space.is_short(state) and not is_suspect(first):
             count = int(task_to_lease(state, first) is not None)
         limiters = state.flow.limiters_of(first.spec)
         count = self._admitted(count, limiters)

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.flow_control import saver_search
 from quorate.cluster.state_machine.flow_control.savings import is_suspect
-from quorate.cluster.state_machine.memory import notification_room
+from quorate.cluster.state_machine.memory import notification_space
 from quorate.cluster.state_machine.model import BLOCKED, PENDING, RETRYING, TaskStatus, due_ms
 from quorate.cluster.state_machine.records import keys
 from quorate.cluster.state_machine.records.limiters import Limiter
@@ -189,7 +189,7 @@ def _for_key(task: Task) -> Waiting | None:
 
 
 def _for_notifications(state: State, task: Task) -> Waiting | None:
-    if not notification_room.holds_back(state, task):
+    if not notification_space.holds_back(state, task):
         return None
     detail = "the cluster has no room for its notification: start workers for the notifications"
     return Waiting("notifications", f"{detail} that wait, delete them, or raise the quota")

@@ -16,7 +16,7 @@ from typing import Final
 from quorate.cluster.state_machine import calendar, payloads
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.flow_control import usage
-from quorate.cluster.state_machine.memory.notification_room import Notifying
+from quorate.cluster.state_machine.memory.notification_space import Notifying
 from quorate.cluster.state_machine.model import (
     ARRIVALS_PER_MS,
     LOST,

@@ -7,7 +7,7 @@ from typing import Any, Final
 from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.cluster.state_machine import calendar, payloads
 from quorate.cluster.state_machine.maintenance.records import Maintenance
-from quorate.cluster.state_machine.memory import notification_room
+from quorate.cluster.state_machine.memory import notification_space
 from quorate.cluster.state_machine.new_task import (
     LEFT_OUT_BITS,
     NO_EXTRAS,
@@ -51,7 +51,7 @@ def submit(state: State, task: Task, notify: Notify) -> None:
         "finished_at": _timestamp(calendar.date_ms(state, state.now.wall_ms)),
     }
     meta_bytes = sum([len(name.encode()) + len(value.encode()) for name, value in meta])
-    if notification_room.leaves_out_meta(state, task, meta_bytes):
+    if notification_space.leaves_out_meta(state, task, meta_bytes):
         fields |= {"meta": {}, "meta_bytes": meta_bytes}
     payload, content_type = _payload(state, fields, run)
     spec = TaskSpec(
@@ -65,7 +65,7 @@ def submit(state: State, task: Task, notify: Notify) -> None:
     new = NewTask(adding.unused_id(state, task), b"", spec, extras=new_extras)
     (new,) = state.of(OptionsByType).apply((new,))
     notification = adding.add_with_payload(state, new, payload)
-    notification_room.note_submitted(state, notification)
+    notification_space.note_submitted(state, notification)
     steps.spend(state, 3 * steps.STEPS_A_UNIT)  # Three units of the entry's work budget.
 
 

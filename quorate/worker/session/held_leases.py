@@ -27,7 +27,7 @@ from quorate.worker.outcomes import (
     without_pause,
 )
 from quorate.worker.session.actions import Ask, Calls, Object, Start, StartBatch, Stop
-from quorate.worker.session.ahead import WAIT_SECONDS_MAX, Prefetcher
+from quorate.worker.session.prefetch import WAIT_SECONDS_MAX, Prefetcher
 
 log = logging.getLogger(__name__)
 

@@ -27,9 +27,9 @@ from quorate.cluster.state_machine.step_values import NEWEST_REPLAY
 from quorate.worker.context import StopReason
 from quorate.worker.outcomes import Outcome
 from quorate.worker.session.actions import NOW, Action, Ask, Calls, Joined, MoveOn, Object
-from quorate.worker.session.ahead import Prefetcher
 from quorate.worker.session.description import Description
 from quorate.worker.session.held_leases import LOST, REPORTING, RUNNING, HeldLeases, Hold
+from quorate.worker.session.prefetch import Prefetcher
 
 log = logging.getLogger(__name__)
 

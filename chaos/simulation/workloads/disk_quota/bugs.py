@@ -14,7 +14,7 @@ from quorate.chaos.simulation.bugs.patching import (
     wrap_command,
 )
 from quorate.cluster.replication.disk_quotas import DiskQuotas
-from quorate.cluster.state_machine.memory import disk_quota, notification_room, quota
+from quorate.cluster.state_machine.memory import disk_quota, notification_space, quota
 from quorate.cluster.state_machine.records import disk_use
 from quorate.cluster.state_machine.records.disk_use import DiskUse
 from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES
@@ -108,4 +108,4 @@ def _details_fill_the_disk(stack: ExitStack) -> None:
 
 @planted("notifications-fill-the-disk", removes="room is kept for notifications", profile=PROFILE)
 def _notifications_fill_the_disk(stack: ExitStack) -> None:
-    replace(stack, notification_room, "holds_back", constant(False))
+    replace(stack, notification_space, "holds_back", constant(False))

@@ -20,7 +20,7 @@ from quorate.cluster.state_machine.disk.part import SetDiskQuota
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.records import Maintenance
-from quorate.cluster.state_machine.memory import notification_room
+from quorate.cluster.state_machine.memory import notification_space
 from quorate.cluster.state_machine.memory.disk_quota import EVICTED
 from quorate.cluster.state_machine.model import FINAL, PROCESSING
 from quorate.cluster.state_machine.output.commands import Emit, KeepLogs
@@ -172,8 +172,8 @@ def _check_admission(
 def _check_notifying_starts(before: _Scan, after: _Scan, capacity: int) -> Iterator[Finding]:
     started = after.notifying - before.notifying - after.suspects
     running = len(started | (before.notifying & after.notifying))
-    need = min(before.unended, after.unended) + running * notification_room.DISK_BYTES
-    if started and running > 1 and need > capacity // 16 * notification_room.SIXTEENTHS:
+    need = min(before.unended, after.unended) + running * notification_space.DISK_BYTES
+    if started and running > 1 and need > capacity // 16 * notification_space.SIXTEENTHS:
         yield (
             "a task starts only if its notification has room",
             f"{need} of {capacity}: {min(started)}",

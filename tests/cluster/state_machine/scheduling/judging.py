@@ -8,7 +8,7 @@ from collections import Counter
 from math import ceil, inf
 
 from quorate.cluster.state_machine import payloads
-from quorate.cluster.state_machine.memory import notification_room
+from quorate.cluster.state_machine.memory import notification_space
 from quorate.cluster.state_machine.model import ARRIVALS_PER_MS, arrival_of
 from quorate.cluster.state_machine.records import keys
 from quorate.cluster.state_machine.records.tasks import batch_of, item_of, key_of
@@ -93,7 +93,7 @@ def cluster_of(state):
             cluster.gathering.append((task_of(state, task, limits, ids), tenant))
         elif task.status == "processing" and (item := batch_of(task)) and item.is_ending:
             cluster.ending.append((task.spec.queue, task.spec.type, item.size))
-    cluster.last_notification = getattr(notification_room.unfinished_newest(state), "id", None)
+    cluster.last_notification = getattr(notification_space.unfinished_newest(state), "id", None)
     cluster.paused_queues = [queue.name for queue in tables.queues if queue.is_paused]
     has_weights = any(queue.settings.weight != 1 for queue in tables.queues)
     asking = [w for w in tables.workers.values() if w.is_round_robin and w.status == "active"]
@@ -122,7 +122,7 @@ def task_of(state, task, limits, worker_ids):
         needs=limits.needs_of(spec),
         is_started=spec.is_child or spec.has_steps,
         is_urgent=spec.is_urgent,
-        lacks_room=notification_room.holds_back(state, task),
+        lacks_room=notification_space.holds_back(state, task),
         avoids=tuple(worker_ids.get(each) for each in task.run.unstarted_by) if task.run else (),
         failed_on=tuple(map(worker_ids.get, task.run.failed_on)) if task.run else (),
         waited_ms=state.now.cluster_ms

@@ -5,7 +5,7 @@ import pytest
 from quorate.cluster.state_machine.disk.part import SetDiskQuota
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.memory import disk_quota
-from quorate.cluster.state_machine.memory.notification_room import Notifying
+from quorate.cluster.state_machine.memory.notification_space import Notifying
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import Notify
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION

@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 
 from quorate.worker.outcomes import STOPPED, Completed
-from quorate.worker.session.ahead import (
+from quorate.worker.session.held_leases import BATCHED_BYTES_MAX
+from quorate.worker.session.prefetch import (
     RUNS_MIN,
     TASKS_MAX,
     WAIT_SECONDS_MAX,
     WORK_SECONDS,
     Prefetcher,
 )
-from quorate.worker.session.held_leases import BATCHED_BYTES_MAX
 from tests.worker.session.test_session import Wire
 
 
