@@ -49,7 +49,7 @@ async def fill(url):
     for number, each in enumerate(ids):
         await send(url, "/tasks", {"id": each, "type": "work", "data": number, "max_attempts": 1})
     worker = (await send(url, "/workers", {"queues": ["default"], "slots": 3}))["worker_id"]
-    leased = (await send(url, f"/workers/{worker}/lease", {"slots": 3, "wait": 5}))["tasks"]
+    leased = (await send(url, f"/workers/{worker}/lease", {"max": 3, "wait": 5}))["tasks"]
     tokens = {task["id"]: {"lease_token": task["lease_token"]} for task in leased}
     await send(url, f"/tasks/{ids[0]}/complete", tokens[ids[0]] | {"result": "done"})
     await send(url, f"/tasks/{ids[1]}/fail", tokens[ids[1]] | {"error": "broken"})
@@ -87,9 +87,9 @@ async def test_a_majority_opens_all_data_and_leaves_old_rules(
             await cluster.start_node(node)
         for url in urls.values():
             await wait_until(lambda url=url: is_ready(url))
-        ids = await fill(urls["node1"])
-        before = await stored(urls["node1"], ids)
         leader = (await send(urls["node1"], "/cluster"))["leader"]
+        ids = await fill(urls[leader])  # A node needs a majority to accept its first task.
+        before = await stored(urls[leader], ids)
         late = await submit_in_vain(cluster, leader)
         absent = leader if dead == "leader" else min(urls.keys() - {leader})
         running = sorted(urls.keys() - {absent})
