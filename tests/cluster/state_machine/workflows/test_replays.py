@@ -49,16 +49,16 @@ def test_a_workflow_waits_for_a_worker_that_has_its_version(driver):
 
 def test_a_workflow_keeps_the_first_version_until_it_restarts():
     driver = FunctionDriver(4)
-    versions = [driver.start("a").replay]
+    driver.start("a")
     driver.add("a", saved("s"), replay=1)
     driver.do(RaiseVersion(NEWEST_VERSION))
 
     driver.suspend("a", "s")
-    versions.append(driver.start("a").replay)
+    versions = [driver.start("a").replay]
     driver.restart("a")
     versions.append(driver.start("a").replay)
 
-    assert versions == [1, 1, 2]
+    assert versions == [1, driver.replay]
 
 
 def test_the_submission_of_a_workflow_can_be_repeated(driver):

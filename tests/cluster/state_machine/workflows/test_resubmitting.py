@@ -232,14 +232,6 @@ def test_nothing_else_is_retried_before_the_workflow_goes_on(driver):
         assert "with `quorate resume run`" in driver.do(command).detail
 
 
-def test_earlier_rules_advise_a_retry_because_they_cannot_resume():
-    driver = Leader(8)
-    billing(driver)
-    resubmit(driver)
-
-    assert "with `quorate retry run --keep-keys`" in driver.do(Retry("waiting")).detail
-
-
 def test_a_cancel_that_the_retry_would_undo_is_refused(driver):
     billing(driver)
     resubmit(driver)

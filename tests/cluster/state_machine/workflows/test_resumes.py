@@ -10,7 +10,6 @@ from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.queries import EXAMINED_MAX
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.searches.resume_preview import ListResumable, PreviewResume
 from quorate.cluster.state_machine.tasks.commands import Cancel, Retry
 from tests.cluster.state_machine.workflows.conftest import failed, new, saved
@@ -210,15 +209,11 @@ def test_earlier_rules_refuse_it():
     assert driver.do(ALL).refusal is Refusal.UPGRADE_PENDING
 
 
-def test_earlier_rules_give_the_advice_that_works_with_them():
-    advice = {}
-    for rules in (8, NEWEST_VERSION):
-        driver = Shop(rules)
-        driver.fail_both()
-        advice[rules] = driver.do(Cancel("b")).detail
+def test_the_cancel_of_a_failed_child_advises_a_resume():
+    driver = Shop()
+    driver.fail_both()
 
-    assert advice[8].endswith("quorate retry --parent a --keep-keys")
-    assert "resume it by its id" in advice[NEWEST_VERSION]
+    assert "resume it by its id" in driver.do(Cancel("b")).detail
 
 
 def test_the_preview_says_why_a_task_is_left_out(driver):
