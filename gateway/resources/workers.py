@@ -508,7 +508,7 @@ async def offer(call: Call, worker_id: str, offering: Offering) -> Reply[types.O
     await service.check_worker(worker_id)
     index = await service.sessions.offer(worker_id, offering, call.buffer, service.timeout_seconds)
     await enable(service.replica, worker_id, offering.abilities, service.timeout_seconds)
-    offered: types.Offer = {  # It tells the worker which features it may use.
+    offered: types.Offer = {  # Workers of 0.9.0 use a feature only if this names it.
         "success": True,
         "complete_batch": True,
         "arriving_after": True,

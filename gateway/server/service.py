@@ -26,10 +26,7 @@ from quorate.cluster.state_machine.messages.sending import Send
 from quorate.cluster.state_machine.problems.observations import Observations
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.resubmitting.commands import Resubmit
-from quorate.cluster.state_machine.rule_versions import (
-    FIRST_VERSION,
-    NEWEST_VERSION,
-)
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.searches.queries import GetTask, TaskView
 from quorate.cluster.state_machine.tasks.commands import Submit, SubmitEach
 from quorate.cluster.state_machine.tasks.required_encryption import EncryptionRules
@@ -73,10 +70,6 @@ R = TypeVar("R")
 A = TypeVar("A")
 
 
-# A new cluster switches to the newest state machine version as soon as all its nodes are connected.
-# A request that needs this version waits up to this long for the switch.
-NEW_CLUSTER_SECONDS = 1.0
-NEW_CLUSTER_PAUSE_SECONDS = 0.01
 # How long a repair waits for its audit record, and how long the node keeps trying to write it.
 REPAIR_DELAY_SECONDS = 1.0
 LATE_RECORD_SECONDS = 600.0
@@ -221,9 +214,6 @@ class Service:
         """
         if not self.knows_rules or self.rules < self.replica.settings.newest_version:
             await self._read_unchecked(GetEventSpan(), FRESH)
-            until = self.now() + NEW_CLUSTER_SECONDS
-            while self.rules == FIRST_VERSION and self.now() < until:  # noqa: ASYNC110 - No event.
-                await asyncio.sleep(NEW_CLUSTER_PAUSE_SECONDS)
         self.knows_rules = True
 
     async def wait_for_rules(self) -> None:

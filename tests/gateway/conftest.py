@@ -50,7 +50,6 @@ async def replica(
     async def is_upgraded() -> bool:
         return replica.machine.version == settings.newest_version
 
-    # A new cluster begins with the oldest rules, under which submissions are not grouped.
     await wait_until(is_upgraded, what="the newest rules")
     yield replica
     await replica.stop()

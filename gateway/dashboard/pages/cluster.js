@@ -103,10 +103,10 @@ function column(node, nodeList) {
 							),
 					),
 				row("Disk sync", disk(view)),
-				row("Memory", memory(view.state_bytes ?? 0, view.state_bytes_max)),
-				row("Unfinished", memory(view.unfinished_bytes ?? 0, view.unfinished_bytes_max)),
-				row("Stored", memory(view.stored_bytes ?? 0, view.stored_bytes_max)),
-				row("Disk", bytes(view.disk_bytes ?? 0)),
+				row("Memory", memory(view.state_bytes, view.state_bytes_max)),
+				row("Unfinished", memory(view.unfinished_bytes, view.unfinished_bytes_max)),
+				row("Stored", memory(view.stored_bytes, view.stored_bytes_max)),
+				row("Disk", bytes(view.disk_bytes)),
 				row(
 					"Clock",
 					Math.abs(view.clock_error) < 0.05

@@ -134,7 +134,7 @@ class Leases(TypedDict):
 
 class Offer(Success):
     batches: NotRequired[Annotated[bool, "Present if the offer's `batches` are in effect."]]
-    ahead_timeouts: NotRequired[Annotated[bool, "Present if an offer may have that field."]]
+    ahead_timeouts: bool
     complete_batch: bool
     arriving_after: bool
 
