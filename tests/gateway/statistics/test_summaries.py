@@ -3,7 +3,7 @@
 import pytest
 
 from quorate.cluster.state_machine.commands import RaiseVersion
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
+from quorate.cluster.state_machine.rule_versions import FIRST_VERSION, NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Leave, PauseQueue
 from quorate.cluster.state_machine.statistics.queries import GetStatistics
 from quorate.cluster.state_machine.statistics.records import RANGES_MS
@@ -15,7 +15,7 @@ from tests.cluster.state_machine.conftest import Driver
 
 @pytest.fixture
 def driver():
-    driver = Driver()
+    driver = Driver(FIRST_VERSION)  # Counting begins with the raise below, at the chosen time.
     driver.wall_ms = 3_000 * RANGES_MS[-1]
     driver.do(BeginTerm(lease_ms=10**10, heartbeat_ms=5_000, memory_bytes_max=1 << 30))
     driver.do(RaiseVersion(NEWEST_VERSION))
