@@ -29,7 +29,7 @@ class Broker:
             "messages": queue["depth"]["pending"],
             "messages_ready": queue["depth"]["pending"],
             "messages_unacknowledged": queue["depth"]["processing"],
-            "consumers": queue.get("workers"),
+            "consumers": queue["workers"],
         }
 
 

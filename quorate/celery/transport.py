@@ -137,7 +137,7 @@ class Channel(base.StdChannel):
             if is_needed or error.code != "forbidden":
                 raise
             return _Unreadable(queue, None, None)
-        return queue_declare_ok_t(queue, status["depth"]["pending"], status.get("workers"))
+        return queue_declare_ok_t(queue, status["depth"]["pending"], status["workers"])
 
     def _needs_listener(self, binding: Binding) -> bool:
         """Whether its messages go through a topic, as they go through a channel of Redis."""
