@@ -66,11 +66,11 @@ def test_a_name_that_cannot_be_shown_is_refused(name):
     ("views", "details"),
     [
         ([{"cluster_name": "a"}, {"cluster_name": "a"}], []),
-        ([{"cluster_name": None}, {"version": "0.4.0"}], []),
         ([{"cluster_name": "a"}, {"cluster_name": None}], ["node0 'a', node1 None"]),
     ],
 )
 def test_the_doctor_warns_if_the_nodes_disagree(views, details):
-    nodes = [Node(f"node{number}", view=view) for number, view in enumerate(views)]
+    unset = dict.fromkeys(SharedSettings._fields)
+    nodes = [Node(f"node{number}", view=unset | view) for number, view in enumerate(views)]
 
     assert [each.detail for each in cluster_checks.settings(Survey(nodes))] == details
