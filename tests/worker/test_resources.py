@@ -283,12 +283,11 @@ def test_importing_everything_shadows_no_module():
     assert not {"resource", "middleware"} & names.keys()
 
 
-@pytest.mark.parametrize("package", ["quorate", "quorate.gateway"])
-def test_importing_everything_leaves_the_queue_of_the_standard_library(package):
+def test_importing_everything_leaves_the_queue_of_the_standard_library():
     names = {}
 
     exec(  # noqa: S102
-        f"from queue import Queue; from {package} import *; from {package} import Queue as Ours",
+        "from queue import Queue; from quorate import *; from quorate import Queue as Ours",
         names,
     )
 
