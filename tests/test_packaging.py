@@ -185,6 +185,7 @@ def test_the_wheel_installs_only_its_package_and_so_no_pth_file(wheel_names, pro
     assert installed == {"quorate", f"quorate-{project['version']}.dist-info"}
 
 
+@pytest.mark.integration
 def test_a_program_may_have_packages_with_the_names_of_our_parts(built, tmp_path):
     for name in PACKAGES:
         (tmp_path / name).mkdir()
