@@ -8,8 +8,7 @@ release. Quorate 0.1.0 supports versions up to 2, 0.2.0 up to 3, 0.3.0 up to 4, 
 Only old logs are replayed under rules before `OLDEST_SERVED_VERSION`. No request meets them, so no
 code outside the state machine needs to know them.
 
-`snapshot/format.py` says which format of snapshots each version has, and the table of task options
-in the gateway says which version brought each option.
+`snapshot/format.py` says which format of snapshots each version has.
 
 This module imports nothing of Quorate. Prefer a change that needs no new constant here.
 """
@@ -31,8 +30,6 @@ NEWEST_VERSION: Final = 11  # The newest version that this program supports.
 PREFETCH_FROM: Final = 3
 # One command accepts many results (`outcomes.complete_batch`).
 COMPLETE_BATCH_FROM: Final = 3
-# Heartbeats say how many slots of a worker are blocked. These get no tasks (`workers.heartbeat`).
-BLOCKED_SLOTS_FROM: Final = 3
 # Workers state the version of their code (`workers.register`).
 CODE_VERSIONS_FROM: Final = 3
 # The state counts how long tasks of each type wait and run (`tasks/durations.py`).
@@ -243,8 +240,6 @@ MESSAGE_TARGETS_FROM: Final = 7
 TREES_FROM: Final = 6
 # A function can name rate limits (`tasks/step_limits.py`).
 STEP_LIMITS_FROM: Final = 6
-# The result of a function can be an upload.
-LARGE_STEPS_FROM: Final = 6
 
 # Retrying one child affects no other:
 # - A child can be retried by itself (`child_retries.py`).
