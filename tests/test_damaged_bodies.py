@@ -50,7 +50,8 @@ def history():
 
 def install(machine, directory, damaged):
     """Save a good backup, and make a data directory of it with a flipped bit in some bodies."""
-    place = file.SnapshotPoint(machine.applied_index, 1, unformed({}))
+    own = unformed({})._replace(cluster_id="c")  # The runbook uses a backup of the same cluster.
+    place = file.SnapshotPoint(machine.applied_index, 1, own)
     content = b"".join(file.frames(file.contents(place, codec.dump_state_machine(machine))))
     (directory / "older.backup").write_bytes(content)
     data = directory / "node1"
