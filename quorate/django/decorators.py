@@ -14,7 +14,7 @@ from quorate.django.backend import check_arguments
 from quorate.django.interface import Task
 from quorate.django.task import OPTIONS, QuorateTask, as_stored
 from quorate.runtime.mistakes import suggestion
-from quorate.worker.handler import MatchSteps
+from quorate.worker.handler import Handler, MatchSteps
 
 if TYPE_CHECKING:
     from quorate.client.schedules import ScheduleOptions
@@ -83,7 +83,7 @@ def schedule(
         ValueError: the expression or the time zone is invalid.
         TypeError: an option is missing or unknown, or the task does not accept the arguments.
     """
-    from quorate.worker import schedules, tasks  # noqa: PLC0415 - Few projects need them.
+    from quorate.worker import schedules  # noqa: PLC0415 - Few projects need it.
 
     kwargs = as_stored("@schedule", arguments or {})
     add = schedules.schedule(cron, name=name, arguments={"args": [], "kwargs": kwargs}, **timing)
@@ -91,7 +91,7 @@ def schedule(
     def decorate(task: T) -> T:
         converted = _as_quorate_task(task, "schedule")
         check_arguments(task, (), kwargs)
-        handler: tasks.Handler[..., Any] = tasks.Handler(task.module_path, _handler_stub, {})
+        handler: Handler[..., Any] = Handler(task.module_path, _handler_stub, {})
         handler.schedules = converted.schedules
         return cast("T", replace(converted, schedules=add(handler).schedules))
 
