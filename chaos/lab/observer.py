@@ -202,10 +202,9 @@ class Observer:
             hears=_heard_peers(name, body["members"]),
             leader=body["leader"],
             is_only_member=len(body["members"]) == 1,
-            # Older releases do not report the remaining fields.
-            trouble=(body.get("trouble") or {}).get("kind"),
-            heals=body.get("heals", 0),
-            cluster_id=body.get("cluster_id"),
+            trouble=(body["trouble"] or {}).get("kind"),
+            heals=body["heals"],
+            cluster_id=body["cluster_id"],
         )
 
 

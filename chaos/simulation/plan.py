@@ -43,7 +43,6 @@ WITH_BODIES = 0.3  # The share of ordinary plans that have large bodies and smal
 WITH_STORE = 0.2  # The share of ordinary plans that have users of the store.
 WITH_ARCHIVE = 0.2  # The share of ordinary plans that have small archive blocks.
 WITH_ARCHIVE_AND_BODIES = 0.6  # The same, among those that have large bodies.
-FORMER_VERSIONS = (3, 4, 5, 6)  # The released versions from which a cluster may be upgraded.
 UPGRADE_SECONDS = (1.5, 4.0)  # The range of the times at which nodes are upgraded.
 
 
@@ -82,9 +81,8 @@ class Plan:
     workflow_users: int = 0  # Clients that submit, signal, cancel and retry workflows.
     step_workers: int = 0  # Further workers, which can run steps.
     newest_replay: int = SECOND_REPLAY  # Of the workers. Older plan files do not have this field.
-    # Whether each node has the rules of `former_version` until the fault `upgrade` hits it.
+    # Whether each node has the rules of the last release until the fault `upgrade` hits it.
     is_upgraded: bool = False
-    former_version: int = 3
     # The largest result, progress, step, signal or output. If it is not 0, tasks have short
     # retentions, a client takes backups, and the bodies on all disks are checked.
     body_bytes: int = 0
@@ -167,9 +165,8 @@ def draw(seed: int, *, nodes: int | None = None, profile: str | None = None) -> 
         newest_replay=NEWEST_REPLAY,
     )
     if seed >= ALL_FEATURES_FROM:
-        former_version = seeded_rng(seed, "former version").choice(FORMER_VERSIONS)
         compare_seconds = seeded_rng(seed, "compare").choice((3.0, COMPARE_SECONDS))
-        plan = replace(plan, former_version=former_version, compare_seconds=compare_seconds)
+        plan = replace(plan, compare_seconds=compare_seconds)
     # Choose the profile with a separate random generator, so that this choice does not change the
     # plans that have no profile.
     rng = seeded_rng(seed, "theme")

@@ -12,7 +12,7 @@ from quorate.chaos.checkers import CHECKERS, WORKFLOW_PROMISES, Evidence, check
 from quorate.chaos.checkers.evidence import ENDED, EVERYONE, REPLACED, STOPPED, Fault, Observation
 from quorate.chaos.checkers.verdicts import Status, worst
 from quorate.chaos.lab.history import Row, Type
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION, OLDEST_SERVED_VERSION
 from quorate.cluster.state_machine.scheduling.commands import Leave
 from quorate.cluster.state_machine.tasks.commands import Cancel, Retry
 from tests.chaos.staged_runs import StagedRun
@@ -30,7 +30,8 @@ def run() -> Any:
 @pytest.mark.parametrize(
     ("seed", "rules", "losses"),
     [
-        *((rules, rules, 1) for rules in range(1, NEWEST_VERSION + 1)),
+        (10, OLDEST_SERVED_VERSION, 1),
+        (11, NEWEST_VERSION, 1),
         *((seed, NEWEST_VERSION, 6) for seed in range(4)),
     ],
 )
@@ -40,9 +41,6 @@ def test_every_promise_holds_of_a_run_of_the_real_machine(
     verdicts = check(StagedRun(seed=seed, rules=rules).run(300, losses=losses).evidence())
     for name in WORKFLOW_PROMISES:  # These runs have no workflows.
         assert verdicts.pop(name).status is Status.INCONCLUSIVE
-    if rules == 3:
-        # These rules suspect a task after one loss. Checked clusters always have the newest rules.
-        del verdicts["order and priority"]
 
     assert {name: (v.status.word, v.why) for name, v in verdicts.items() if v.status} == {}
     assert worst(verdicts.values()) is Status.HELD

@@ -34,11 +34,6 @@ from quorate.cluster.state_machine.new_task import (
     UniqueAmong,
 )
 from quorate.cluster.state_machine.queries import Query
-from quorate.cluster.state_machine.rule_versions import (
-    CHOSEN_RETRIES_FROM,
-    FLOW_CONTROL_FROM,
-    OPTIONS_KEPT_FROM,
-)
 from quorate.cluster.state_machine.scheduling.commands import Register
 from quorate.cluster.state_machine.searches.queries import DeadPage, GetTask, TaskPage
 from quorate.cluster.state_machine.tasks.commands import Complete, CompleteBatch, Fail, Submit
@@ -234,7 +229,7 @@ class Submitter(Client):
             await self.read(GetTask(tasks[0].id), kind=self.rng.choice(READ_KINDS))
 
     def _tagged(self, task: NewTask, tag: str) -> NewTask:
-        origin = tag if self.plan.chosen_retries and self.has_version(CHOSEN_RETRIES_FROM) else None
+        origin = tag if self.plan.chosen_retries else None
         extras = (task.extras or NO_EXTRAS)._replace(submitted_by=tag, origin=origin)
         return task._replace(extras=extras)
 
@@ -242,7 +237,6 @@ class Submitter(Client):
         self._tasks += 1
         rng = self.rng
         mark = MARK.encode() if self.plan.body_bytes and self._tasks % 2 else b""
-        uses_flow_control = self.plan.limiters and self.has_version(FLOW_CONTROL_FROM)
         has_large_bodies = bool(self.plan.body_bytes)
         left_out_masks = (0, ALL_LEFT_OUT, ALL_LEFT_OUT - 1)  # No option, all, all but the first.
         return NewTask.of(
@@ -261,8 +255,8 @@ class Submitter(Client):
                 retention_ms=rng.choice(RETENTIONS_MS) if has_large_bodies else RETENTIONS_MS[0],
             ),
             idempotency=self._new_key() if rng.random() < KEYED_SHARE else None,
-            left_out=rng.choice(left_out_masks) if self.has_version(OPTIONS_KEPT_FROM) else 0,
-            **(self._flow_control() if uses_flow_control else {}),
+            left_out=rng.choice(left_out_masks),
+            **(self._flow_control() if self.plan.limiters else {}),
         )
 
     def _new_type(self) -> str:

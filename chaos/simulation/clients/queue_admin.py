@@ -12,7 +12,6 @@ from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQ
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.rule_versions import CHILD_RETRIES_FROM, DELETING_FROM
 from quorate.cluster.state_machine.scheduling.commands import Drain, PauseQueue, ResumeQueue
 from quorate.cluster.state_machine.scheduling.queries import ListWorkers
 from quorate.cluster.state_machine.searches.queries import ListDead, ListTasks
@@ -63,7 +62,7 @@ class Steward(Client):
     async def _retry_checked(self) -> None:
         """Count the dead letters, and later retry only those, as a node does for a scoped token."""
         reach = await self._query(CountReach(OperationKind.RETRY))
-        if reach is not None and self.has_version(CHILD_RETRIES_FROM):
+        if reach is not None:
             await self.rest(self.plan.pause_seconds)
             await self.propose(RetryDead(self._new_operation_id(), ended_by=reach.arrival))
 
@@ -92,10 +91,8 @@ class Steward(Client):
     async def _act_on_one_task(self) -> None:
         page = await self._query(ListTasks(limit=10))
         if page is not None and page.tasks:
-            acts = (
-                (Cancel, Retry, DeleteTask) if self.has_version(DELETING_FROM) else (Cancel, Retry)
-            )
-            task_id, act = self.rng.choice(page.tasks).id, self.rng.choice(acts)
+            task_id = self.rng.choice(page.tasks).id
+            act = self.rng.choice((Cancel, Retry, DeleteTask))
             await self.propose(act(task_id))
 
     async def _query(self, query: Query[Any]) -> Any:

@@ -22,19 +22,13 @@ from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.new_task import TypeOptions
 from quorate.cluster.state_machine.rule_versions import (
-    CHOSEN_RETRIES_FROM,
-    CODE_VERSIONS_FROM,
-    OPTIONS_KEPT_FROM,
-    PREFETCH_FROM,
-    REPLAY_FROM,
-    STEPS_FROM,
-    THIRD_REPLAY_FROM,
+    NEWEST_VERSION,
+    OLDEST_SERVED_VERSION,
 )
 from quorate.cluster.state_machine.scheduling.commands import (
     Heartbeat,
     Leave,
     Offer,
-    Offered,
     Register,
     Renewed,
     SetTypeOptions,
@@ -74,7 +68,6 @@ class Worker(Client):
             await self._session(f"{self.name}-{self._sessions}", self.pick())
 
     async def _session(self, worker_id: str, home: SimulatedNode) -> None:
-        version = f"{self.code}{self._sessions}" if self.has_version(CODE_VERSIONS_FROM) else None
         # A separate generator, so that this choice does not shift the worker's other random draws.
         in_processes = seeded_rng(0, worker_id).random() < IN_PROCESSES
         register = Register(
@@ -85,27 +78,28 @@ class Worker(Client):
             tags=(worker_id,) if self.plan.is_crowded else (),
             slots=self.slots,
             node=home.name,
-            code_version=version,
-            has_child_processes=self.has_version(4) and in_processes,
+            code_version=f"{self.code}{self._sessions}",
+            has_child_processes=in_processes,
+            runs_steps=self.runs_steps,
             takes_large=self.takes_large,
+            replay=self._usable_replay(),
         )
-        register = self._with_abilities(register)
         if not await self._register(register, home):
             return
         epoch = 0
         self._running_until = {}
         while True:
-            if (upgraded := self._with_abilities(register)) != register:
-                register = upgraded  # The cluster has been upgraded.
+            if (replay := self._usable_replay()) != register.replay:
+                register = replace(register, replay=replay)  # The cluster has been upgraded.
                 await self._register(register, home)
-            if self.rng.random() < DEPLOY_CHANCE and self.has_version(OPTIONS_KEPT_FROM):
+            if self.rng.random() < DEPLOY_CHANCE:
                 await self._set_options()
             epoch += 1
             offered = await self.write_until_known(partial(self._offer, worker_id, epoch))
             if _has_lost_session(offered):
                 return
             await self._pause()
-            leases = await self._leases(worker_id, offered)
+            leases = await self._leases(worker_id)
             if not await self._work(leases):
                 return  # A task has killed the worker, which abandons all its tasks and restarts.
             heartbeat = await self._heartbeat(worker_id, leases, home)
@@ -117,13 +111,10 @@ class Worker(Client):
             if heartbeat.outcome is not Outcome.OK:
                 home = self.pick()  # The worker connects to another node.
 
-    def _with_abilities(self, command: Register) -> Register:
-        """Add those of the worker's abilities to *command* that the cluster's version supports."""
-        if self.has_version(STEPS_FROM):
-            command = replace(command, runs_steps=self.runs_steps)
-        # The newest version of the rules that has changed replays and that the cluster has reached.
-        rules = next(filter(self.has_version, (THIRD_REPLAY_FROM, REPLAY_FROM)), 1)
-        return replace(command, replay=min(self.replay, newest_replay(rules)))
+    def _usable_replay(self) -> int:
+        """The newest version of replays that both the worker and the cluster's rules have."""
+        rules = NEWEST_VERSION if self.has_version(NEWEST_VERSION) else OLDEST_SERVED_VERSION
+        return min(self.replay, newest_replay(rules))
 
     async def _register(self, command: Register, home: SimulatedNode) -> bool:
         joined = await self.write_until_known(lambda tag: replace(command, name=tag), node=home)
@@ -181,15 +172,11 @@ class Worker(Client):
         return await self.write(lambda _tag: Heartbeat(worker_id, tokens, home.name), node=home)
 
     def _offer(self, worker_id: str, epoch: int, _tag: str) -> Offer:
-        types = (*TYPES, DEADLY) if epoch % 2 and self.has_version(PREFETCH_FROM) else ()
+        types = (*TYPES, DEADLY) if epoch % 2 else ()
         prefetch = tuple((type_, PREFETCH) for type_ in types)
         return Offer(worker_id, epoch, self.slots, is_standing=True, ahead=prefetch)
 
-    async def _leases(self, worker_id: str, offered: Attempt) -> tuple[Lease, ...]:
-        granted = offered.value.leases if isinstance(offered.value, Offered) else ()
-        leases = tuple(grant for grant in granted if isinstance(grant, Lease))
-        if leases:  # Before version 4, the reply contains the complete leases.
-            return leases
+    async def _leases(self, worker_id: str) -> tuple[Lease, ...]:
         attempt = await self.read(WorkerLeases(worker_id))
         return attempt.value if attempt.outcome is Outcome.OK else ()
 
@@ -207,30 +194,25 @@ class Worker(Client):
         # Some runs take longer than their lease, so that their results arrive late.
         await self.rest(self.rng.choice((0.05, 0.05, 0.05, 0.05, 2.0)))
         retry_share = self.plan.chosen_retries
-        if (
-            retry_share
-            and self.has_version(CHOSEN_RETRIES_FROM)
-            and self.rng.random() < retry_share
-        ):
+        if retry_share and self.rng.random() < retry_share:
             await self._choose_retry(lease)
             return
         chance = self.rng.random()
         if chance < 0.1:
-            if lease.timeout_ms is not None and self.has_version(4):
+            if lease.timeout_ms is not None:
                 self._running_until[lease] = self.world.now + OVERRUN_SECONDS
             return  # Report no result in time, so that the task's lease expires.
         if chance < 0.2:
             await self.write(lambda _tag: Release(lease.task_id, lease.token))
         elif chance < 0.35:
-            has_version_3 = self.has_version(3)
-            started = self.rng.random() < 0.7 or not has_version_3
+            started = self.rng.random() < 0.7
             await self.write_until_known(
                 lambda tag: Fail(
                     lease.task_id,
                     lease.token,
                     self.body(tag).decode() if self.plan.maximizers else tag,
                     started=started,
-                    exception=self.body(tag)[:EXCEPTION_BYTES_MAX] if has_version_3 else None,
+                    exception=self.body(tag)[:EXCEPTION_BYTES_MAX],
                 )
             )
         else:

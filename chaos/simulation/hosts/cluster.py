@@ -21,6 +21,7 @@ from quorate.chaos.simulation.invariants.raft import Judge, engine_of
 from quorate.chaos.simulation.plan import Plan
 from quorate.chaos.simulation.workloads.bodies.invariants import BodyPromises
 from quorate.chaos.simulation.workloads.sizes.invariants import SizePromises
+from quorate.cluster.state_machine.rule_versions import OLDEST_SERVED_VERSION
 
 SUPERVISOR_SECONDS = (0.2, 1.5)  # The delay before a node that exited is restarted.
 
@@ -47,7 +48,7 @@ class Cluster:
         self.nodes = [self._node(name, names) for name in names]
         if plan.is_upgraded:
             for node in self.nodes:
-                node.install(plan.former_version)
+                node.install(OLDEST_SERVED_VERSION)
         for node, priority in zip(self.nodes, plan.priorities, strict=False):
             node.configure(leader_priority=priority)
             self.judge.preferred.priorities[node.name] = priority

@@ -20,7 +20,6 @@ from quorate.chaos.simulation.hosts.clock import World
 from quorate.chaos.simulation.hosts.host import EPOCH_MS
 from quorate.cluster.raft.engine import Engine
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.rule_versions import DATES_FROM, SET_BACKS_FROM
 
 if TYPE_CHECKING:
     from quorate.chaos.simulation.hosts.node import SimulatedNode
@@ -136,7 +135,7 @@ class Timekeeping:
             self._known_since_ms = real_ms
         date_ms = machine.wall_time_ms + machine.calendar_offset_ms
         self._late_ms = real_ms - date_ms
-        if machine.version < DATES_FROM or self._was_unknowable:
+        if self._was_unknowable:
             return
         stale_ms = self._term_starts_ms[term] - date_ms
         if reading.were_all_right and stale_ms > TOLERANCE_MS:
@@ -168,7 +167,7 @@ class Timekeeping:
         date_ms = self._machine.wall_time_ms + self._machine.calendar_offset_ms
         real_ms = date_ms + self._late_ms
         is_known = since_ms is not None and real_ms - since_ms > SETTLED_MS
-        if self._machine.version >= DATES_FROM and is_known and abs(self._late_ms) > TOLERANCE_MS:
+        if is_known and abs(self._late_ms) > TOLERANCE_MS:
             yield "the date is correct at the end", f"the date is {self._late_ms} ms behind"
 
 
@@ -181,14 +180,11 @@ class ElapsedTime:
         self._last: AppliedAt | None = None
         self._was_timed = False  # Whether a majority has kept the time since the last entry.
         self._were_only_set_back = True
-        self._is_outage_forgotten = False  # Older versions miss an outage under wrong clocks.
 
     def note(self, reading: Reading) -> None:
         """Record any entry, even one without a time."""
         self._was_timed &= reading.is_timed
         self._were_only_set_back = reading.were_only_set_back
-        if self._machine.version < SET_BACKS_FROM and self._first and not reading.is_majority_right:
-            self._is_outage_forgotten = True
 
     def after(self, reading: Reading) -> Iterator[tuple[str, str]]:
         """Check the entry that the state machine has just applied."""
@@ -217,5 +213,5 @@ class ElapsedTime:
         if first is None or last is None or not (self._were_only_set_back and is_corrected):
             return
         lost_ms = (last.real_ms - first.real_ms) - (last.state_ms - first.state_ms)
-        if lost_ms > LOST_MS_MAX and not self._is_outage_forgotten:
+        if lost_ms > LOST_MS_MAX:
             yield "outages and sleep are elapsed time", f"wall time has lost {lost_ms} ms"

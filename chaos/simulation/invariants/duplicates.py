@@ -16,7 +16,6 @@ from quorate.cluster.state_machine.idempotency.records import Keys
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.new_task import Idempotency, NewTask
-from quorate.cluster.state_machine.rule_versions import CANCELLED_UNIQUE_FROM, DUPLICATE_SCOPES_FROM
 from quorate.cluster.state_machine.tasks.commands import (
     SetKeyRetention,
     Submit,
@@ -44,14 +43,13 @@ class DuplicatePromises:
 
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine
-        self._version = machine.version  # The state machine version before the newest entry.
         self._keys: dict[_Key, _FirstUse] = {}  # Oldest first.
         self._retention_ms = DAY_MS
         self._expired_ms = -1  # Older keys had expired when the retention last changed.
         # How many of the oldest keys have left the memory for the archive. It is recomputed after
         # each entry, and may be negative in between.
         self._archived = 0
-        # Every task that was added under the rules that are checked here, by id.
+        # The tenant of each task that was added, by id.
         self._tenants: dict[str, str | None] = {}
         self._queues: dict[str, str | None] = {}
         self._withdrawn: set[str] = set()  # Those of them that are cancelled or deleted.
@@ -76,7 +74,6 @@ class DuplicatePromises:
         self._forget_keys()
         state = self._machine.state
         self._archived = len(self._keys) - len(state.of(Keys)) if state.of(Archive).keys else 0
-        self._version = self._machine.version
 
     def _submitted(self, command: Submit, reply: Submitted | Refused) -> Iterator[Finding]:
         if isinstance(reply, Refused):
@@ -84,7 +81,7 @@ class DuplicatePromises:
                 yield "one key, one task", f"{reply.detail}, but none of these keys conflicts"
             return
         for task, submitted in zip(command.tasks, reply.tasks, strict=True):
-            if not submitted.is_duplicate and self._version >= DUPLICATE_SCOPES_FROM:
+            if not submitted.is_duplicate:
                 self._tenants[task.id] = task.spec.tenant
             elif submitted.task_id != task.id and submitted.task_id in self._queues:
                 yield from self._check_duplicate(task, submitted.task_id, command.visible)
@@ -139,7 +136,7 @@ class DuplicatePromises:
         self._queues[task_id] = event.queue
         # Completed and expired tasks may also be removed by their retention.
         is_deleted = event.kind == "removed" and event.status not in ("completed", "expired")
-        if event.kind == "cancel_requested" and self._version >= CANCELLED_UNIQUE_FROM:
+        if event.kind == "cancel_requested":
             self._cancelling.add(task_id)
         elif event.kind in ("completed", "failed", "cancelled", "expired", "removed"):
             self._cancelling.discard(task_id)

@@ -17,8 +17,6 @@ from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks.commands import Complete, CompleteBatch, Fail, Release
 from quorate.cluster.state_machine.workflows.commands import Restart, Suspend
 
-OVERRUNS_FROM = 4
-
 
 @dataclass(slots=True)
 class Overrun:
@@ -54,7 +52,7 @@ class Overruns:
         elif event.kind in ("worker_lost", "worker_left"):
             runs = self.by_token.items()
             self.by_token = {k: v for k, v in runs if v.leased.worker_id != event.worker_id}
-        elif event.error == "timeout" and state.machine_version >= OVERRUNS_FROM:
+        elif event.error == "timeout":
             overrun = Overrun(self._leased.pop(event.task_id), event.time_ms)
             if not self._is_over(state, overrun):
                 self.by_token[event.lease_token] = overrun

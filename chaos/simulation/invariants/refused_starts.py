@@ -8,7 +8,6 @@ from typing import Any
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.rule_versions import REFUSED_STARTS_FROM
 from quorate.cluster.state_machine.statistics.queries import ListRefusedStarts
 from quorate.cluster.state_machine.tasks.commands import Accepted, Fail
 
@@ -18,7 +17,6 @@ class RefusalPromises:
 
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine
-        self._version = machine.version
         self._counted = self._total()
 
     def after(self, replies: Replies, _events: Sequence[Event]) -> Iterator[Finding]:
@@ -26,10 +24,7 @@ class RefusalPromises:
         accepted = (command for command, reply in replies if _is_new(reply))
         refused = sum(isinstance(command, Fail) and not command.started for command in accepted)
         before, self._counted = self._counted, self._total()
-        former, self._version = self._version, self._machine.version
-        expected = refused if former >= REFUSED_STARTS_FROM else 0
-        # An entry that upgrades the rules is not checked: its commands may run under either.
-        if former == self._version and self._counted - before != expected:
+        if self._counted - before != refused:
             yield "a refused start counts once", f"{refused} counted as {self._counted - before}"
 
     def _total(self) -> int:

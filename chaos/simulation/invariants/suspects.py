@@ -1,4 +1,4 @@
-"""Checks the rules for tasks that lose their workers, from version 4 of the state machine.
+"""Checks the rules for tasks that lose their workers.
 
 A *loss* is a worker that was lost while it ran the task. After repeated losses the task is a
 *suspect*, and each further loss halves the number of suspects that may share its worker. In the
@@ -26,7 +26,6 @@ from quorate.cluster.state_machine.scheduling.commands import Register
 from quorate.cluster.state_machine.tasks.commands import Accepted
 from quorate.cluster.state_machine.workflows.commands import AddSteps
 
-HALVING_FROM = 4
 MINUTE_MS = 60_000
 CRASHES_MAX = 3
 SUSPECTED_FROM = 2  # The count of losses that makes a task a suspect.
@@ -88,14 +87,6 @@ class Suspicions:
         """Record the state before the next entry is applied."""
         self._added.clear()
         self._on_trial = {task for _, task, _ in self._trials()}
-        if self._machine.version >= HALVING_FROM:
-            return
-        # Whatever the former rules have counted against a task stays valid.
-        for task in self._machine.state.tables.tasks.values():
-            if task.run is not None and task.run.is_suspect:
-                self._losses[task.id] = _Losses(alone=task.run.killed, is_suspected=True)
-            else:
-                self._losses.pop(task.id, None)
 
     def check_event(self, event: Event, held: list[str]) -> Iterator[Finding]:
         """Check one event. *held* are the tasks that its worker had before, the oldest first."""

@@ -17,14 +17,11 @@ from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import NewTask, TaskSpec
-from quorate.cluster.state_machine.rule_versions import OPTIONS_KEPT_FROM
 from quorate.cluster.state_machine.schedules.commands import PutSchedule, ScheduleChanged
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.tasks.commands import Accepted, Fail, Submit
 
 _QUEUE_LEFT_OUT = 1  # This bit of `TaskSpec.left_out` says that no queue was given.
-_UNSTARTED_FROM = 3  # From this version of the rules, a failed start is not an attempt.
-_SCHEDULE_QUEUES_FROM = 4  # From this one, a schedule's events have the queue of its tasks.
 _TRIES = 16  # A task may fail permanently once workers have failed to start it this many times.
 
 
@@ -37,14 +34,13 @@ class TypePromises:
         # Submitted tasks by id, without the fields that may differ in a repeated submission.
         self._submitted: dict[str, NewTask] = {}
         self._unstarted: Counter[str] = Counter()
-        self._version = 0  # The version of the rules before the entry that is being checked.
 
     def after(self, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
         queues = {event.task_id: event.queue for event in events if event.kind == "submitted"}
         changes = (event for event in events if event.kind == "schedule_changed")
         for command, reply in replies:
-            if isinstance(command, SetTypeOptions) and self._machine.version >= OPTIONS_KEPT_FROM:
+            if isinstance(command, SetTypeOptions):
                 self._queues |= dict.fromkeys(command.types)  # Types without options lose theirs.
                 self._queues |= {options.type: options.queue for options in command.options}
             elif isinstance(command, Submit):
@@ -57,12 +53,11 @@ class TypePromises:
                 and not reply.is_duplicate
             ):
                 yield from self._put(command, next(changes))
-        self._version = self._machine.version
 
     def _put(self, command: PutSchedule, event: Event) -> Iterator[Finding]:
         """Check that the event of a schedule has the queue that its tasks get."""
         expected = self._queue_of(command.definition.spec)
-        if self._version >= _SCHEDULE_QUEUES_FROM and event.queue != expected:
+        if event.queue != expected:
             yield (
                 "a schedule's events have the queue of its tasks",
                 f"an event of {command.name} has the queue {event.queue} instead of {expected}",
@@ -97,7 +92,7 @@ class TypePromises:
 
     def _fail(self, command: Fail, reply: Accepted) -> Iterator[Finding]:
         """Check that a task does not use up an attempt when a worker fails to start it."""
-        if reply.is_duplicate or self._machine.version < _UNSTARTED_FROM:
+        if reply.is_duplicate:
             return
         if command.started:
             del self._unstarted[command.task_id]

@@ -6,6 +6,7 @@ import pytest
 
 from quorate.cluster.replication.upkeep import SILENCE_SECONDS
 from quorate.cluster.state_machine.new_task import NewTask, TaskSpec
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.schedules.commands import PutSchedule
 from quorate.cluster.state_machine.schedules.records import Definition, Schedules, Timing
 from quorate.cluster.state_machine.scheduling.commands import Register
@@ -51,7 +52,7 @@ def test_workers_are_suspended_and_resumed_in_time(stage: Stage) -> None:
 def test_a_new_schedule_is_planned_in_time(stage: Stage) -> None:
     leader = stage.form()
     machine = leader.replica.machine
-    stage.wait(lambda: machine.version >= 3, within=2.0)
+    stage.wait(lambda: machine.version == NEWEST_VERSION, within=2.0)
     _keep_timers_busy(stage, leader)
     definition = Definition(
         Timing(every_ms=1_000), b"", TaskSpec("echo", "text/plain", schedule="s")

@@ -9,7 +9,7 @@ import pytest
 
 from quorate.chaos.simulation.hosts.node import SimulatedNode
 from quorate.cluster.clock import CLOCK_REPLY_MS, TOLERANCE_MS
-from quorate.cluster.state_machine.rule_versions import DATES_FROM
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.searches.queries import GetTask
 from tests.chaos.simulation.findings_stage import Stage
 
@@ -25,7 +25,7 @@ def stage() -> Iterator[Stage]:
 def formed(stage: Stage) -> list[SimulatedNode]:
     """Start the cluster, and return its nodes, the leader first."""
     leader = stage.form()
-    stage.wait(lambda: leader.replica.machine.version >= DATES_FROM, within=5.0)
+    stage.wait(lambda: leader.replica.machine.version == NEWEST_VERSION, within=5.0)
     return [leader, *stage.others(leader)]
 
 

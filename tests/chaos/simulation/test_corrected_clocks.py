@@ -1,7 +1,6 @@
 """A correction of the clocks is not elapsed time, but outages and sleep are."""
 
 from contextlib import closing
-from dataclasses import replace
 
 import pytest
 
@@ -18,10 +17,8 @@ DAY_MS = 24 * HOUR_MS
 class Clocks:
     """A cluster with a task that is delayed by a day, and the steps that happen to its clocks."""
 
-    def __init__(self, stage, *, error_ms=0, version=None, age_seconds=0.7):
+    def __init__(self, stage, *, error_ms=0, age_seconds=0.7):
         self.stage = stage
-        for node in stage.nodes if version else ():
-            node._settings = replace(node._settings, newest_version=version)
         stage.do("skew_all", error_ms)
         leader = stage.form()
         stage.run(age_seconds)
@@ -73,10 +70,9 @@ def three():
         yield stage
 
 
-@pytest.mark.parametrize("version", [3, None])
 @pytest.mark.parametrize("error_ms", [-2 * DAY_MS, 2 * DAY_MS])
-def test_clocks_that_are_wrong_for_a_moment_make_nothing_due(stage, error_ms, version):
-    clocks = Clocks(stage, version=version)
+def test_clocks_that_are_wrong_for_a_moment_make_nothing_due(stage, error_ms):
+    clocks = Clocks(stage)
 
     clocks.set(error_ms)
     clocks.set(0)
@@ -142,9 +138,8 @@ def test_a_restarted_leader_learns_the_time_from_a_node_that_kept_running(three)
     clocks.check()
 
 
-@pytest.mark.parametrize("version", [3, None])
-def test_clocks_may_be_corrected_during_an_outage_which_still_counts(stage, version):
-    clocks = Clocks(stage, version=version)
+def test_clocks_may_be_corrected_during_an_outage_which_still_counts(stage):
+    clocks = Clocks(stage)
     clocks.set(-2 * DAY_MS)
     stage.take_snapshot(clocks.leader)
 

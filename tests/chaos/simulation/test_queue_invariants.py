@@ -16,6 +16,7 @@ from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQ
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.tasks import TaskRun
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
     Heartbeat,
@@ -47,22 +48,24 @@ class Log:
         self.machine = StateMachine()
         self.promises = Promises(self.machine)
         self.index = 0
+        self.entry(RaiseVersion(NEWEST_VERSION))
 
     def entry(self, *commands: Any, told: dict[str, Any] | None = None, **event: Any) -> list[str]:
         """Apply *commands*, but replace the first reply by *told* and add *event*."""
         self.index += 1
+        now_ms = self.index * 10
         self.promises.before()
         done = self.machine.apply_entry(
             commands,
             index=self.index,
             term=1,
-            cluster_time_ms=self.index * 10,
-            wall_time_ms=1_000_000 + self.index * 10,
+            cluster_time_ms=now_ms,
+            wall_time_ms=1_000_000 + now_ms,
         )
         answered = list(zip(commands, done.replies, strict=True))
         if told is not None:
             answered[0] = commands[0], done.replies[0]._replace(**told)
-        events = [*done.events, *([Event(self.index, 99, 1, 0, **event)] if event else [])]
+        events = [*done.events, *([Event(self.index, 99, 1, now_ms, **event)] if event else [])]
         return [rule for rule, _ in self.promises.after(self.index, answered, events)]
 
 
@@ -109,7 +112,7 @@ def test_what_the_machine_does_breaks_nothing(log: Log) -> None:
 
 def test_actions_on_what_matches_a_filter_break_nothing(log: Log) -> None:
     for commands in (
-        [RaiseVersion(3), *a_worker(), submit("a"), submit("b"), submit("c")],
+        [*a_worker(), submit("a"), submit("b"), submit("c")],
         [Fail("a", 1, "no", retry=False)],
         [ActOnTasks("retry", OperationKind.RETRY, TaskFilter(queue="default"))],
         [ActOnTasks("cancel", OperationKind.CANCEL, TaskFilter(queue="default"))],
@@ -121,7 +124,7 @@ def test_actions_on_what_matches_a_filter_break_nothing(log: Log) -> None:
 
 @pytest.mark.parametrize("action", [OperationKind.DELETE, OperationKind.CANCEL])
 def test_an_action_that_leaves_something_is_seen(log: Log, action: OperationKind) -> None:
-    log.entry(RaiseVersion(3), *a_worker(), submit("a"), submit("b"))
+    log.entry(*a_worker(), submit("a"), submit("b"))
     log.entry(Complete("a", 1, b""))
     # Pretend that the bulk action missed this task.
     log.promises._tasks["b"].status = TaskStatus.PENDING
@@ -135,7 +138,7 @@ def test_a_lease_from_a_paused_queue_is_seen(log: Log) -> None:
     log.entry(PauseQueue("default"), submit("a"))
 
     assert log.entry(submit("b"), **leased("a")) == ["tasks of a paused queue wait"]
-    assert log.entry(ResumeQueue("default"), **leased("a")) == []
+    assert log.entry(ResumeQueue("default"), **leased("b")) == []
 
 
 def test_a_lease_to_a_draining_worker_is_seen(log: Log) -> None:
@@ -150,6 +153,12 @@ def test_a_lease_to_a_silent_nodes_worker_is_seen(log: Log) -> None:
     log.entry(SuspendNode("node2"), submit("a"))
 
     assert log.entry(submit("b"), **leased("a")) == ["workers of a silent node get no new tasks"]
+
+
+def test_a_worker_that_has_left_a_silent_node_may_get_tasks(log: Log) -> None:
+    log.entry(*a_worker())
+    log.entry(SuspendNode("node2"), submit("a"))
+
     assert log.entry(Heartbeat(WORKER, (), "node1")) == []
 
 
@@ -178,7 +187,7 @@ def test_a_conflict_without_a_cause_is_seen(log: Log) -> None:
     log.entry(submit("a", key))
     refused = log.machine.apply_entry(
         [submit("b", key._replace(body=b"another"))],
-        index=2, term=1, cluster_time_ms=20, wall_time_ms=1_000_020,
+        index=3, term=1, cluster_time_ms=30, wall_time_ms=1_000_030,
     ).replies[0]  # fmt: skip
 
     found = log.promises._duplicates._submitted(submit("c", Idempotency("other", b"body")), refused)
@@ -195,7 +204,7 @@ def test_a_removal_that_nobody_asked_for_is_seen(log: Log) -> None:
 
 
 def test_a_deletion_by_id_may_take_any_task_that_does_not_run(log: Log) -> None:
-    log.entry(RaiseVersion(4), submit("a"), submit("b"))
+    log.entry(submit("a"), submit("b"))
     log.promises._tasks["b"].status = TaskStatus.PROCESSING
 
     assert log.entry(DeleteTask("a")) == []
@@ -234,7 +243,6 @@ def test_a_suspect_may_start_out_of_order_but_uses_its_tenants_turn(
     log: Log, starts: tuple[str, ...], *, is_fair: bool
 ) -> None:
     ids = ("a1", "a2", "b1", "b2", "b-suspect")
-    log.entry(RaiseVersion(3))
     log.entry(Submit(tuple(NewTask.of(id_, "echo", b"", "json", tenant=id_[0]) for id_ in ids)))
     suspect = log.machine.state.task("b-suspect")
     suspect.run = TaskRun(is_suspect=True)

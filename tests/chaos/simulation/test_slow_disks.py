@@ -1,7 +1,6 @@
 """A leader with a slow disk transfers leadership, but only if a majority's disks are faster."""
 
 from contextlib import closing
-from dataclasses import replace
 
 import pytest
 
@@ -55,20 +54,6 @@ def test_a_client_that_waits_for_each_reply_is_enough_to_notice_it(stage):
     for number in range(4):
         fate = stage.submit(slow, f"task-{number}")
         stage.wait(lambda fate=fate: fate.is_ended, within=4.0)
-
-    assert slow.name not in leader_names(stage)
-
-
-def test_the_followers_may_run_an_older_release(stage):
-    for node in stage.nodes[1:]:
-        node._settings = replace(node._settings, newest_version=3)
-    stage.form()
-    slow = stage.nodes[0]
-    stage.call(slow, lambda replica: replica.change_leader(slow.name))
-    stage.wait_leader([slow])
-    slow_down(stage, 1.0, slow)
-
-    write(stage, slow, seconds=4.0)
 
     assert slow.name not in leader_names(stage)
 

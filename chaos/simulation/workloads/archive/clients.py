@@ -18,7 +18,6 @@ from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.rule_versions import ARCHIVE_FROM
 from quorate.cluster.state_machine.searches.queries import CountTasks, GetTask, ListDead, ListTasks
 from quorate.cluster.state_machine.tasks.commands import (
     Cancel,
@@ -50,8 +49,6 @@ class Historian(Submitter):
         self._operations = count(1)
 
     async def run(self) -> None:
-        while not self.has_version(ARCHIVE_FROM):
-            await self.rest(0.2)
         await self._add()
         pauses = {
             self._add: 0.3,

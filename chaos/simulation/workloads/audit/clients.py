@@ -12,7 +12,6 @@ from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, Set
 from quorate.cluster.state_machine.messages.sending import Send
 from quorate.cluster.state_machine.new_task import NewTask, TypeOptions, Unique, UniqueAmong
 from quorate.cluster.state_machine.records.settings import LimitSettings
-from quorate.cluster.state_machine.rule_versions import AUDIT_FROM, MESSAGES_FROM
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 
 NAMES = ("audited-a", "audited-b")  # Of limits and types that no other client uses.
@@ -26,10 +25,9 @@ class Auditor(Client):
     async def run(self) -> None:
         while True:
             await self.rest(self.plan.pause_seconds)
-            if self.has_version(AUDIT_FROM):
-                await self.propose(self._draw())
-                await self.read(ReadTrail(5))
-            if self.has_version(MESSAGES_FROM) and self.rng.random() < 0.2:
+            await self.propose(self._draw())
+            await self.read(ReadTrail(5))
+            if self.rng.random() < 0.2:
                 await self.write(_message)
 
     def _draw(self) -> Command[Any]:

@@ -19,7 +19,6 @@ from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetLimit
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.messages.sending import Send, Sent
-from quorate.cluster.state_machine.rule_versions import AUDIT_FROM, MESSAGE_TARGETS_FROM
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 
 RECORDED = "an action has a record if it changes something, and only then"
@@ -40,10 +39,10 @@ class AuditPromises:
 
     def after(self, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
-        if events and self._machine.version >= AUDIT_FROM:
+        if events:
             yield from self._check_dates(events[-1])
         expected = [
-            (command.action, command.by, self._target(target, reply))
+            (command.action, command.by, reply.task_id if isinstance(reply, Sent) else target)
             for command, reply in replies
             if isinstance(command, Audited)
             if not (isinstance(command.command, Send) and isinstance(reply, Refused))
@@ -56,10 +55,6 @@ class AuditPromises:
         if found != expected:
             yield RECORDED, f"expected {expected[:3]}, found {found[:3]}"
         yield from self._check_removals(before, new)
-
-    def _target(self, target: str | None, reply: object) -> str | None:
-        is_new = self._machine.version >= MESSAGE_TARGETS_FROM
-        return reply.task_id if is_new and isinstance(reply, Sent) else target
 
     def _changes(self, command: Command[Any], target: str | None) -> bool:
         """Apply *command* to the model's settings, and return whether it changes anything.

@@ -11,7 +11,6 @@ from quorate.chaos.simulation.clients.clients import TENANTS, TYPES, Submitter
 from quorate.chaos.simulation.clients.worker import Worker
 from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.new_task import NewTask
-from quorate.cluster.state_machine.rule_versions import BATCH_HANDLERS_FROM
 from quorate.cluster.state_machine.scheduling.commands import Offer
 from quorate.cluster.state_machine.tasks.commands import Fail
 
@@ -26,8 +25,6 @@ class ItemSubmitter(Submitter):
 
     def _new_task(self) -> NewTask:
         new = super()._new_task()
-        if not self.has_version(BATCH_HANDLERS_FROM):
-            return new
         return new._replace(spec=new.spec._replace(tenant=self.rng.choice(TENANTS)))
 
 
@@ -35,8 +32,7 @@ class BatchWorker(Worker):
     """Runs each batch in one step, and reports the outcomes of its items concurrently."""
 
     def _offer(self, worker_id: str, epoch: int, _tag: str) -> Offer:
-        offer = super()._offer(worker_id, epoch, _tag)
-        return replace(offer, batching=BATCHING) if self.has_version(BATCH_HANDLERS_FROM) else offer
+        return replace(super()._offer(worker_id, epoch, _tag), batching=BATCHING)
 
     async def _work(self, leases: tuple[Lease, ...]) -> bool:
         # A lease outside any batch forms a group of its own.

@@ -34,7 +34,7 @@ BODIES = WorkloadProfile(
         "step_workers": (1,),
         "workflow_users": (0, 0, 1),
         "readers": (0,),
-        "is_upgraded": (*[False] * 7, True),  # One run in eight begins with an older version.
+        "is_upgraded": (*[False] * 7, True),  # One run in eight begins with the last release.
         "pause_seconds": (0.2, 0.4),
         "burst": (1,),
         "tail_entries": (1, 5, 5, 10_000),

@@ -11,7 +11,6 @@ from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.flow_control.commands import SetQueue
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.records.settings import QueueSettings
-from quorate.cluster.state_machine.rule_versions import ROUND_ROBIN_FROM, TENANT_TURNS_FROM
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer, Register
 from quorate.cluster.state_machine.scheduling.queries import WorkerLeases
 from quorate.cluster.state_machine.tasks.commands import Complete, Submit
@@ -29,8 +28,6 @@ class TaggedFleet(Client):
     """
 
     async def run(self) -> None:
-        while not self.has_version(TENANT_TURNS_FROM):
-            await self.rest(1.0)
         await self.write_until_known(lambda _: SetQueue(QUEUE, QueueSettings(max_concurrency=1)))
         await asyncio.gather(self._submit(TAGS), *map(self._keep_worker, TAGS))
 
@@ -73,8 +70,6 @@ class RoundRobinFleet(TaggedFleet):
     """Submits a burst to one queue at a time, and has one worker whose queues take turns."""
 
     async def run(self) -> None:
-        while not self.has_version(ROUND_ROBIN_FROM):
-            await self.rest(1.0)
         await asyncio.gather(self._submit(ROUND_ROBIN_QUEUES), self._keep_worker("turns"))
 
     def _burst(self, burst: int, tag: str, attempt: str) -> Submit:

@@ -7,7 +7,6 @@ from itertools import count
 from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.workloads.debounce.invariants import FAR_FUTURE_US
 from quorate.cluster.state_machine.new_task import Debounce, Extras, NewTask, Policy
-from quorate.cluster.state_machine.rule_versions import DEBOUNCE_FROM
 from quorate.cluster.state_machine.tasks.commands import Cancel, Retry, Submit, Submitted
 
 WAIT_MS, WAIT_MS_MAX = 150, 400
@@ -24,8 +23,6 @@ class Editor(Client):
         tasks: list[str] = []
         for number in count(1):
             await self.rest(0.05)
-            if not self.has_version(DEBOUNCE_FROM):
-                continue
             is_late = self.rng.random() < 0.3
             edit = max(1, number - self.rng.randrange(RECENT)) if is_late else number
             task_id = await self._submit(edit)

@@ -10,7 +10,6 @@ from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.history import Outcome
 from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Policy
-from quorate.cluster.state_machine.rule_versions import IMPLICIT_OPTIONS_FROM, STOPPING_FROM
 from quorate.cluster.state_machine.scheduling.commands import Drain, Offer, Register
 from quorate.cluster.state_machine.tasks.commands import Submit, Submitted
 
@@ -36,7 +35,7 @@ class DeployedWorker(Client):
         register = partial(Register, worker_id, queues=(self.name,), types=(), tags=(), slots=1)
         await self.write_until_known(partial(register, node=home.name), node=home)
         await self.write(lambda _tag: Offer(worker_id, 1, 1, is_standing=True))
-        is_stopping = self.rng.random() < 0.5 and self.has_version(STOPPING_FROM)
+        is_stopping = self.rng.random() < 0.5
         await self.write(lambda _tag: Drain(worker_id, is_stopping=is_stopping))
 
 
@@ -46,8 +45,7 @@ class Repeater(Client):
     async def run(self) -> None:
         for number in count():
             await self.rest(self.plan.pause_seconds)
-            if self.has_version(IMPLICIT_OPTIONS_FROM):
-                await self._repeat(f"{self.name}-{number}")
+            await self._repeat(f"{self.name}-{number}")
 
     async def _repeat(self, task_id: str) -> None:
         change = self.rng.choice(("timeout", "priority", "data"))

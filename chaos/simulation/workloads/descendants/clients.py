@@ -13,7 +13,6 @@ from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.rule_versions import TREES_FROM
 from quorate.cluster.state_machine.searches.queries import GetTask, ListTasks
 from quorate.cluster.state_machine.tasks.commands import DeleteTask, RemoveDead
 from quorate.cluster.state_machine.workflows.commands import AddSteps
@@ -36,7 +35,7 @@ class Pruner(Client):
             requests = [attempt.request for attempt in self.history.attempts[seen:]]
             seen = len(self.history.attempts)
             for request in requests:
-                if isinstance(request, AddSteps) and request.tasks and self.has_version(TREES_FROM):
+                if isinstance(request, AddSteps) and request.tasks:
                     await self._interfere(request)
 
     async def _interfere(self, added: AddSteps) -> None:
@@ -58,7 +57,7 @@ class Pruner(Client):
             await self.rest(0.8)
             count += 1
             name = f"{self.name}-{count}"
-            if self.has_version(TREES_FROM) and (command := await self._choose(name)):
+            if command := await self._choose(name):
                 await self.propose(command)
 
     async def _choose(self, name: str) -> Command[Any] | None:

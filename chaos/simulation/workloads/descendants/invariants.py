@@ -24,7 +24,6 @@ from quorate.cluster.state_machine.operations.commands import ActOnTasks, Starte
 from quorate.cluster.state_machine.operations.records import OperationKind, Operations
 from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.cluster.state_machine.records.tasks import Task, removal_ms, steps_of
-from quorate.cluster.state_machine.rule_versions import OWN_QUEUES_FROM, SPARED_FROM, TREES_FROM
 from quorate.cluster.state_machine.step_values import CANCEL, WARNINGS_MAX
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Removed, RemoveDead
 from quorate.cluster.state_machine.workflows.commands import AddSteps, Restart
@@ -52,7 +51,6 @@ class _TaskRecord:
     compensates: bool
     children: list[_TaskRecord] = field(default_factory=list)
     ended_ms: int | None = None  # Wall time.
-    has_ended_as_tree: bool = False  # Whether it ended under `TREES_FROM` or later rules.
     is_cancelling: bool = False
     is_exposed: bool = False  # Whether something other than a bulk action may stop it.
     is_gone: bool = False
@@ -85,7 +83,7 @@ class DescendantPromises:
     def is_child(self, task_id: str) -> bool:
         """Whether a bulk action may leave this task to its ancestors, or skip it for them."""
         record = self._tasks.get(task_id)
-        return self._machine.version >= TREES_FROM and bool(record and record.parent)
+        return bool(record and record.parent)
 
     def after(self, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
@@ -99,14 +97,13 @@ class DescendantPromises:
             if event.kind == "submitted":
                 self._add(event)
             elif record := self._tasks.get(event.task_id or ""):
-                if state.machine_version >= TREES_FROM:
-                    yield from self._check_stop(record, event)
+                yield from self._check_stop(record, event)
                 self._note_event(record, event)
         unfinished = [operation.id for operation in state.of(Operations).open.values()]
         self._actions = {name: bulk for name, bulk in self._actions.items() if name in unfinished}
-        if state.machine_version >= TREES_FROM and not state.of(Deletions).orphans:
+        if not state.of(Deletions).orphans:
             yield from self._check_deletions()
-        if state.machine_version >= TREES_FROM and events and not state.of(KeptChildren).released:
+        if events and not state.of(KeptChildren).released:
             yield from self._check_retentions()
 
     def _check_hidden(self, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
@@ -117,7 +114,7 @@ class DescendantPromises:
         state, was_quiet = self._machine.state, self._was_quiet
         self._was_quiet = not (state.of(Workflows).cancellations or state.of(Operations).open)
         commands = [command for command, _ in replies]
-        if not was_quiet or state.machine_version < OWN_QUEUES_FROM:
+        if not was_quiet:
             return
         if any(isinstance(command, Cancel | ActOnTasks | EraseTenant) for command in commands):
             return
@@ -181,7 +178,7 @@ class DescendantPromises:
             return
         deletions = [bulk for bulk, _ in self._actions.values() if bulk.action == "delete"]
         if event.kind == "removed" and any(bulk.descendants_in is None for bulk in deletions):
-            return  # Such a deletion is like one that began before the upgrade.
+            return  # Such a deletion takes no descendants, and treats children like other tasks.
         line = list(record.lineage())  # From the task up to its root, which is the last item.
         if len(line) == 1 or any(task.is_exposed for task in line[:-1]):
             return
@@ -207,7 +204,6 @@ class DescendantPromises:
             record.is_cancelling = True
         elif event.status in FINAL and record.ended_ms is None:
             record.ended_ms = self._machine.wall_time_ms
-            record.has_ended_as_tree = self._machine.version >= TREES_FROM
             _expose(record.children)
         elif event.status not in FINAL and record.ended_ms is not None:
             # The task was retried.
@@ -264,7 +260,7 @@ class DescendantPromises:
     def _check_retentions(self) -> Iterator[Finding]:
         state = self._machine.state
         for record in self._tasks.values():
-            if record.parent is None or record.ended_ms is None or not record.has_ended_as_tree:
+            if record.parent is None or record.ended_ms is None:
                 continue
             task, parent = state.task(record.id), state.task(record.parent.id)
             if task is None or parent is None:
@@ -279,13 +275,13 @@ class SparedPromises:
 
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine
-        self._must_warn = False  # A warning needs `SPARED_FROM`, and free space in the quota.
+        self._had_space = False  # A warning needs free space in the quota.
 
     def after(self, _replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
-        state, before = self._machine.state, self._must_warn
+        state, before = self._machine.state, self._had_space
         has_space = quota.left_for_details(state) > 1 << 20  # Far more than warnings need.
-        self._must_warn = has_space and state.machine_version >= SPARED_FROM
+        self._had_space = has_space
         if not (before and has_space):
             return
         for event in events:

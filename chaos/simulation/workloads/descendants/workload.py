@@ -21,7 +21,6 @@ PRUNING = WORKFLOWS._replace(
         "limiters": (0,),
         "step_workers": (5,),
         "pause_seconds": (0.1,),
-        "former_version": (5,),
         "block_rows": (0, 2),
     },
 )

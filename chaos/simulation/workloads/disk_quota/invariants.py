@@ -27,7 +27,6 @@ from quorate.cluster.state_machine.output.commands import Emit, KeepLogs
 from quorate.cluster.state_machine.records import disk_use
 from quorate.cluster.state_machine.records.sizes import task_bytes
 from quorate.cluster.state_machine.records.tasks import Task, is_dead_letter
-from quorate.cluster.state_machine.rule_versions import NOTIFICATION_SPACE_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.store.records import Store
 from quorate.cluster.state_machine.tasks import uploads
@@ -135,7 +134,6 @@ class DiskPromises:
             yield from _check_evictions(before, after, events)
             if len(replies) == 1:
                 yield from _check_admission(before, after, capacity, *replies[0])
-            if len(replies) == 1 and state.machine_version >= NOTIFICATION_SPACE_FROM:
                 yield from _check_notifying_starts(before, after, max(capacity, self._capacity))
 
     def _check_archive_evictions(self, replies: Replies) -> Iterator[Finding]:

@@ -18,7 +18,6 @@ from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.new_task import NewTask
-from quorate.cluster.state_machine.rule_versions import DROPPED_LEASES_FROM
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer, Register
 from quorate.cluster.state_machine.scheduling.queries import HeldLeases
 from quorate.cluster.state_machine.tasks.commands import Submit
@@ -30,8 +29,6 @@ class Dropper(Client):
     """Serves one task, and names no lease in its heartbeats."""
 
     async def run(self) -> None:
-        while not self.has_version(DROPPED_LEASES_FROM):
-            await self.rest(self.plan.pause_seconds)
         new = partial(NewTask.of, self.name, "dropped", b"", "text/plain", queue=self.name)
         await self.write_until_known(lambda tag: Submit((new(submitted_by=tag),)))
         for number in count():

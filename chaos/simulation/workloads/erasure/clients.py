@@ -21,7 +21,6 @@ from quorate.cluster.state_machine.new_task import (
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.rule_versions import ERASING_FROM, ORIGIN_TENANTS_FROM
 from quorate.cluster.state_machine.scheduling.commands import Leave, Offer, Register
 from quorate.cluster.state_machine.scheduling.queries import WorkerLeases
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Submit
@@ -38,9 +37,8 @@ class Customer(Client):
         number = 0
         while self.world.now < self.plan.seconds:
             await self.rest(0.3)
-            if self.has_version(ERASING_FROM):
-                number += 1
-                await self._round(f"{self.name}-{number}")
+            number += 1
+            await self._round(f"{self.name}-{number}")
         self.is_done = True
 
     async def _round(self, name: str) -> None:
@@ -80,7 +78,7 @@ class Customer(Client):
             options: dict[str, Any] = {"tenant": tenant, "unique": unique}
             if number % 2:
                 options = {"origin": f"{name}/{number - 1}"}
-            if number % TASKS == TASKS - 1 and self.has_version(ORIGIN_TENANTS_FROM):
+            if number % TASKS == TASKS - 1:
                 options = {"origin": f"{name}/gone"}
             retention_ms = 1 if number % 4 == 2 else 3_600_000  # Some are gone before the erasure.
             options["policy"] = Policy(max_attempts=1, retention_ms=retention_ms)

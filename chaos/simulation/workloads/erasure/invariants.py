@@ -17,7 +17,6 @@ from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.operations.archived_tasks import ActOnFound
 from quorate.cluster.state_machine.operations.commands import Started
-from quorate.cluster.state_machine.rule_versions import ERASING_FROM
 from quorate.cluster.state_machine.snapshot.writer import dump
 from quorate.cluster.state_machine.tasks.commands import Submit
 
@@ -87,7 +86,7 @@ class ErasurePromises:
         self._with_texts |= {event.task_id for event in events if event.error}
         removals = [event for event in events if event.kind == "removed"]
         gone = {event.task_id: event for event in removals if event.task_id in self._with_texts}
-        if not gone or self._machine.version < ERASING_FROM:
+        if not gone:
             return
         for event in self._machine.state.ring:
             is_earlier = event.task_id in gone and event.position < gone[event.task_id].position

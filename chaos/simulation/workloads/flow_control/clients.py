@@ -23,11 +23,6 @@ from quorate.cluster.state_machine.records.settings import (
     QueueSettings,
     Rate,
 )
-from quorate.cluster.state_machine.rule_versions import (
-    DUPLICATE_SCOPES_FROM,
-    FLOW_CONTROL_FROM,
-    PAUSES_FROM,
-)
 from quorate.cluster.state_machine.tasks.commands import Cancel, SetKeyRetention, Submit
 
 
@@ -40,8 +35,6 @@ class LimitAdmin(Client):
         await asyncio.gather(self._change_limits(), self._choose_names())
 
     async def _change_limits(self) -> None:
-        while not self.has_version(FLOW_CONTROL_FROM):
-            await self.rest(self.plan.pause_seconds)
         for name in LIMITS:
             await self.propose(SetLimit(name, self._limit()))
         while True:
@@ -49,12 +42,10 @@ class LimitAdmin(Client):
             name, queue = self.rng.choice(LIMITS), self.rng.choice(QUEUES)
             commands = SetLimit(name, self._limit()), SetQueue(queue, self._queue(queue))
             await self.propose(self.rng.choice((*commands * 4, DeleteLimit(name))))
-            if self.plan.chosen_retries and self.has_version(PAUSES_FROM):
+            if self.plan.chosen_retries:
                 await self.propose(ResumeLimit(LIMITS[0], self.rng.choice((None, *TENANTS))))
 
     async def _choose_names(self) -> None:
-        while not self.has_version(DUPLICATE_SCOPES_FROM):
-            await self.rest(self.plan.pause_seconds)
         while True:
             await self.rest(self.plan.pause_seconds)
             task = self._named_task()

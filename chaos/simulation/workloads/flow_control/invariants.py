@@ -32,7 +32,6 @@ from quorate.cluster.state_machine.records.settings import (
 )
 from quorate.cluster.state_machine.records.steps import RETRIED
 from quorate.cluster.state_machine.records.tasks import steps_of
-from quorate.cluster.state_machine.rule_versions import CANCELLED_UNIQUE_FROM, SAVINGS_FROM
 
 _ENDS = ("completed", "failed", "cancelled", "expired", "removed")
 
@@ -87,7 +86,6 @@ class FlowPromises:
         # The pending tasks in the order of their arrival, and whether each is still in that place.
         # A task that a worker has returned may be elsewhere.
         self._pending: dict[str, bool] = {}
-        self._version = machine.version  # The state machine version before the newest entry.
         self._limits: dict[str, LimitSettings] = {}
         self._queues: dict[str, QueueSettings] = {}
 
@@ -113,7 +111,6 @@ class FlowPromises:
             if is_overrun and event.task_id in self._tasks:
                 self._timed_out[event.lease_token] = self._tasks[event.task_id]
             yield from self._check_event(event, is_certain=is_certain)
-        self._version = self._machine.version
 
     def _apply_settings(self, command: Command[Any]) -> None:
         if isinstance(command, SetQueue):
@@ -148,7 +145,7 @@ class FlowPromises:
         if submitted is None or event.kind in KEEPS_STATUS:
             return
         if event.kind == "leased":
-            if is_certain and self._version >= SAVINGS_FROM:
+            if is_certain:
                 yield from self._check_savings(submitted)
             yield from self._check_start(submitted, is_certain=is_certain)
             yield from self._check_prefetch(submitted, event)
@@ -201,8 +198,7 @@ class FlowPromises:
         if unique is None:
             return
         key = new.identity
-        cancelling = self._cancelling if self._machine.version >= CANCELLED_UNIQUE_FROM else set()
-        others = [task_id for task_id in self._unfinished[key] if task_id not in cancelling]
+        others = [task_id for task_id in self._unfinished[key] if task_id not in self._cancelling]
         if unique.among is UniqueAmong.WAITING:
             others = [task_id for task_id in others if task_id not in self._running]
             others = [task_id for task_id in others if not self._tasks[task_id].spec.has_steps]
@@ -212,7 +208,7 @@ class FlowPromises:
             now_ms = self._machine.wall_time_ms
             # Without an earlier task, the default makes the period count as over.
             since_ms = now_ms - self._recent.get(key, ("", -unique.period_ms))[1]
-            if since_ms < unique.period_ms and self._recent[key][0] not in cancelling:
+            if since_ms < unique.period_ms and self._recent[key][0] not in self._cancelling:
                 yield (
                     "a unique task is submitted once",
                     f"{new.id} duplicates a task from {since_ms} ms ago",

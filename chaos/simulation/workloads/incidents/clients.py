@@ -14,7 +14,6 @@ from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.payloads import JSON
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.rule_versions import INCIDENTS_FROM
 from quorate.cluster.state_machine.tasks.commands import RunNow, Submit
 
 BACKOFF_MS = 2_000
@@ -29,8 +28,7 @@ class Responder(Client):
     async def run(self) -> None:
         for number in count(1):
             await self.rest(0.05)
-            if self.has_version(INCIDENTS_FROM):
-                await self.rng.choice((*[self._submit] * 4, self._act, self._run_now))(number)
+            await self.rng.choice((*[self._submit] * 4, self._act, self._run_now))(number)
 
     async def _submit(self, number: int) -> None:
         rng = self.rng

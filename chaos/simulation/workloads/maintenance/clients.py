@@ -20,7 +20,6 @@ from quorate.cluster.state_machine.operations.commands import (
 from quorate.cluster.state_machine.operations.queries import ListOperations
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.rule_versions import MAINTENANCE_FROM
 from quorate.cluster.state_machine.searches.queries import ListTasks
 
 HELD_SECONDS = 2.0  # The mean duration of the mode, and of a type's refusal.
@@ -35,13 +34,11 @@ class Maintainer(Client):
     async def run(self) -> None:
         while self.world.now < self.plan.seconds:
             await self.rest(HELD_SECONDS)
-            if self.has_version(MAINTENANCE_FROM):
-                await self.rng.choice((self._hold, self._hold, self._refuse))()
-                await self._lift()
-        while self.has_version(MAINTENANCE_FROM) and not self.is_done:
+            await self.rng.choice((self._hold, self._hold, self._refuse))()
+            await self._lift()
+        while not self.is_done:
             await self.rest(0.2)
             self.is_done = await self._lift()
-        self.is_done = True
 
     async def _hold(self) -> None:
         await self._send(self._operation(), BeginMaintenance(self.name))

@@ -8,11 +8,11 @@ from typing import Any
 
 from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.clients.worker import Worker
+from quorate.chaos.simulation.hosts.node import SimulatedNode
 from quorate.chaos.simulation.workloads.messages.invariants import NAME, QUEUE
 from quorate.cluster.state_machine.messages.sending import Send, Sent
 from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Unique, UniqueAmong
-from quorate.cluster.state_machine.rule_versions import MESSAGES_FROM
 from quorate.cluster.state_machine.scheduling.commands import Register
 from quorate.cluster.state_machine.step_values import SECOND_REPLAY, THIRD_REPLAY
 from quorate.cluster.state_machine.tasks.commands import Cancel, Complete, Fail, Retry
@@ -28,8 +28,6 @@ class Sender(Client):
         tasks: list[str] = []
         for number in count(1):
             await self.rest(0.08)
-            if not self.has_version(MESSAGES_FROM):
-                continue
             is_repeated = self.rng.random() < 0.2
             message = max(1, number - self.rng.randrange(RECENT)) if is_repeated else number
             if isinstance(sent := await self._send(message), Sent):
@@ -65,7 +63,7 @@ class Sender(Client):
 
 
 class ChatWorker(Worker):
-    """Reads the first few messages of a task, or none. Every third worker is of an old release."""
+    """Reads the first few messages of a task, or none. Every third has older replays."""
 
     runs_steps = True
 
@@ -73,8 +71,8 @@ class ChatWorker(Worker):
         super().__init__(*args)
         self.replay = SECOND_REPLAY if self.name.endswith(("3", "6")) else THIRD_REPLAY
 
-    def _with_abilities(self, command: Register) -> Register:
-        return replace(super()._with_abilities(command), queues=(QUEUE,))
+    async def _register(self, command: Register, home: SimulatedNode) -> bool:
+        return await super()._register(replace(command, queues=(QUEUE,)), home)
 
     async def _finish(self, lease: Lease) -> None:
         await self.rest(0.1)

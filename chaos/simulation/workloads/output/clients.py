@@ -9,7 +9,6 @@ from quorate.chaos.simulation.workloads.workflows.programs import WORKFLOW
 from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.output.commands import Emit, KeepLogs
 from quorate.cluster.state_machine.output.queries import BEGINNING, GetLogs, GetOutput
-from quorate.cluster.state_machine.rule_versions import OUTPUT_FROM
 
 REPEATED = 0.2  # The share of batches that are sent again although they were acknowledged.
 SKIPPED = 0.1  # The share of batches that are dropped unsent, as if the handler were too fast.
@@ -23,7 +22,7 @@ class Emitter(Worker):
     async def _finish(self, lease: Lease) -> None:
         offsets = {Emit: 0, KeepLogs: 0}
         # The check of a workflow's output assumes that no batch is dropped.
-        emits = self.has_version(OUTPUT_FROM) and lease.type != WORKFLOW
+        emits = lease.type != WORKFLOW
         for _ in range(self.rng.randint(0, 4) if emits else 0):
             kind = self.rng.choice((Emit, Emit, KeepLogs))
             first = offsets[kind]

@@ -15,7 +15,6 @@ from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, Set
 from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.owners.disowning import Disown, Kind
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS, LimitSettings, QueueSettings
-from quorate.cluster.state_machine.rule_versions import OWNERS_FROM
 from quorate.cluster.state_machine.schedules.commands import DeleteSchedule, PutSchedule
 from quorate.cluster.state_machine.schedules.records import Definition, Timing
 
@@ -27,8 +26,6 @@ class Deployer(Client):
     """Makes random changes in the name of random modules."""
 
     async def run(self) -> None:
-        while not self.has_version(OWNERS_FROM):
-            await self.rest(self.plan.pause_seconds)
         while True:
             await self.rest(self.plan.pause_seconds)
             await self.propose(draw_change(self.rng))

@@ -13,7 +13,6 @@ from quorate.chaos.simulation.workloads.prefetching.invariants import TYPE, Time
 from quorate.chaos.simulation.workloads.workload import NO_COMMON_CLIENTS, Workload, WorkloadProfile
 from quorate.cluster.state_machine.model import HeldLease
 from quorate.cluster.state_machine.new_task import NewTask, Policy
-from quorate.cluster.state_machine.rule_versions import TIMEOUTS_PREFETCHED_FROM
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer, Register, Renewed
 from quorate.cluster.state_machine.scheduling.queries import HeldLeases
 from quorate.cluster.state_machine.tasks.commands import Complete, Submit
@@ -27,8 +26,7 @@ class Prefetcher(Client):
     async def run(self) -> None:
         for number in count():
             await self.rest(self.plan.pause_seconds)
-            if self.has_version(TIMEOUTS_PREFETCHED_FROM):
-                await self._session(f"{self.name}-{number}")
+            await self._session(f"{self.name}-{number}")
 
     def _submission(self, worker_id: str, tag: str) -> Submit:
         policy = Policy(timeout_ms=round(2_000 * self.plan.lease_seconds))

@@ -6,7 +6,6 @@ import asyncio
 
 from quorate.chaos.simulation.clients.clients import QUEUES, TYPES, Client
 from quorate.cluster.state_machine.new_task import Policy, TaskSpec
-from quorate.cluster.state_machine.rule_versions import SCHEDULES_FROM
 from quorate.cluster.state_machine.schedules.commands import (
     DeleteSchedule,
     PauseSchedule,
@@ -31,8 +30,6 @@ class ScheduleAdmin(Client):
 
     async def run(self) -> None:
         makes = (*(self._put, self._run) * 2, PauseSchedule, DeleteSchedule)
-        while not self.has_version(SCHEDULES_FROM):
-            await self.rest(self.plan.pause_seconds)
         for name in NAMES:
             await self.propose(self._put(name))
         while True:

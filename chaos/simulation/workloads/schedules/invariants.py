@@ -21,7 +21,6 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.mode import EndMaintenance
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.model import FINAL, TaskStatus
-from quorate.cluster.state_machine.rule_versions import BACKLOG_FROM, SET_BACKS_FROM
 from quorate.cluster.state_machine.schedules.commands import (
     PutSchedule,
     RunSchedule,
@@ -87,15 +86,15 @@ class _MissableTime:
         self._offset_ms = machine.calendar_offset_ms
         self._origin_ms = self._offset_ms  # The offset before the latest jumps back.
 
-    def advance(self, version: int) -> None:
-        """Count the newest entry, which was applied under this state machine *version*."""
+    def advance(self) -> None:
+        """Count the newest entry."""
         wall_ms, offset_ms = self._machine.wall_time_ms, self._machine.calendar_offset_ms
         if self._wall_ms:  # It is 0 before the first entry.
             self.total_ms += wall_ms - self._wall_ms
         if offset_ms > self._offset_ms:
             is_small = offset_ms - self._offset_ms <= SET_BACK_MS
             self.total_ms += max(0, offset_ms - (self._offset_ms if is_small else self._origin_ms))
-        if offset_ms > self._origin_ms or version < SET_BACKS_FROM:
+        if offset_ms > self._origin_ms:
             self._origin_ms = offset_ms
         self._wall_ms, self._offset_ms = wall_ms, offset_ms
 
@@ -105,7 +104,6 @@ class SchedulePromises:
 
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine
-        self._version = machine.version  # The state machine version before the newest entry.
         self._followed: dict[str, _Followed] = {}  # By name.
         # The ids of the unfinished tasks of each schedule.
         self._open: defaultdict[str, set[str]] = defaultdict(set)
@@ -128,7 +126,7 @@ class SchedulePromises:
             if isinstance(command, RunSchedule) and isinstance(reply, SubmittedTask)
         }
         self._note_commands(command for command, _ in replies)
-        self._missable.advance(self._version)
+        self._missable.advance()
         skips: Counter[str] = Counter()
         self._late_runs.begin_entry(self._machine.state, [command for command, _ in replies])
         for event in events:
@@ -148,9 +146,8 @@ class SchedulePromises:
                 self._move(event, event.schedule, event.task_id)
         for name, count in skips.items():
             # Two due times in one entry were both overdue.
-            if count > 1 and self._version >= BACKLOG_FROM:
+            if count > 1:
                 yield "missed due times do not skip each other", f"{name} skipped {count} at once"
-        self._version = self._machine.version
         yield from self._check_lateness()
 
     def _has_backlog(self, name: str) -> bool:
@@ -234,7 +231,7 @@ class SchedulePromises:
         """Record that the due time *number* has produced a task, and check that it was next."""
         followed = self._followed[name]
         is_next = number == followed.done
-        if followed.had_backlog and self._machine.version >= BACKLOG_FROM:
+        if followed.had_backlog:
             # `done` may already count later due times that were skipped. So the numbers only have
             # to rise, or, if new due times have overtaken the backlog, not to repeat.
             is_next = number > followed.newest or (

@@ -10,13 +10,12 @@ from quorate.cluster.replication import upkeep_failures
 from quorate.cluster.replication.upkeep_failures import UpkeepFailures
 from quorate.cluster.state_machine.archive import damage
 from quorate.cluster.state_machine.archive.records import NEVER
-from quorate.cluster.state_machine.archiving import removals, sealing
+from quorate.cluster.state_machine.archiving import sealing
 from quorate.cluster.state_machine.operations import archived_tasks
 from quorate.cluster.state_machine.tasks import part
 
 _PROFILE = "largest"
 _FULL = "largest-full"
-_UPGRADED = "largest-upgraded"
 
 
 @planted("blocks-by-estimate", removes="a block ends at its encoded size", profile=_PROFILE)
@@ -24,7 +23,7 @@ def _blocks_by_estimate(stack: ExitStack) -> None:
     replace(stack, sealing, "BLOCK_PARTS", lambda _original: NEVER)
 
 
-@planted("actions-by-estimate", removes="a bulk action counts its rows", profile=_UPGRADED)
+@planted("actions-by-estimate", removes="a bulk action counts its rows", profile=_PROFILE)
 def _actions_by_estimate(stack: ExitStack) -> None:
     replace(stack, archived_tasks, "_carried_bytes", constant(0))
 
@@ -47,16 +46,6 @@ def _sealing_never_rests(stack: ExitStack) -> None:
 @planted("all-taken-for-damaged", removes="only damaged tasks match the filter", profile=_PROFILE)
 def _all_taken_for_damaged(stack: ExitStack) -> None:
     replace(stack, damage, "is_damaged", constant(value=True))
-
-
-@planted("oversized-rewritten", removes="a rewrite must fit into an entry", profile=_UPGRADED)
-def _oversized_rewritten(stack: ExitStack) -> None:
-    replace(stack, removals, "_fit", constant(value=True))
-
-
-@planted("oversized-kept", removes="an oversized block gives up its rows", profile=_UPGRADED)
-def _oversized_kept(stack: ExitStack) -> None:
-    replace(stack, removals, "_plan_restore", constant(None))
 
 
 @planted("upkeep-error-is-fatal", removes="failed upkeep does not stop a node", profile=_PROFILE)

@@ -16,7 +16,6 @@ from quorate.cluster.state_machine.new_task import NewTask, Policy, TaskSpec, Ty
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.rule_versions import ARCHIVE_FROM, DAMAGED_FROM
 from quorate.cluster.state_machine.schedules.commands import PutSchedule
 from quorate.cluster.state_machine.schedules.records import Definition, Timing
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
@@ -76,8 +75,6 @@ class Maximizer(Submitter):
         self._tiny: list[str] = []
 
     async def run(self) -> None:
-        while not self.has_version(ARCHIVE_FROM):
-            await self.rest(0.2)
         await self._set_options()
         await self._submit_tiny()
         pauses = {
@@ -131,9 +128,8 @@ class Maximizer(Submitter):
 
     async def _delete_damaged(self) -> None:
         """No fault damages a body on all nodes, so this must delete nothing."""
-        if self.has_version(DAMAGED_FROM):
-            task_filter = TaskFilter(is_damaged=True)
-            await self.propose(ActOnTasks(self._name(), OperationKind.DELETE, task_filter))
+        task_filter = TaskFilter(is_damaged=True)
+        await self.propose(ActOnTasks(self._name(), OperationKind.DELETE, task_filter))
 
     def _name(self) -> str:
         return f"{self.name}-{next(self._numbers)}"

@@ -25,7 +25,6 @@ DISK = "no node exceeds its disk quota"
 
 FRAME_BYTES_MAX = 64 << 20
 ENTRY_BYTES_MAX = 49 << 20
-_BOUNDED_FROM = 5  # Older rules make blocks of any size, which nodes send and store as they are.
 _LENGTH = struct.Struct("<I4x")  # What precedes each frame of a snapshot.
 _MAGIC_BYTES = 4
 
@@ -39,8 +38,6 @@ class SizePromises:
         self._plan = plan
         self._entries = 0  # How many of the judge's entries it has measured.
         self._frame_bytes_max = FRAME_BYTES_MAX // plan.shrinks
-        if plan.shrinks > 1 and plan.is_upgraded and plan.former_version < _BOUNDED_FROM:
-            self._frame_bytes_max = FRAME_BYTES_MAX
 
     def check(self, nodes: Iterable[SimulatedNode]) -> None:
         """Check all that was sent or committed since the last check."""

@@ -44,15 +44,7 @@ LARGEST_FULL = LARGEST._replace(
         "snapshot_bytes": (1 << 20,),
     },
 )
-LARGEST_UPGRADED = LARGEST._replace(
-    why="the rules of 0.3 write oversized blocks, and the cluster is then upgraded",
-    shape={**LARGEST.shape, "is_upgraded": (True,), "former_version": (4,)},
-)
 WORKLOAD = Workload(
-    profiles={
-        "largest": LARGEST,
-        "largest-full": LARGEST_FULL,
-        "largest-upgraded": LARGEST_UPGRADED,
-    },
+    profiles={"largest": LARGEST, "largest-full": LARGEST_FULL},
     clients=lambda plan: {Maximizer: plan.maximizers},
 )

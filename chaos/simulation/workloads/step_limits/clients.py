@@ -15,7 +15,6 @@ from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, Res
 from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.records.settings import LimitSettings, Rate
-from quorate.cluster.state_machine.rule_versions import STEP_LIMITS_FROM
 from quorate.cluster.state_machine.step_values import OPEN, THIRD_REPLAY, StepView
 from quorate.cluster.state_machine.tasks.commands import Accepted, Cancel, Fail, Submit
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewAttempt, NewStep, Suspend
@@ -44,8 +43,6 @@ class AgentUser(Client):
     """Sets the limits, and submits more agents than they admit."""
 
     async def run(self) -> None:
-        while not self.has_version(STEP_LIMITS_FROM):
-            await self.rest(0.1)
         for name in RATES:
             await self.propose(self._setting(name))
         for number in count():

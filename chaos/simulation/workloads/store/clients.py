@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.history import Outcome
-from quorate.cluster.state_machine.rule_versions import STORE_FROM
 from quorate.cluster.state_machine.store.commands import ClearBucket, DeleteKey, PutKey, Write
 from quorate.cluster.state_machine.store.queries import ListKeys, ReadKeys
 from quorate.cluster.state_machine.store.records import Receipt
@@ -24,7 +23,7 @@ class StoreUser(Client):
             await self.rest(PAUSE_SECONDS)
             bucket = self.rng.choice(BUCKETS)
             draw = self.rng.random()
-            if draw < 0.35 or not self.has_version(STORE_FROM):
+            if draw < 0.35:
                 await self._read(bucket)
             elif draw < 0.45 and sent:
                 await self._send(self.rng.choice(sent))

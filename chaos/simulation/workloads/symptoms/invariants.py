@@ -14,7 +14,6 @@ from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.rule_versions import SYMPTOMS_FROM
 from quorate.cluster.state_machine.searches.failures import ListFailures
 from quorate.cluster.state_machine.statistics.lapses import EXPIRED, MISSED, SKIPPED
 from quorate.cluster.state_machine.statistics.symptoms import FAILED_CHILDREN, GetSymptoms
@@ -28,33 +27,20 @@ class SymptomPromises:
 
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine
-        self._newest_block = 0
-        self._has_older_blocks = False  # Earlier rules may have misplaced their failed children.
-        self._begin()
+        self._newest_block = machine.state.of(Archive).newest_block
+        self._expected = self._counts()
+        self._began_ms = machine.wall_time_ms
 
     def after(self, _replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check an entry that was just applied."""
-        if self._version < SYMPTOMS_FROM:  # As of the previous entry, so an upgrade is skipped too.
-            self._begin()
-            return
         if lapses := [event for event in events if event.kind in _KINDS]:
             yield from self._check_lapses(lapses)
         archive = self._machine.state.of(Archive)
         before, self._newest_block = self._newest_block, archive.newest_block
-        if before != self._newest_block and not self._has_older_blocks:
+        if before != self._newest_block:
             counted, listed = self._counts()[FAILED_CHILDREN], self._listed_children()
             if counted != listed:
                 yield "failed children count while they are listed", f"{listed} count as {counted}"
-
-    def _begin(self) -> None:
-        """Take the present state as the baseline for the checks."""
-        archive = self._machine.state.of(Archive)
-        self._version, self._newest_block = self._machine.version, archive.newest_block
-        self._has_older_blocks = any(
-            kind.is_child and kind.status is FAILED for kind in archive.classes
-        )
-        self._expected = self._counts()
-        self._began_ms = self._machine.wall_time_ms
 
     def _check_lapses(self, events: list[Event]) -> Iterator[Finding]:
         """Add the *events* to the expected counts, and compare those during the first hour."""

@@ -32,11 +32,6 @@ def _topics_kept(stack: ExitStack) -> None:
     replace(stack, buffer, "BUFFER_BYTES_MAX", lambda _: ENDLESS)
 
 
-@planted("topics-to-old-nodes", removes="only newer nodes get messages", profile=PROFILE)
-def _topics_to_old_nodes(stack: ExitStack) -> None:
-    replace(stack, relay, "TOPICS_FROM", lambda _: 0)
-
-
 @planted("link-gaps-hidden", removes="subscribers learn what a link has lost", profile=PROFILE)
 def _link_gaps_hidden(stack: ExitStack) -> None:
     replace(stack, relay, "GAP", lambda gap: gap._replace(topic="unread"))

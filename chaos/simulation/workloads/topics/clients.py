@@ -16,7 +16,7 @@ from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.hosts.node import SimulatedNode
 from quorate.cluster.replica import Replica
 from quorate.cluster.topics.buffer import BUFFER_BYTES_MAX, Message
-from quorate.cluster.topics.relay import MESSAGE_BYTES_MAX, TOPICS_FROM, UNSENT_BYTES_MAX
+from quorate.cluster.topics.relay import MESSAGE_BYTES_MAX, UNSENT_BYTES_MAX
 
 SIZES = (20, 20, 3_000, 100_000, 400_000)
 BURSTS = (1, 1, 5, 40)
@@ -25,7 +25,6 @@ STALLS_SECONDS = (*[0.01] * 30, 4.0)
 IN_ORDER = "a topic's messages arrive at most once, and in order"
 GAP_REPORTED = "a subscriber learns that it has missed messages"
 BOUNDED = "topics use a limited amount of memory"
-UNDERSTOOD = "nodes of earlier releases get no messages of topics"
 
 
 class Broadcaster(Client):
@@ -51,8 +50,6 @@ class Broadcaster(Client):
                 await self.ask(node, self._read, timeout_seconds=60)
 
     async def _publish(self, numbers: Iterator[int], replica: Replica) -> None:
-        if replica.settings.newest_version < TOPICS_FROM:
-            return
         for _ in range(self.rng.choice(BURSTS)):
             content = (b"%d" % next(numbers)).ljust(self.rng.choice(SIZES))
             replica.topics.publish(Message(f"{self.name}.{replica.node_id}", content))
@@ -74,9 +71,7 @@ class Broadcaster(Client):
             for topic, content in page.messages:
                 number, last = int(content[:20]), newest.get(topic, -1)
                 what = f"{replica.node_id} delivered number {number} of {topic} after {last}"
-                if replica.settings.newest_version < TOPICS_FROM:
-                    self.judge.broken(UNDERSTOOD, what)
-                elif number <= last:
+                if number <= last:
                     self.judge.broken(IN_ORDER, what)
                 elif number > last + 1 and topic in unbroken:
                     self.judge.broken(GAP_REPORTED, what)

@@ -12,7 +12,6 @@ from quorate.chaos.simulation.clients.worker import Worker
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.new_task import Extras, NewTask, Policy, TaskSpec
-from quorate.cluster.state_machine.rule_versions import LARGE_FROM
 from quorate.cluster.state_machine.tasks.commands import Complete, Submit
 from quorate.cluster.state_machine.uploads.changes import AddChunk, DropUpload, Uploaded
 from quorate.cluster.state_machine.uploads.queries import GetChunk
@@ -51,16 +50,11 @@ class Uploading(Client):
     def makes_mistake(self) -> bool:
         return self.rng.random() < MISTAKES
 
-    async def wait_for_rules(self) -> None:
-        while not self.has_version(LARGE_FROM):
-            await self.rest(0.1)
-
 
 class Uploader(Uploading):
     """Submits tasks with large data, and reads their data and results."""
 
     async def run(self) -> None:
-        await self.wait_for_rules()
         rng = self.rng
         for number in count():
             await self.rest(self.plan.pause_seconds)
@@ -88,10 +82,6 @@ class LargeWorker(Worker, Uploading):
     """A worker that fetches large data, and uploads half of its results."""
 
     takes_large = True
-
-    async def run(self) -> None:
-        await self.wait_for_rules()
-        await super().run()
 
     async def _finish(self, lease: Lease) -> None:
         if lease.payload_bytes:

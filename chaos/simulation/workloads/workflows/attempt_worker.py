@@ -24,7 +24,6 @@ from quorate.chaos.simulation.workloads.workflows.step_worker import (
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.new_task import Backoff
-from quorate.cluster.state_machine.rule_versions import CHILD_IDS_FROM
 from quorate.cluster.state_machine.step_values import (
     AFTER_FAILURE,
     CLEANUP,
@@ -192,8 +191,6 @@ class _TreeRun(_AttemptRun):
         return await super()._wait(label, wait)
 
     def _proposed_ids(self, new_steps: list[NewStep]) -> tuple[str, ...]:
-        if not self._worker.has_version(CHILD_IDS_FROM):
-            return ()
         keys = [self._key_of(new.name) for new in new_steps if new.task is not None]
         return tuple(f"child-{seeded_rng(0, key).getrandbits(48):x}" for key in keys)
 

@@ -24,15 +24,6 @@ from quorate.cluster.state_machine.operations.commands import ActOnTasks, RetryD
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.output.queries import GetOutput
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.rule_versions import (
-    BULK_KEYS_FROM,
-    CHILD_RETRIES_FROM,
-    DISCARDED_SIGNALS_FROM,
-    FORWARD_RESUME_FROM,
-    STEPS_FROM,
-    THIRD_REPLAY_FROM,
-    WAKING_FROM,
-)
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.searches.queries import GetTask, ListTasks
 from quorate.cluster.state_machine.step_values import THIRD_REPLAY
@@ -57,8 +48,6 @@ class WorkflowUser(Client):
         self._signals: deque[Signal] = deque(maxlen=5)
 
     async def run(self) -> None:
-        while not self.has_version(STEPS_FROM):
-            await self.rest(0.2)
         # The cluster must ignore this option for the delivery tasks that it submits itself.
         options = TypeOptions(DELIVERY, notify=Notify(DELIVERY))
         await self.propose(SetTypeOptions((DELIVERY,), (options,)))
@@ -109,8 +98,6 @@ class WorkflowUser(Client):
             await self.read(kind(task_id), kind=RequestKind.STALE)
 
     async def _wake(self) -> None:
-        if not self.has_version(WAKING_FROM):
-            return
         if self.rng.random() < 0.2:
             selection = TaskFilter(TaskStatus.BLOCKED, self.rng.choice(QUEUES))
             await self.propose(ActOnTasks(self._new_name(), OperationKind.WAKE, selection))
@@ -136,17 +123,14 @@ class WorkflowUser(Client):
             share = 0.15 if has_trees else 0.4
             has_start = page is not None and page.steps and self.rng.random() < share
             start = self.rng.choice(page.steps).name if has_start else None
-            can_discard = self.has_version(DISCARDED_SIGNALS_FROM)
             # The count of names serves as a die: two of three such retries discard signals.
-            discards = bool(start) and can_discard and self._count % 3 > 0
+            discards = bool(start) and self._count % 3 > 0
             retry = Retry(task_id, from_step=start, discards_signals=discards)
-            if self.plan.newest_replay >= THIRD_REPLAY and self.has_version(THIRD_REPLAY_FROM):
+            if self.plan.newest_replay >= THIRD_REPLAY:
                 retry = await self._with_choices(retry)
             await self.propose(retry)
 
     async def _resume_forward(self) -> None:
-        if not self.has_version(FORWARD_RESUME_FROM):
-            return
         for task_id in await self._some_root():
             page = (await self.read(GetSteps(task_id))).value
             if page is not None and page.steps:
@@ -159,14 +143,12 @@ class WorkflowUser(Client):
         error = task.error if task is not None and self.rng.random() < 0.7 else None
         anew = AnewOptions.from_error(error).task_ids
         keeps_keys = retry.from_step is None and self.rng.random() < 0.4
-        if self.plan.knobs["has_mending"] and self.has_version(CHILD_RETRIES_FROM):
+        if self.plan.knobs["has_mending"]:
             retry = replace(retry, visible=self.rng.choice((None, None, QUEUES[:1])))
         return replace(retry, anew=tuple(anew), keeps_keys=keeps_keys)
 
     async def _retry_children(self) -> None:
         """Retry a task that is usually a child, or many failed tasks."""
-        if not self.has_version(CHILD_RETRIES_FROM):
-            return
         is_alone = self.rng.random() < 0.2
         if self.rng.random() < 0.2:
             await self.propose(self._bulk_retry())
@@ -176,7 +158,7 @@ class WorkflowUser(Client):
             await self.propose(await self._with_choices(Retry(task_id, may_be_alone=is_alone)))
 
     def _bulk_retry(self) -> ActOnTasks | RetryDead:
-        keeps_keys = self.has_version(BULK_KEYS_FROM) and self.rng.random() < 0.6
+        keeps_keys = self.rng.random() < 0.6
         kind = self.rng.choice(_BULK_RETRIES)
         if kind is OperationKind.RETRY_DEAD:
             return RetryDead(self._new_name(), keeps_keys=keeps_keys)
@@ -184,7 +166,7 @@ class WorkflowUser(Client):
         return ActOnTasks(self._new_name(), kind, selection, keeps_keys=keeps_keys)
 
     async def _erase(self) -> None:
-        if self.has_version(CHILD_RETRIES_FROM) and (tenant := self.rng.choice(TENANTS)):
+        if tenant := self.rng.choice(TENANTS):
             await self.propose(EraseTenant(self._new_name(), tenant))
 
     async def _delete(self) -> None:

@@ -27,7 +27,6 @@ from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.new_task import forwarding_output
 from quorate.cluster.state_machine.output.commands import Appended, Emit
-from quorate.cluster.state_machine.rule_versions import FORWARDING_FROM
 from quorate.cluster.state_machine.step_values import (
     CANCEL,
     OPEN,
@@ -284,7 +283,7 @@ class WorkflowRun:
             for new in new_steps
             if new.task is not None
         ]
-        if self._program.forwards and self._worker.has_version(FORWARDING_FROM):
+        if self._program.forwards:
             children = list(map(forwarding_output, children))
 
         def command(tag: str) -> AddSteps:

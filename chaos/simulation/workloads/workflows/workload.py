@@ -51,17 +51,16 @@ TREES = SAGAS._replace(
         "nodes": (1, 1, 1, 3),
         "pause_seconds": (0.1,),
         "step_workers": (4,),
-        "former_version": (5,),
         "block_rows": (0, 0, 4),
     },
 )
 MENDING = TREES._replace(
     why="children are retried by themselves, are erased, or lie outside the queues of a retry",
-    shape={**TREES.shape, "has_mending": (True,), "former_version": (6,)},
+    shape={**TREES.shape, "has_mending": (True,)},
 )
 CROWDED_TREES = TREES._replace(
     why="parents compete with waiting children for the slots of one worker",
-    shape={**TREES.shape, "nodes": (1,), "step_workers": (1,), "former_version": (7,)},
+    shape={**TREES.shape, "nodes": (1,), "step_workers": (1,)},
 )
 FULL_WORKFLOWS = SMALL_QUOTAS._replace(
     why="children end after the disk quota has shrunk below what is in use",

@@ -7,6 +7,7 @@ import pytest
 from quorate.chaos.simulation.faults.fault import Fault
 from quorate.chaos.simulation.plan import ALL_FEATURES_FROM, draw
 from quorate.chaos.simulation.runner import Simulation, Verdict, simulate
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 
 SHORT = replace(
     draw(0, profile="workflows"),
@@ -24,16 +25,16 @@ SHORT = replace(
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("version", [3, 4])
-def test_workflows_survive_an_upgrade_and_the_leader(version):
+def test_workflows_survive_an_upgrade_and_the_leader():
     upgrades = [Fault(1.0 + number / 2, "upgrade", (f"node{number}",)) for number in (1, 2, 3)]
     faults = (*upgrades, Fault(6.0, "kill", ("leader",)), Fault(7.0, "start_all"))
     plan = replace(SHORT, nodes=3, seconds=9.0, faults=faults)
-    simulation = Simulation(replace(plan, is_upgraded=True, former_version=version))
+    simulation = Simulation(replace(plan, is_upgraded=True))
 
     report = simulation.run_quietly()
 
     assert report.verdict is Verdict.HELD, report.violations
+    assert {node.replica.machine.version for node in simulation.cluster.nodes} == {NEWEST_VERSION}
     kinds = {event.kind for event in simulation.evidence().events}
     assert kinds >= {"step", "blocked", "restarted", "cancel_requested", "output"}
 

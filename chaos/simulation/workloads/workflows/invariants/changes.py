@@ -21,7 +21,6 @@ from quorate.cluster.state_machine.operations.records import Operation, Operatio
 from quorate.cluster.state_machine.output.queries import GetOutput, OutputPage
 from quorate.cluster.state_machine.records.steps import DETACHED, ERASED, WITHDRAWN, Steps
 from quorate.cluster.state_machine.records.tasks import TaskRun
-from quorate.cluster.state_machine.rule_versions import CHILD_RETRIES_FROM, STOPPING_FROM
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.step_values import (
     BEGUN_PREFIX,
@@ -115,7 +114,6 @@ class Change(NamedTuple):
     after: Mapping[str, TaskCopy]
     is_settled: bool  # Whether the timers have run, and the work budget was enough for them.
     unread: frozenset[tuple[str, str]]  # The steps whose dependencies the leader must look up.
-    version: int  # Of the rules.
     is_last: bool  # Whether it ends its entry.
     reply: Any = None
     erased: tuple[str, ...] = ()  # The tasks that an erasure has removed.
@@ -144,7 +142,7 @@ class Change(NamedTuple):
 
     def _is_sibling(self, new: NewStep) -> bool:
         """Whether *new* is a child that must start, although another one stops the run."""
-        if new.task is None or self.version < CHILD_RETRIES_FROM:
+        if new.task is None:
             return False
         task = self.after[getattr(self.command, "task_id", "")]
         step = task.steps.get(new.name)
@@ -273,7 +271,6 @@ class _Replay:
                 after=after,
                 is_settled=is_settled,
                 unread=unread,
-                version=machine.version,
                 is_last=command is None,
                 erased=tuple(id_ for id_ in before if is_erasure and id_ not in after),
                 operations=tuple(op.id for op, done in self._done.items() if op.done > done),
@@ -290,7 +287,6 @@ class _Replay:
         page = None if run.steps is None else self._machine.answer(GetSteps(task_id))
         view = self._machine.answer(GetTask(task_id))
         assert view is not None, "the task exists"
-        has_late_token = run.late_token and self._machine.version >= STOPPING_FROM
         lasting = frozenset(
             step.name
             for step in steps.by_name.values()
@@ -325,7 +321,7 @@ class _Replay:
             keeps_keys=steps.keeps_keys,
             is_stopped=task.status is TaskStatus.FAILED and (run.error or "").startswith(STOPPED),
             code_version=run.code_version,
-            was_cut_off=bool(run.losses or steps.was_cut_off or has_late_token),
+            was_cut_off=bool(run.losses or steps.was_cut_off or run.late_token),
             doubts_code=run.other_code_was_cut_off,
             is_alone=steps.is_alone,
             lasting=lasting,

@@ -1,4 +1,4 @@
-"""Checks the rules (from version 5) for a task and its descendants: keys, retention and size."""
+"""Checks the rules for a task and its descendants: keys, retention and size."""
 
 from __future__ import annotations
 
@@ -12,7 +12,6 @@ from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.step_values import StepStatus
 
-FAMILIES_FROM = 5
 _BODY_BYTES_MAX = 512  # What a body counts for at most, beside a 64th of its size.
 
 
@@ -23,7 +22,7 @@ class FamilyPromises:
         self._tasks: dict[str, TaskCopy] = {}
         # For each unfinished child: the ancestor that has each queue and key.
         self._keys: dict[str, dict[tuple[str, str | None], str]] = {}
-        self._failed: set[str] = set()  # The children that have failed under these rules.
+        self._failed: set[str] = set()  # The children that have failed.
         self._deletable: set[str] = set()  # The tasks that a bulk deletion may have selected.
 
     def check(self, change: Change) -> Iterator[Finding]:
@@ -33,8 +32,6 @@ class FamilyPromises:
         self._tasks.update(change.after)
         if isinstance(change.accepted, ActOnTasks) and change.accepted.action == "delete":
             self._deletable.update(self._tasks)
-        if change.version < FAMILIES_FROM:
-            return
         for event in change.events:
             task_id = event.task_id or ""
             if task := change.after.get(task_id) or change.before.get(task_id):

@@ -11,7 +11,6 @@ from collections.abc import Iterator
 from quorate.chaos.simulation.invariants.entries import Finding
 from quorate.chaos.simulation.workloads.workflows.invariants.changes import Change, TaskCopy
 from quorate.cluster.state_machine.model import BLOCKED, FAILED, PROCESSING
-from quorate.cluster.state_machine.rule_versions import CHILD_RETRIES_FROM
 from quorate.cluster.state_machine.step_values import (
     BEGUN_PREFIX,
     OPEN,
@@ -39,8 +38,6 @@ class MendingPromises:
     def check(self, change: Change) -> Iterator[Finding]:
         """Check one change, and update the model. The `_check` methods also do both."""
         self._tasks.update(change.after)
-        if change.version < CHILD_RETRIES_FROM:
-            return
         if isinstance(change.command, AddSteps) and change.command.has_more and change.is_stop:
             yield "no retry stops while further children follow", change.command.task_id
         for task_id in change.erased:

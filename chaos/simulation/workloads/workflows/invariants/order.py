@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from quorate.chaos.simulation.invariants.entries import Finding
 from quorate.chaos.simulation.workloads.workflows.invariants.changes import Change, TaskCopy
 from quorate.cluster.state_machine.model import BLOCKED, PENDING
-from quorate.cluster.state_machine.rule_versions import URGENCY_FROM
 from quorate.cluster.state_machine.step_values import StepKind
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail
 
@@ -32,7 +31,7 @@ class Order:
                 self._urgent.discard(old.id)
             elif old.spec.has_steps and old.status in (BLOCKED, PENDING):
                 ended = _ended_kinds(old, new)
-                if ended and ended <= _URGENT and change.version >= URGENCY_FROM:
+                if ended and ended <= _URGENT:
                     self._urgent.add(old.id)
 
     def check(self, change: Change, task: TaskCopy, other: TaskCopy) -> Iterator[Finding]:

@@ -9,7 +9,6 @@ from quorate.chaos.simulation.invariants.entries import Finding
 from quorate.chaos.simulation.workloads.workflows.invariants.changes import Change, TaskCopy
 from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.disk.part import SetDiskQuota
-from quorate.cluster.state_machine.rule_versions import UNSEEN_ENDS_FROM
 from quorate.cluster.state_machine.scheduling.commands import Register
 from quorate.cluster.state_machine.step_values import (
     BEGUN_PREFIX,
@@ -52,7 +51,7 @@ class ReplayPromises:
             if new and change.is_retried(task_id):
                 start = command.from_step if isinstance(command, Retry) else None
                 yield from _check_retry(old, new, old.start_of_retry(start))
-                if change.version >= UNSEEN_ENDS_FROM and start is None:
+                if start is None:
                     yield from _check_unseen_ends(old, new)
             elif new and CANCEL in new.steps.keys() - old.steps.keys() and not new.status.is_final:
                 yield from _check_cancellation(old, new, is_by_timer=command is None)

@@ -15,7 +15,6 @@ from quorate.chaos.simulation.workloads.workflows.invariants.changes import Chan
 from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.model import FAILED, PROCESSING
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, RetryDead
-from quorate.cluster.state_machine.rule_versions import CHILD_IDS_FROM, KEPT_TRACES_FROM
 from quorate.cluster.state_machine.step_values import (
     BEGUN_PREFIX,
     CANCEL,
@@ -32,7 +31,6 @@ from quorate.cluster.state_machine.step_values import (
 from quorate.cluster.state_machine.tasks.commands import Retry
 from quorate.cluster.state_machine.workflows.commands import AddSteps
 
-TREES_FROM = 6
 _NO_PROGRESS = (TIMER_PREFIX, PATCH_PREFIX)
 _CUT_OFF = "a lease says whether other code was cut off"
 
@@ -64,8 +62,6 @@ class TreePromises:
     def check(self, change: Change) -> Iterator[Finding]:
         """Check one change, and update the model. The `_check` methods also do both."""
         self._tasks.update(change.after)
-        if change.version < TREES_FROM:
-            return
         self._note_operation(change)
         for task_id, old in change.before.items():
             if new := change.after.get(task_id):
@@ -162,13 +158,13 @@ class TreePromises:
         yield from self._check_keys(old, new)
         if old.spec.replay < THIRD_REPLAY:
             return
-        yield from self._check_children(change, old, new, start)
+        yield from self._check_children(old, new, start)
         yield from _check_traces(old, new, start)
-        if keeps_keys and change.version >= KEPT_TRACES_FROM:
+        if keeps_keys:
             yield from _check_kept(old, new)
 
     def _check_children(
-        self, change: Change, old: TaskCopy, new: TaskCopy, start: StepView | None
+        self, old: TaskCopy, new: TaskCopy, start: StepView | None
     ) -> Iterator[Finding]:
         """Check the children of a retried task, and record those that a later run may resume."""
         earlier = self._earlier[old.id]
@@ -185,7 +181,7 @@ class TreePromises:
                     step.task_id or "", step.inputs, may_resume=is_before, must_resume=is_before
                 )
             is_counted = new.discarded.get(step.name) != old.discarded.get(step.name)
-            if not (step.name in new.steps or is_counted) and change.version >= CHILD_IDS_FROM:
+            if not (step.name in new.steps or is_counted):
                 yield "a child that starts anew gets another id", f"{step.name} of {old.id}"
 
     def _check_keys(self, old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:

@@ -9,7 +9,6 @@ from quorate.chaos.simulation.workloads.workflows.invariants.changes import Chan
 from quorate.cluster.state_machine.model import BLOCKED
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.rule_versions import WAKING_FROM
 from quorate.cluster.state_machine.searches.waiting import BLOCKED_ON_MAX
 from quorate.cluster.state_machine.step_values import DEPENDENCY_PREFIX, SIGNAL_PREFIX
 from quorate.cluster.state_machine.tasks.commands import Wake
@@ -32,7 +31,7 @@ class WakingPromises:
             yield from _check_signal(change, command, is_woken=bool(woken))
         elif isinstance(change.command, Wake):
             task_id = change.command.task_id
-            if bool(woken) != _may_be_woken(change, change.before.get(task_id)):
+            if bool(woken) != _may_be_woken(change.before.get(task_id)):
                 yield "a request wakes exactly the blocked workflows", f"{task_id}: {woken}"
         else:
             for event in woken:
@@ -41,8 +40,8 @@ class WakingPromises:
                     yield "an operation wakes only what it selects", f"{event.task_id} was woken"
 
 
-def _may_be_woken(change: Change, task: TaskCopy | None) -> bool:
-    if change.version < WAKING_FROM or task is None or task.status is not BLOCKED:
+def _may_be_woken(task: TaskCopy | None) -> bool:
+    if task is None or task.status is not BLOCKED:
         return False
     return not any(name.startswith(DEPENDENCY_PREFIX) for name in task.awaited_tasks())
 
@@ -54,7 +53,7 @@ def _check_signal(change: Change, command: Signal, *, is_woken: bool) -> Iterato
     prefix = f"{SIGNAL_PREFIX}{command.name}#"
     earlier = [view.position or 0 for name, view in task.steps.items() if name.startswith(prefix)]
     is_first = all(position <= (task.seen or 0) for position in earlier)
-    is_due = _may_be_woken(change, task) and step not in task.blocked_on and is_first
+    is_due = _may_be_woken(task) and step not in task.blocked_on and is_first
     if is_woken != is_due:
         what = f"{step} of {task.id}, which waited for {task.blocked_on}"
         yield "an unexpected name of a signal wakes a workflow once", what
