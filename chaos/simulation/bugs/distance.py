@@ -8,7 +8,7 @@ from typing import Any
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace
 from quorate.cluster.replication import priorities
 from quorate.cluster.replication.priorities import Priorities
-from quorate.cluster.transport import connection
+from quorate.cluster.transport.pacing import Pacer
 
 _PREFERRED = "preferred-leader"
 
@@ -19,8 +19,10 @@ _PREFERRED = "preferred-leader"
     profile="narrow-links",
 )
 def _heartbeats_queue_up(stack: ExitStack) -> None:
-    # No peer has a protocol version this high, so nothing is paced.
-    replace(stack, connection, "PACED_VERSION", lambda version: version + 100)
+    def send(self: Any, frame: bytes) -> None:
+        self._write(frame)
+
+    replace(stack, Pacer, "send", lambda _original: send)
 
 
 @planted(
