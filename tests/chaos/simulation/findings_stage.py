@@ -357,6 +357,8 @@ class Stage:
     def _is_settled(self) -> bool:
         if not all(node.replica is not None for node in self.nodes) or not self.leaders():
             return False
+        if any(node.replica.machine.has_old_rules for node in self.nodes):
+            return False  # The first entry of a new cluster is still to come.
         places = {
             (engine(node).term, engine(node).log.last_index, engine(node).applied_index)
             for node in self.nodes

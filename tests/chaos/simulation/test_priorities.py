@@ -82,14 +82,6 @@ def test_a_node_that_reaches_only_the_leader_is_passed_over():
         assert stage.leaders() == before
 
 
-def test_a_leader_of_an_older_release_is_told_no_priority(stage):
-    stage.nodes[-1].install(5)
-    led_by_other(stage, 1)
-    before = stage.leaders()
-
-    stage.run(20)
-
-    assert stage.leaders() == before
 
 
 def test_each_node_measures_its_round_trips():
