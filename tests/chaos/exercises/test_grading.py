@@ -42,6 +42,7 @@ def test_a_wrong_answer_fails_in_a_kept_run(grade, name, mistake):
     assert "True or False" not in done.stdout
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", RIGHT)
 def test_with_rafts_rule_a_run_is_that_of_the_product(name, tmp_path):
     (file := tmp_path / "answer.py").write_text(source(name, RIGHT[name][0]))

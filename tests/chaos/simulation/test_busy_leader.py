@@ -17,7 +17,7 @@ from tests.chaos.simulation.findings_stage import Stage
 REACTION_SECONDS = 0.4
 
 
-@pytest.fixture(params=range(5))
+@pytest.fixture(params=[0, *(pytest.param(n, marks=pytest.mark.integration) for n in range(1, 5))])
 def stage(request: pytest.FixtureRequest) -> Iterator[Stage]:
     made = Stage(request.param, latency=(0.04, 0.05))
     yield made

@@ -61,6 +61,7 @@ def test_each_seed_is_told_at_once_and_ctrl_c_keeps_the_totals(command_line):
         assert process.wait() == 130
 
 
+@pytest.mark.integration
 def test_shrinking_tells_each_try_and_ctrl_c_keeps_the_plan(command_line):
     with command_line.running("chaos", "shrink", "0", "--bug", "clock-read-in-apply") as process:
         assert process.stdout.readline().startswith("try 1, with")

@@ -59,6 +59,7 @@ def test_a_node_dies_while_its_cluster_forms() -> None:
     assert report.counters["crash at identity.after_written"] == 1
 
 
+@pytest.mark.integration
 def test_nobody_dies_once_all_is_healed() -> None:
     simulation, report = carried_out(
         Fault(3.0, "crash", ("node2", "driver.before_tick", 1_000_000, 0.5, "kill")),
@@ -73,6 +74,7 @@ def test_the_points_that_are_drawn_are_read_from_the_source() -> None:
     assert {"log.after_sync", "storage.before_sync", "snapshot.before_install"} <= {*points()}
 
 
+@pytest.mark.integration
 def test_a_fresh_machine_becomes_a_member() -> None:
     simulation, report = carried_out(Fault(3.0, "add_member"))
 
@@ -99,6 +101,7 @@ def test_a_lost_machine_is_replaced() -> None:
     assert len(simulation.cluster.members) == 3
 
 
+@pytest.mark.integration
 def test_leadership_goes_where_it_is_asked_to() -> None:
     names = ("node1", "node2", "node3")
     faults = [Fault(3.0 + 2.0 * n, "change_leader", (name,)) for n, name in enumerate(names)]
@@ -144,6 +147,7 @@ def test_a_change_is_what_the_operator_was_told(
     assert bool(found) is is_broken
 
 
+@pytest.mark.integration
 def test_a_silent_nodes_workers_are_passed_over_until_it_is_heard_again() -> None:
     simulation, _ = carried_out(
         *(

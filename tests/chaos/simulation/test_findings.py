@@ -286,7 +286,7 @@ def test_what_was_in_flight_on_a_broken_link_is_sent_again_and_nothing_is_lost(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("entries", [50, 200, 800])
+@pytest.mark.parametrize("entries", [50, 200, pytest.param(800, marks=pytest.mark.integration)])
 def test_divergent_entries_rejoin_within_two_seconds(stage, entries):
     """R21 (D11). An isolated leader and its successor each append the same number of entries.
 
@@ -322,7 +322,11 @@ def test_divergent_entries_rejoin_within_two_seconds(stage, entries):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "how", [pytest.param("cut_power", id="R3"), pytest.param("kill", id="R3b")]
+    "how",
+    [
+        pytest.param("cut_power", id="R3"),
+        pytest.param("kill", id="R3b", marks=pytest.mark.integration),
+    ],
 )
 def test_a_voter_that_restarts_remembers_its_vote(make_stage, how):
     """R3, R3b (D14). A voter restarts and then connects to the node that it did not vote for.

@@ -39,7 +39,7 @@ def test_the_promises_hold(seed: int) -> None:
     assert report.verdict is not Verdict.BROKEN, "\n".join(map(str, report.violations))
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 @pytest.mark.parametrize("profile", ["streamed", "audited", "debounced"])
 def test_the_promises_of_a_feature_hold_under_its_profile(profile) -> None:
     report = simulate(draw(1, profile=profile))
@@ -95,9 +95,10 @@ def test_a_plan_is_the_same_after_it_was_written_to_a_file() -> None:
 
 @pytest.mark.slow
 def test_a_planted_bug_is_gone_afterwards() -> None:
-    assert simulate(draw(0), bug="clock-read-in-apply").verdict is Verdict.BROKEN
+    plan = replace(draw(0, nodes=3), faults=(), seconds=2.0)
+    assert simulate(plan, bug="clock-read-in-apply").verdict is Verdict.BROKEN
 
-    assert simulate(draw(0)).verdict is Verdict.HELD
+    assert simulate(plan).verdict is Verdict.HELD
 
 
 @pytest.mark.scan

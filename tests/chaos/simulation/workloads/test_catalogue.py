@@ -40,7 +40,7 @@ def test_an_unknown_knob_is_refused():
         draw(0).changed(editers=1)
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_the_example_of_the_manual_holds_and_finds_its_bug(tmp_path):
     (tmp_path / "delays").mkdir()
     (tmp_path / "delays/__init__.py").touch()
