@@ -24,7 +24,7 @@ MARKERS = {
 }
 SUITES = (QUICK, *MARKERS)
 FOLDERS = {
-    "browser": "slow",
+    "browser": "integration",
     "upgrade": "slow",
     "newsletter": "slow",  # An example, which cannot use our markers.
     "benchmarks": "extended",

@@ -15,7 +15,7 @@ from quorate.testing.cluster import MemoryCluster
 from tests.manual.pages import ROOT, block
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 async def test_the_program_of_thumbnails_runs(
     quorate_cluster: MemoryCluster, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -51,7 +51,7 @@ def test_its_handler_runs_from_a_program_without_a_loop(quorate_cluster: MemoryC
     assert zlib.decompress(made) == bytes(4)
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_the_program_of_the_readme_runs(quorate_cluster, tmp_path):
     readme = (ROOT / "README.md").read_text()
     program = tmp_path / "my_tasks.py"

@@ -40,7 +40,7 @@ def test_no_alert_loses_the_name_of_its_cluster() -> None:
     assert re.findall(r'summary: (?!"{{ with \$labels.quorate_cluster }}).*', RULES) == []
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_alerts_name_their_cluster_and_keep_clusters_apart(tmp_path: Path) -> None:
     def series(name: str, instance: str, values: str, cluster: str = "") -> dict[str, str]:
         labels = f'job="quorate", instance="{instance}", quorate_cluster="{cluster}"'

@@ -10,7 +10,7 @@ import pytest
 
 from quorate.chaos.simulation.plan import Plan, draw
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.integration
 
 ROOT = Path(__file__).parents[1]
 # A search whose first job is the given shell script. The next job ends the search.

@@ -11,7 +11,7 @@ from examples.support.web import app
 from quorate import BlockingClient
 from quorate.pydantic_ai import Approval
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.integration
 
 
 @pytest.fixture
@@ -43,7 +43,6 @@ def test_a_refund_waits_for_its_approval(browser, quorate_cluster, approved, end
     assert len(quorate_cluster.submitted(refund)) == int(approved)
 
 
-@pytest.mark.integration
 @pytest.mark.quorate_crashes
 def test_a_crash_repeats_no_refund(quorate_cluster):
     quorate_cluster.serve(chat, refund)

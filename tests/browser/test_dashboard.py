@@ -27,9 +27,12 @@ from tests.intervals import DECADE
 from tests.ports import next_base
 from tests.waiting import wait_until
 
-pytestmark = pytest.mark.skipif(
-    not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
-)
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(
+        not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
+    ),
+]
 
 PAGES = (
     *("", "queues", "failures", "tasks", "types", "tenants", "schedules", "workflows"),

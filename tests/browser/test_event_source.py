@@ -20,7 +20,6 @@ from quorate.gateway.server.submit_defaults import SubmitDefaults
 from tests.ports import next_port
 
 pytestmark = [
-    pytest.mark.slow,
     pytest.mark.skipif(
         not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
     ),

@@ -14,9 +14,12 @@ from tests.browser.teams import Teams
 from tests.browser.visits import take_picture
 from tests.waiting import until
 
-pytestmark = pytest.mark.skipif(
-    not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
-)
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(
+        not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
+    ),
+]
 
 COPY = ("tasks/<mail failed>", "Run again with other data")
 RUN = ("schedules/mail", "Run")

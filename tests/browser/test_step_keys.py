@@ -11,9 +11,12 @@ from tests.node.commands import test_resume
 from tests.waiting import until
 from tests.worker.steps.test_kept_keys import Shop
 
-pytestmark = pytest.mark.skipif(
-    not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
-)
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(
+        not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
+    ),
+]
 
 
 def confirm(tab):

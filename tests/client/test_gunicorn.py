@@ -31,7 +31,7 @@ def application(environment, start_response):
     [
         pytest.param("sync", marks=pytest.mark.integration),
         pytest.param("gthread", marks=pytest.mark.integration),
-        pytest.param("gevent", marks=pytest.mark.slow),
+        pytest.param("gevent", marks=pytest.mark.integration),
     ],
 )
 async def test_each_worker_of_gunicorn_uses_the_client_of_its_parent(

@@ -60,7 +60,7 @@ def rows_of(file, query):
         return database.execute(query).fetchall()
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 @pytest.mark.parametrize("name", ["charge", "refund"])
 def test_the_bank_books_each_task_once(quorate_cluster, printed, name):
     bank = Bank()

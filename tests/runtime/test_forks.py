@@ -70,7 +70,7 @@ def serving(directory, *options, **variables):
 @pytest.mark.parametrize(
     ("way", "option"),
     [
-        pytest.param("blocking", "--enable-threads", marks=pytest.mark.slow),
+        pytest.param("blocking", "--enable-threads", marks=pytest.mark.integration),
         ("blocking", "--threads=4"),
         ("on_a_loop", "--enable-threads"),
         ("outbox", "--enable-threads"),

@@ -42,7 +42,7 @@ def test_tests_cannot_use_what_only_linux_has(code):
     assert (done.stdout, done.returncode) == (b"begun\n", 1)
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_a_node_runs_without_the_calls_of_linux(command_line, free_port):
     http = f"127.0.0.1:{free_port}"
     options = ("--id", "a", "--cluster", f"a=127.0.0.1:{free_port + 1}", "--http", http)

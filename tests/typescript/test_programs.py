@@ -9,7 +9,7 @@ from tests.tokens import write_tokens
 from tests.typescript import handlers
 from tests.typescript.project import RUNTIMES, Runtime
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.integration
 
 everywhere = pytest.mark.parametrize("name", RUNTIMES)
 with_websocket = pytest.mark.parametrize("name", ["node-websocket", *RUNTIMES[1:]])

@@ -72,7 +72,7 @@ async def parts_of(content):
     yield content
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_an_encrypted_backup_goes_to_s3_and_back(
     command_line, small_cluster, quorate_cluster, server, folder, key
 ):
@@ -94,7 +94,7 @@ def test_an_encrypted_backup_goes_to_s3_and_back(
         assert client.task(task_id)["data"] == data
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_a_node_deletes_only_its_own_old_backups_and_uploads(
     command_line, server, folder, key, free_port
 ):

@@ -80,7 +80,7 @@ def test_a_backup_goes_through_a_pipe_into_a_check(
     assert list(tmp_path.iterdir()) == []
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_a_backup_fails_if_the_reader_of_its_pipe_has_ended(
     command_line: CommandLine, small_cluster: list[str]
 ) -> None:
@@ -94,7 +94,7 @@ def test_a_backup_fails_if_the_reader_of_its_pipe_has_ended(
     assert (saving.returncode, said) == (1, "quorate: cannot write standard output: Broken pipe\n")
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_a_backup_is_not_written_to_a_terminal(
     command_line: CommandLine, small_cluster: list[str]
 ) -> None:
@@ -120,7 +120,7 @@ def backing_up(command_line, url, output):
     )
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_a_restored_backup_can_be_tried_with_a_local_cluster(
     command_line: CommandLine, small_cluster: list[str], free_port: int
 ) -> None:

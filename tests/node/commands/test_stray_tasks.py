@@ -15,7 +15,7 @@ from tests.cluster.state_machine.archive.archiving import TINY
 from tests.served_nodes import ServedNodes
 from tests.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.integration
 
 KEYS = (
     lambda name: {"idempotency_key": name},

@@ -11,7 +11,7 @@ from quorate.worker.steps.conditions import Deadline
 from tests.pydantic_ai.deployments import programs, trial
 from tests.suites import others_in_search
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.integration
 
 
 @pytest.mark.parametrize("seeds", others_in_search(range(4), range(4, 50)))

@@ -130,7 +130,7 @@ def test_each_broken_test_fails_and_the_right_one_passes(project, plugin):
     assert results.summary("test_parts") == "2 crashes in shop.py; it fails at 1"
 
 
-@pytest.mark.parametrize("plugin", [pytest.param(RERUNS, marks=pytest.mark.slow), FLAKY])
+@pytest.mark.parametrize("plugin", [pytest.param(RERUNS, marks=pytest.mark.integration), FLAKY])
 def test_each_rerun_has_the_chosen_crash(project, plugin):
     results = run_with(project, *plugin, POINT, "-k", "twice")
 

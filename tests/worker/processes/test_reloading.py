@@ -51,7 +51,7 @@ def changed(number):
     )
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_a_worker_runs_the_new_code_and_outlives_a_syntax_error(
     command_line, quorate_cluster, tmp_path
 ):
