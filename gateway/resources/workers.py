@@ -25,7 +25,7 @@ from quorate.gateway.access.scopes import unknown_worker
 from quorate.gateway.delivery.lease_reads import with_arriving
 from quorate.gateway.delivery.leases import serialize_lease
 from quorate.gateway.delivery.long_poll import PollRequest
-from quorate.gateway.delivery.registrations import Abilities, enable, registering
+from quorate.gateway.delivery.registrations import Abilities, enable
 from quorate.gateway.delivery.worker_push import Offering
 from quorate.gateway.resources.attempts import check_token
 from quorate.gateway.resources.search_steps import end_of_search, run_count
@@ -50,6 +50,7 @@ from quorate.gateway.schema.queries import (
     Reading,
 )
 from quorate.gateway.schema.responses import Reply
+from quorate.gateway.server.registering import registering
 from quorate.gateway.server.service import Service
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.submitting.submissions import type_options_of

@@ -18,7 +18,7 @@ from quorate.cluster.state_machine.scheduling.commands import Offer, Register, S
 from quorate.cluster.state_machine.scheduling.queries import GetWorker
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Submit
-from quorate.gateway.delivery.registrations import registering
+from quorate.gateway.server.registering import registering
 from quorate.protocol.wire.ids import new_id
 from tests.cluster.conftest import SlowDisk, cluster  # noqa: F401 - A fixture.
 from tests.gateway.calls import call
