@@ -70,7 +70,7 @@ class StepFailure:
     @staticmethod
     def advice(start: str) -> str:
         """The advice to resume from the step that *start* describes."""
-        return f". To start over, use `quorate resume ID --from STEP` with {start}"
+        return f". To start over, use `quorate resume ID --from STEP --new-keys` with {start}"
 
     @classmethod
     def steps_in(cls, line: str) -> list[str]:

@@ -62,6 +62,7 @@ class Refusal(StrEnum):
     TYPE_REFUSED = "type_refused"  # An operator has refused new tasks of this type.
     TYPES_FULL = "types_full"  # Too many types are refused.
     OPERATION_UNKNOWN = "operation_unknown"
+    SIGNAL_DISCARDED = "signal_discarded"  # A resume has discarded the signal with this id.
 
 
 class Refused(NamedTuple):

@@ -48,14 +48,13 @@ import quorate.cluster.state_machine.searches.failures
 import quorate.cluster.state_machine.searches.queries
 import quorate.cluster.state_machine.searches.reach
 import quorate.cluster.state_machine.searches.resume_preview
-import quorate.cluster.state_machine.searches.retry_preview
 import quorate.cluster.state_machine.searches.waits
 import quorate.cluster.state_machine.statistics.queries
 import quorate.cluster.state_machine.statistics.symptoms
 import quorate.cluster.state_machine.store.queries
 import quorate.cluster.state_machine.store.writes
 import quorate.cluster.state_machine.submitting.submissions
-import quorate.cluster.state_machine.tasks.cancellation
+import quorate.cluster.state_machine.tasks.cancel_requests
 import quorate.cluster.state_machine.tasks.outcomes
 import quorate.cluster.state_machine.tasks.queries
 import quorate.cluster.state_machine.tasks.required_encryption

@@ -296,3 +296,22 @@ OTHER_WORKER_FROM: Final = 10
 DROPPED_LEASES_FROM: Final = 10
 # A worker can prefetch tasks that have a long timeout (`leases.grant`).
 TIMEOUTS_PREFETCHED_FROM: Final = 10
+
+# A resume guesses nothing, and keeps each key and id that nobody has asked to change:
+# - By id, it always replays, and runs a child that is gone under its old id (`resuming.py`).
+# - It keeps a person's cancel, unless it names a step (`compensations.resume_obstacle`).
+# - If it goes back, the other failed steps keep their keys (`step_retries.kept_keys`).
+SAFE_RESUME_FROM: Final = 11
+# A failed task accepts a cancel, and a person's cancel reaches the failed descendants
+# (`tasks/cancel_requests.py`).
+HELD_CANCEL_FROM: Final = 11
+# A failed task stores signals, and the id of a discarded one is refused (`workflows/signals.py`).
+STORED_SIGNALS_FROM: Final = 11
+# A task that its dependency has cancelled is kept and resumed with it (`workflows/dependants.py`).
+KEPT_DEPENDANTS_FROM: Final = 11
+# Running a schedule by hand resumes a last run that is a dead letter (`schedules/changes.py`).
+RESUMED_RUNS_FROM: Final = 11
+# An unfinished workflow is not deleted, unless it is damaged or erased (`operations/deleting.py`).
+UNDELETED_WORKFLOWS_FROM: Final = 11
+# Workflows can have the fourth version of replays. `step_values.py` says what it changes.
+FOURTH_REPLAY_FROM: Final = 11

@@ -8,7 +8,11 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-from quorate.cluster.state_machine.rule_versions import REPLAY_FROM, RESUME_FROM, THIRD_REPLAY_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    FOURTH_REPLAY_FROM,
+    REPLAY_FROM,
+    THIRD_REPLAY_FROM,
+)
 
 STEPS_MAX: Final = 20_000  # For each task.
 STEPS_BYTES_MAX: Final = 16 << 20  # The names and outcomes of a task's steps.
@@ -31,8 +35,11 @@ SECOND_REPLAY: Final = 2  # That of Quorate 0.4.0.
 #   (`step_retries.py`).
 # - A retry resumes children in place (`resuming.py`), and a function whose outcome is unknown keeps
 #   its key.
-THIRD_REPLAY: Final = 3  # That of Quorate since 0.5.0.
-NEWEST_REPLAY: Final = THIRD_REPLAY
+THIRD_REPLAY: Final = 3  # That of Quorate 0.5.0 to 0.9.0.
+# With this version, workers let a step keep its key through a resume that goes back: see
+# `RETRIES_FROM`. A step that completes in spite of a cancel returns its result.
+FOURTH_REPLAY: Final = 4
+NEWEST_REPLAY: Final = FOURTH_REPLAY
 
 # Only the cluster adds steps with this name or these prefixes.
 CANCEL: Final = "cancel"
@@ -40,6 +47,7 @@ SIGNAL_PREFIX: Final = "signal:"
 DEPENDENCY_PREFIX: Final = "dependency:"
 
 TIMER_PREFIX: Final = "timer:"  # Of a sleep that stands for a timeout in the handler's own code.
+TIMEOUT_PREFIX: Final = "timeout:"  # Of a sleep that limits the wait for a signal.
 BEGUN_PREFIX: Final = "begun:"  # Of what a retry leaves of a step that no run may pass by.
 PATCH_PREFIX: Final = "patch:"  # Of the saved result of `context.patched`.
 NOTE_PREFIX: Final = "note:"  # Of a step in which an adapter keeps a fact for later runs.
@@ -48,7 +56,9 @@ REJECTION_PREFIX: Final = "invalid:"  # Of the step which saves that a signal's 
 STOPPED: Final = "retry_stopped"
 # The error of a child that waits for its workflow to be retried: see `tasks/dormancy.py`.
 DORMANT: Final = "resubmitted: this child is from a backup, and goes on with its workflow"
-RETRIES_FROM: Final = "from:"  # The key in `StepPage.discarded` for the retries from a step.
+# The key in `StepPage.discarded` for the resumes that have gone back. Its value is a part of each
+# `step_key`. Followed by the name of a step, it has the earlier value that this step keeps.
+RETRIES_FROM: Final = "from:"
 
 
 class StopReason(NamedTuple):
@@ -98,7 +108,8 @@ OPEN: Final = StepStatus.OPEN
 # What a compensation reacts to.
 AFTER_FAILURE: Final = "failure"  # A saved failure or a cancellation, which each replay sees too.
 AFTER_EXCEPTION: Final = "exception"  # Anything else.
-# In place of these: the step finishes like a compensation, but undoes nothing.
+# In place of these: the step finishes like a compensation, but undoes nothing. The steps in
+# `context.shielded` have this mark too.
 CLEANUP: Final = "cleanup"
 
 
@@ -159,6 +170,8 @@ class StepPage(NamedTuple):
 
 def newest_replay(rules: int) -> int:
     """The newest version of replays that a cluster with this version of the *rules* has."""
+    if rules >= FOURTH_REPLAY_FROM:
+        return FOURTH_REPLAY
     if rules >= THIRD_REPLAY_FROM:
         return THIRD_REPLAY
     return SECOND_REPLAY if rules >= REPLAY_FROM else FIRST_REPLAY
@@ -173,20 +186,3 @@ def signal_of(step: str) -> tuple[str, int]:
     """The inverse of `signal_step`."""
     name, _, number = step.removeprefix(SIGNAL_PREFIX).rpartition("#")
     return name, int(number)
-
-
-def advised(rules: int, selection: str) -> str:
-    """The command that lets failed workflows go on, in a cluster with these *rules*."""
-    if rules >= RESUME_FROM:
-        return f"quorate resume {selection}"
-    return f"quorate retry {selection} --keep-keys"
-
-
-def advice_for_failed(parent: str | None) -> str:
-    """What to tell somebody who wants to cancel a failed task, which has this *parent*."""
-    if parent is None:
-        return "A retry or a resume would still run it. To prevent that, delete it"
-    return (
-        "Resuming its parent would still run it. To cancel it, pause its queue, resume it by "
-        "its id, cancel it, and resume the queue"
-    )

@@ -1,4 +1,4 @@
-"""`/tasks/retry` and the other actions on all tasks that match filters, and their dry runs."""
+"""`/tasks/cancel` and the other actions on all tasks that match filters, and their dry runs."""
 
 from __future__ import annotations
 
@@ -10,13 +10,12 @@ from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
+from quorate.cluster.state_machine.rule_versions import HELD_CANCEL_FROM
 from quorate.cluster.state_machine.searches.queries import CountTasks
 from quorate.cluster.state_machine.searches.reach import CountReach
 from quorate.gateway.access.roles import OPERATE
-from quorate.gateway.resources import retry_previews
 from quorate.gateway.resources.operations import OVER, start_operation
 from quorate.gateway.resources.previews import deletable_queues, preview
-from quorate.gateway.resources.retries import ALONE, KEEP_KEYS
 from quorate.gateway.resources.search_steps import end_of_search, next_step
 from quorate.gateway.resources.task_filters import BODY_FIELDS, DAMAGED, filter_of, status_field
 from quorate.gateway.routing.calls import BodyParser, Call
@@ -51,12 +50,6 @@ OPERATION_ID = Field(
     "id",
     field_types.uuid,
     "A UUID of your choice for the operation; with it, the request can be repeated safely.",
-)
-ONLY_CHILDREN = Field(
-    "children",
-    field_types.boolean,
-    "`true`: retry the children that match, instead of the other tasks. `parent` implies this.",
-    default=False,
 )
 WITH_CHILDREN = Field(
     "children",
@@ -115,20 +108,16 @@ def selection_of(fields: FieldValues) -> TaskFilter:
 
 
 def _action_of(fields: FieldValues, kind: OperationKind) -> _Action:
-    """A retry without a `status` applies to failed tasks only."""
     selection = selection_of(fields)
-    if kind is OperationKind.RETRY and selection.status is None:
-        selection = selection._replace(status=TaskStatus.FAILED)
+    if kind is OperationKind.CANCEL and selection.status is TaskStatus.FAILED:
+        kind = OperationKind.CANCEL_FAILED
     elif kind is OperationKind.WAKE:  # With this status, the search can use an index.
         selection = selection._replace(status=TaskStatus.BLOCKED)
     elif kind is OperationKind.DELETE:
         selection = selection._replace(skips_children=not fields[WITH_CHILDREN])
     operation_id = fields.get(OPERATION_ID, "") or new_id()
-    keeps_keys = kind is OperationKind.RETRY and fields[KEEP_KEYS]
-    over_ms = fields.get(OVER, 0) if kind in (OperationKind.RETRY, OperationKind.RUN_NOW) else 0
-    command = ActOnTasks(operation_id, kind, selection, keeps_keys=keeps_keys, over_ms=over_ms)
-    if kind is OperationKind.RETRY and (fields[ONLY_CHILDREN] or selection.parent is not None):
-        command = replace(command, action=OperationKind.RETRY_CHILDREN, may_be_alone=fields[ALONE])
+    over_ms = fields.get(OVER, 0) if kind is OperationKind.RUN_NOW else 0
+    command = ActOnTasks(operation_id, kind, selection, over_ms=over_ms)
     return _Action(command, fields[DRY_RUN])
 
 
@@ -148,19 +137,14 @@ def _action_route(
         is_audited=True,
         body=parser,
         statuses=[202, 200],
-        problems=["operation_conflict", "operations_full"],
+        problems=["operation_conflict", "operations_full", "upgrade_pending"],
         response_headers=LOCATION,
     )
 
 
-_RETRY = action_shape(
-    "TaskRetry",
-    TaskStatus.FAILED,
-    TaskStatus.CANCELLED,
-    TaskStatus.EXPIRED,
-    options=(ONLY_CHILDREN, ALONE, KEEP_KEYS, OVER),
+_CANCELLATION = action_shape(
+    "TaskCancellation", *(s for s in TaskStatus if not s.is_final), TaskStatus.FAILED
 )
-_CANCELLATION = action_shape("TaskCancellation", *(s for s in TaskStatus if not s.is_final))
 _DELETION = action_shape(
     "TaskDeletion",
     *(s for s in TaskStatus if s != TaskStatus.PROCESSING),
@@ -171,24 +155,18 @@ _WAKING = action_shape("TaskWaking", TaskStatus.BLOCKED)
 _RUNNING_NOW = action_shape("TaskRunNow", TaskStatus.RETRYING, TaskStatus.BLOCKED, options=(OVER,))
 
 
-@_action_route("/retry", OperationKind.RETRY, _RETRY)
-async def retry_tasks(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
-    """Retry the failed tasks that match the filters. To retry cancelled or expired tasks, set
-    `status`.
-    """
-    command = await retry_previews.restrict(call.service, action.command)
-    return await _act(call, action._replace(command=command))
-
-
 @_action_route("/cancel", OperationKind.CANCEL, _CANCELLATION)
 async def cancel_tasks(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
-    """Cancel the unfinished tasks that match the filters."""
+    """Cancel the unfinished tasks that match the filters, or with `status` the failed ones."""
     return await _act(call, action)
 
 
 @_action_route("/delete", OperationKind.DELETE, _DELETION)
 async def delete_tasks(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
-    """Permanently delete the matching tasks that do not run, and their descendants."""
+    """Permanently delete the matching tasks, and their descendants.
+
+    It skips the tasks that run, and the workflows that have not ended.
+    """
     return await _act(call, action)
 
 
@@ -207,6 +185,8 @@ async def run_tasks_now(call: Call, action: _Action) -> Reply[types.TaskActionSt
 async def _act(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
     """Start the operation. A dry run only counts its tasks."""
     command, is_dry_run = action
+    if command.action is OperationKind.CANCEL_FAILED:
+        await call.service.check_rules(HELD_CANCEL_FROM, "cancelling failed tasks")
     if is_dry_run:
         return await _dry_run(call.service, command)
     if command.action is OperationKind.DELETE:
@@ -233,8 +213,10 @@ async def _count_matches(service: Service, command: ActOnTasks) -> tuple[int, Ma
 async def _dry_run(service: Service, command: ActOnTasks) -> Reply[types.Matching]:
     matching, headers = await _count_matches(service, command)
     response: types.Matching = {"matching": matching}
-    if matching and command.action not in (OperationKind.WAKE, OperationKind.RUN_NOW):
+    is_deletion = command.action is OperationKind.DELETE  # It also counts what it skips.
+    if is_deletion or (
+        matching and command.action not in (OperationKind.WAKE, OperationKind.RUN_NOW)
+    ):
         reach = CountReach(command.action, command.filter, lost=service.replica.reads.lost)
-        reach = replace(reach, may_be_alone=command.may_be_alone, visible=command.visible)
         response = await preview(service, reach, matching)
     return Reply(response, headers=headers)

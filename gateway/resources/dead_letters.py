@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.operations.commands import RetryDead
-from quorate.cluster.state_machine.searches.queries import GetStatus, ListDead
-from quorate.cluster.state_machine.tasks.commands import RemoveDead, Retry
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.searches.queries import ListDead
+from quorate.cluster.state_machine.tasks.commands import RemoveDead
 from quorate.gateway import time_slices
 from quorate.gateway.access.roles import MONITOR, OPERATE
-from quorate.gateway.resources import retries, retry_previews, searches, task_filters
-from quorate.gateway.resources.operations import OVER, start_operation
+from quorate.gateway.resources import resumes, searches, task_filters
+from quorate.gateway.resources.operations import OVER
 from quorate.gateway.resources.previews import delete_tree
 from quorate.gateway.resources.tasks import TASK_ID
 from quorate.gateway.responses.tasks import serialize_task
@@ -19,13 +18,11 @@ from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import LOCATION, OWN_QUEUES, Resource, fields_of
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.outcomes import read_headers
-from quorate.gateway.schema.problems import Problem
-from quorate.gateway.schema.queries import FRESH, Reading
+from quorate.gateway.schema.queries import Reading
 from quorate.gateway.schema.responses import Reply
 from quorate.protocol import types
 from quorate.protocol.validation.fields import Field, FieldValues, Shape
 from quorate.protocol.validation.task_options import check_name, check_type
-from quorate.protocol.wire.ids import new_id
 from quorate.protocol.wire.retry_safety import RetrySafety
 
 resource = Resource("/dlq", key=TASK_ID)
@@ -34,7 +31,13 @@ PAGING = queries.paging_by_number("d", limit=queries.LIST_LIMIT)
 
 QUEUE = Field("queue", check_name, "Only dead letters of this queue.")
 TYPE = Field("type", check_type, "Only dead letters of this type.")
-FILTER = Shape("DeadFilter", QUEUE, TYPE, retries.KEEP_KEYS, OVER, never_null=(QUEUE, TYPE))
+FILTER = Shape(
+    "DeadFilter",
+    *(QUEUE, TYPE, resumes.FROM_STEP, resumes.KEEP_KEYS, resumes.SIGNALS, resumes.GROUP, OVER),
+    only_with={"group": "from"},
+    rule=resumes.DISCARD_RULE,
+    never_null=(QUEUE, TYPE),
+)
 
 
 def _listing_of(fields: FieldValues) -> tuple[ListDead, Reading]:
@@ -63,29 +66,12 @@ async def list_dead_letters(
     )
 
 
-@resource.route(
-    "POST",
-    "/failed-tasks/{id}/retry",
-    roles=OPERATE,
-    scope=OWN_QUEUES,
-    retry=RetrySafety.NEVER,
-    is_audited=True,
-    body=fields_of(Shape("DeadLetterRetry", retries.KEEP_KEYS)),
-    statuses=[202],
-    problems=["task_unknown", "not_retryable"],
-)
+@resumes.route_by_id(resource, "/failed-tasks/{id}/retry")
 async def retry_dead_letter(
     call: Call, task_id: str, body: FieldValues
 ) -> Reply[types.RetriedTask]:
-    """Retry a dead letter."""
-    task = (await call.service.read(GetStatus(task_id), FRESH)).value
-    if task is not None and task.status is not TaskStatus.FAILED:
-        raise Problem("not_retryable", f"task {task_id} is {task.status}, not a dead letter")
-    if task is not None and task.is_child:
-        advice = f"quorate resume {task_id}"
-        raise Problem("not_retryable", f"task {task_id} is a child, not a dead letter: {advice}")
-    command = Retry(task_id, keeps_keys=body[retries.KEEP_KEYS])
-    return await retries.commit_retry(call, await retries.check_retry(call, command))
+    """Another name of `POST /tasks/{id}/resume`."""
+    return await resumes.resume_one(call, task_id, body)
 
 
 @resource.route(
@@ -111,12 +97,10 @@ async def delete_dead_letter(call: Call, task_id: str) -> Reply[types.Deleted]:
     is_audited=True,
     body=fields_of(FILTER),
     statuses=[202],
-    problems=["operations_full"],
+    problems=["compensations_differ", "operations_full"],
     response_headers=LOCATION,
 )
 async def retry_dead_letters(call: Call, body: FieldValues) -> Reply[types.Started]:
-    """Retry all dead letters, or those of one queue or type."""
-    queue, type_ = body.get(QUEUE, None), body.get(TYPE, None)
-    keeps_keys, over_ms = body[retries.KEEP_KEYS], body.get(OVER, 0)
-    command = RetryDead(new_id(), queue, type_, keeps_keys=keeps_keys, over_ms=over_ms)
-    return await start_operation(call, await retry_previews.restrict(call.service, command))
+    """Like `POST /tasks/resume`, for all failed tasks, or those of one queue or type."""
+    selection = TaskFilter(queue=body.get(QUEUE, None), type=body.get(TYPE, None))
+    return await resumes.resume_matches(call, resumes.command_of(body, selection))

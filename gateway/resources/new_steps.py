@@ -140,8 +140,8 @@ ATTEMPT = Field(
 UNCERTAIN = Field(
     "uncertain",
     field_types.boolean,
-    "With `error`: the function may have had its effect, so a retry keeps its key. It needs "
-    "`replay` 3.",
+    "With `error`: the function keeps its key even if a node of Quorate 0.9 retries the task. It "
+    "needs `replay` 3.",
     default=False,
 )
 _OUTCOMES = tuple(field.name for field in (RESULT, ERROR, SLEEP, UNTIL, TASK, CANCELS))

@@ -1,4 +1,4 @@
-"""Previews of a retry, cancel or deletion: counts its *reach*, the affected tasks and descendants.
+"""Previews of a cancel or a deletion: counts its *reach*, the affected tasks and descendants.
 
 The dashboard and the command line show the `summary`, so that both use the same words.
 """
@@ -34,19 +34,10 @@ COUNT_SECONDS = 3.0  # After this time, the descendants that were counted so far
 IDS_MAX = 100
 SPARED_MAX = 5
 
-_KINDS = (OperationKind.RETRY, OperationKind.CANCEL, OperationKind.DELETE)
+_KINDS = (OperationKind.CANCEL, OperationKind.DELETE)
 # What happens to children in queues that the caller cannot see, in the singular and the plural.
-_OF_HIDDEN = {
-    OperationKind.DELETE: ("stays in another queue", "stay in other queues"),
-    OperationKind.CANCEL: (
-        "in another queue is cancelled too",
-        "in other queues are cancelled too",
-    ),
-}
-_NOT_RETRIED = (
-    "in another queue is not retried, so its workflow cannot go on",
-    "in other queues are not retried, so their workflows cannot go on",
-)
+_STAY_HIDDEN = ("stays in another queue", "stay in other queues")
+_CANCELLED_HIDDEN = ("in another queue is cancelled too", "in other queues are cancelled too")
 _HALF_UNDONE = "an unfinished compensation, which a resume finishes and a deletion gives up"
 _check_ids = field_types.list_of(field_types.uuid, items_min=1, items_max=IDS_MAX)
 _UUID = "[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}"
@@ -77,7 +68,7 @@ async def get_preview(call: Call, query: FieldValues) -> Reply[types.Matching]:
     roles = OPERATE + SUBMIT if count.action is OperationKind.CANCEL else OPERATE
     # A token without a role for the action gets the counts for the queues that it may read.
     with nullcontext() if caller is None or caller.roles.isdisjoint(roles) else acting_as(roles):
-        return Reply(await preview(call.service, replace(count, visible=caller_queues())))
+        return Reply(await preview(call.service, count))
 
 
 def deletable_queues() -> tuple[str, ...]:
@@ -115,7 +106,9 @@ async def preview(service: Service, query: CountReach, matching: int = 0) -> typ
     is_complete = result.value.next is None
     deleted_children = figures["children"] if query.action is OperationKind.DELETE else 0
     response: types.Matching = {"matching": tasks + deleted_children}
-    others = figures["skipped"] + figures["of_hidden"] + figures["failed"] + figures["half_undone"]
+    others = (
+        figures["skipped"] + figures["of_hidden"] + figures["uncancelled"] + figures["half_undone"]
+    )
     # For plain tasks, `matching` says it all.
     if figures["workflows"] or others or spared or not is_complete:
         summary = _summary(tasks, figures, query.action)
@@ -164,14 +157,18 @@ def _summary(tasks: int, figures: Counter[Figure], action: OperationKind) -> str
         subject = format_count(workflows, "workflow", "workflows")
         subject += f", {of_children} and {others}" if tasks > workflows else f" and {of_children}"
     is_deletion = action is OperationKind.DELETE
-    one, many = _OF_HIDDEN.get(action, _NOT_RETRIED)
-    effect = "whose retry may repeat deleted work" if is_deletion else "which may fail"
+    one, many = _STAY_HIDDEN if is_deletion else _CANCELLED_HIDDEN
+    effect = "whose resume may repeat deleted work" if is_deletion else "which may fail"
     other = f"a workflow in another queue, {effect}"
     cancelled = "cancelled first, and may then compensate"
     parts = (
         (figures["compensating"], "is compensating", "are compensating"),
         (figures["unfinished"] if is_deletion else 0, f"is {cancelled}", f"are {cancelled}"),
-        (figures["failed"], "failed child is not undone", "failed children are not undone"),
+        (
+            figures["uncancelled"],
+            "unfinished workflow is skipped: cancel it first",
+            "unfinished workflows are skipped: cancel them first",
+        ),
         (figures["half_undone"], f"has {_HALF_UNDONE}", f"have {_HALF_UNDONE}"),
         (figures["hidden"], f"more child {one}", f"more children {many}"),
         (figures["of_hidden"], f"is the child of {other}", f"are children of {other}"),

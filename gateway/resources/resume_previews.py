@@ -6,7 +6,7 @@ The response has finished sentences, so that the dashboard and the command line 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterator
 from dataclasses import replace
 
 from quorate.cluster.state_machine.operations import resumes
@@ -14,13 +14,12 @@ from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.searches.resume_preview import (
     NAMES_MAX,
     Candidate,
+    ListRelatives,
     ListResumable,
-    ListStranded,
     PreviewResume,
+    Relative,
 )
 from quorate.cluster.state_machine.tasks.commands import Retry
-from quorate.gateway.access.permits import renewed_caller
-from quorate.gateway.resources import retry_previews
 from quorate.gateway.resources.previews import format_count
 from quorate.gateway.resources.search_steps import end_of_search, next_step
 from quorate.gateway.schema import queries
@@ -30,44 +29,61 @@ from quorate.gateway.server.service import Service
 from quorate.protocol import types
 
 GROUPS_MAX = 20
-_IDS_MAX = 100
+CHILDREN_MAX = 1_000
 EXCLUDED_MAX = 10_000  # The command and its operation list these workflows.
+_IDS_MAX = 100
+_DAY_MS = 86_400_000
 
+_OVERRIDES = (
+    "THIS WORKFLOW WAS CANCELLED, and this resume does its work after all. Go on only if whoever"
+    " cancelled it wants that, and nothing was undone elsewhere."
+)
+_KEEPS_CANCEL = "A workflow that was cancelled only finishes its cancellation."
 _NEW_KEYS = (
-    "The steps that run again get new step keys, so an effect that was not undone happens twice."
-    " A step that stays does not run again, even if it was undone. Quorate cannot know what each"
-    " compensation has undone."
+    "The steps that get new keys repeat each effect that was not undone. A step that stays does not"
+    " run again, even if it was undone. Quorate cannot know what each compensation has undone."
 )
 _FORWARD = (
     "The unfinished compensations are given up, but A FAILED COMPENSATION MAY HAVE HAD ITS EFFECT,"
     " for example if only its response was lost. Check that nothing was undone."
 )
-_REACHES_HIDDEN = "would reach a queue that the token may not use"
 _FINISHES = "A workflow that has begun to compensate finishes that, and does not go forward."
-_REFUSED_SIGNALS = (
-    "A failed workflow refuses signals and cancellations. If a customer has cancelled since the"
-    " failure, do not let that workflow go forward: try to cancel it, and follow the advice that"
-    " you get. If signals were sent, send them again right after the resume, before the workflow's"
-    " wait times out."
+_OF_CHILDREN = (
+    "A child that has compensated does not go forward, and may stop its parent. If its work is"
+    " still wanted, preview its own resume."
 )
-_OVERDUE = (
-    "A workflow from a backup keeps its deadlines, so AN OVERDUE TIMEOUT FIRES AT ONCE. If it has"
-    " missed a signal, run `quorate maintenance on`, resume it by its id, send the signal with"
-    " --in-maintenance, and end the mode."
+_OF_BACKUP = (
+    "A workflow from a backup repeats all that was done after the backup. It keeps its deadlines,"
+    " so AN OVERDUE TIMEOUT FIRES AT ONCE. If it has missed a signal, run `quorate maintenance on`,"
+    " resume it by its id, send the signal with --in-maintenance, and end the mode."
 )
-_CANCELLED = (
-    "A cancelled workflow goes on from where it was. If one of its steps was undone elsewhere, such"
-    " as by hand or before a restore, resume it from that step instead."
+_AGE = (
+    "The work that runs again was first tried up to {} ago, so A PROVIDER MAY HAVE FORGOTTEN ITS"
+    " KEY. Check that it had no effect then."
 )
-_OVERRIDES = (
-    "THIS WORKFLOW WAS CANCELLED before it failed, and this resume may do its work after all. Go on"
-    " only if whoever cancelled it wants that."
-)
-_AFTER_CANCEL = "cancelled before failing, and"
 _DISCARDED_SIGNALS = (
     "The workflow WAITS AGAIN for each discarded signal, and times out if none comes. If these"
-    " signals still hold, keep them (--signals keep). "
+    " signals still hold, keep them (--signals keep), or send them again with new ids."
 )
+_LEFT_OUT = {
+    "compensated": ("has compensated, and is", "have compensated, and are"),
+    "cancelled": ("was cancelled, and is", "were cancelled, and are"),
+    "skipped": ("cannot go on, and is", "cannot go on, and are"),
+    "unselected": (
+        "has not compensated in that way, and is",
+        "have not compensated in that way, and are",
+    ),
+    "overlapping": (
+        "would overlap with another run of its schedule, and is",
+        "would overlap with other runs of their schedules, and are",
+    ),
+}
+_ACTIONS = {
+    "resume": ("is resumed", "are resumed"),
+    "rerun": ("runs again after a resume by id", "run again after a resume by id"),
+    "replace": ("starts over with new keys", "start over with new keys"),
+    "stay": ("stays as it is", "stay as they are"),
+}
 
 
 class _Group:
@@ -94,6 +110,7 @@ class _Group:
             "causes": _truncate(first.causes),
             "forward_from": first.forward_from,
             "again": _truncate(steps.again),
+            "new_keys": _truncate(steps.new_keys),
             "stay": _truncate(steps.stay),
             "compensations": _truncate(steps.compensations),
             "unfinished_compensations": _truncate(steps.unfinished),
@@ -107,88 +124,75 @@ class Survey:
     """Collects the candidates of a resume with the options of *retry*. Add ancestors first."""
 
     def __init__(self, retry: Retry) -> None:
-        self.parents: dict[str, None] = {}  # The ids of resumed tasks that have children.
-        self.excluded: dict[str, int] = {}  # Task id -> number, if it would reach a hidden queue.
+        self.excluded: dict[str, int] = {}  # Task id -> number: see `exclude`.
         self.arrival = 0  # For `ActOnTasks.ended_by`.
         self._retry = retry
+        self._parents: set[str] = set()  # The ids of resumed tasks that have children.
         self._counts = Counter[str | None]()  # By `Candidate.left_out`; None means resumed.
         self._groups: dict[tuple[object, ...], _Group] = {}
         self._reason: str | None = None  # Why the first skipped task was skipped.
-        self._warning = _NEW_KEYS if retry.from_step and not retry.goes_forward else None
-        self._overrides_cancel = False
+        self._warnings: dict[str, None] = {}
+        self._age_ms = 0
         self._oldest_runs: dict[str, str] = {}  # Schedule -> the id of its oldest run.
         self._waiting_runs: dict[str, dict[str, None]] = {}  # Schedule -> runs that would overlap.
-        self._revived: set[str] = set()  # The tasks that become unfinished.
-        self._oldest_number: int | None = None  # The lowest task number among the revived tasks.
-        self._dependants: list[str] = []  # See `find_dependants`.
+        self._children: list[Relative] = []
+        self._dependants: dict[str, None] = {}
 
-    def add(self, task: Candidate) -> None:
-        """Count *task*, unless the resume of one of its ancestors takes care of it."""
-        # `left_out` is the reason why the task is not resumed, or None if it is.
-        if task.left_out != "compensated" and self.has_ancestor_of(task):
-            if self.excluded.keys().isdisjoint(task.ancestors):
-                self._revived.add(task.id)
-            return
+    def is_reached(self, task: Candidate) -> bool:
+        """Whether *task* goes with a resumed or excluded ancestor, or with a dependency."""
+        has_ancestor = any(id_ in self._parents or id_ in self.excluded for id_ in task.ancestors)
+        return task.left_out != "compensated" and (has_ancestor or task.id in self._dependants)
+
+    def add(self, task: Candidate, relatives: list[Relative]) -> None:
+        """Count *task*, whose resume reaches these *relatives*."""
         if task.run is not None and self._must_wait(task.run):
             self._waiting_runs.setdefault(task.run.schedule, {})[task.run.task_id] = None
             return
         self._counts[task.left_out] += 1
-        if task.left_out is None:
-            self._add_resumed(task)
         if task.left_out in (None, "compensated"):
             key = task.type, task.left_out, task.group or frozenset(task.causes)
             self._groups.setdefault(key, _Group(task)).add(task)
         elif task.left_out == "skipped" and task.refused is not None:
             self._reason = self._reason or task.refused.detail
+        if task.left_out is None:
+            self._parents.update([task.id] if task.relatives else [])
+            self._children += [one for one in relatives if one.step is not None]
+            self._dependants |= {one.id: None for one in relatives if one.step is None}
+            self._warnings |= dict.fromkeys(self._warnings_of(task, relatives))
+            self._age_ms = max(self._age_ms, task.age_ms)
 
-    def exclude(self, task: Candidate, reason: str) -> None:
-        """Skip *task* and its descendants, because it would reach a hidden queue."""
+    def exclude(self, task: Candidate, problem: Problem) -> None:
+        """Skip *task* and its descendants, because of a *problem* that the operation cannot see."""
+        if len(self.excluded) == EXCLUDED_MAX:
+            raise problem
         self.excluded[task.id] = task.number
         self._counts["skipped"] += 1
-        self._reason = self._reason or reason
+        self._reason = self._reason or problem.detail
 
-    def has_ancestor_of(self, task: Candidate) -> bool:
-        """Whether an ancestor of *task* is resumed or excluded."""
-        return any(id_ in self.parents or id_ in self.excluded for id_ in task.ancestors)
-
-    async def find_dependants(self, service: Service) -> None:
-        """Find the tasks that were cancelled because a resumed one had failed, at any distance."""
-        cursor, index, until = self._oldest_number, 0, end_of_search()
-        while cursor is not None:
-            result = await next_step(service, ListStranded(cursor), index, until)
-            for task_id, dependency in result.value.tasks:
-                if dependency in self._revived and task_id not in self._revived:
-                    self._revived.add(task_id)
-                    self._dependants.append(task_id)
-            cursor, index = result.value.next, result.index
-
-    def serialize(self, remarks: Iterable[str] = ()) -> types.ResumePreview:
-        """The response. Its summary ends with *remarks*."""
-        counts = self._counts
+    def serialize(self) -> types.ResumePreview:
+        """The response. Unusual children come before those that are simply resumed."""
         groups = sorted(self._groups.values(), key=lambda group: -group.count)
         rows = [group.serialize(discards_signals=self._retry.discards_signals) for group in groups]
-        resumed = [row for row in rows if row["resumed"] and (row["again"] or row["stay"])]
-        if self._retry.from_step is None:  # The others only finish their compensations.
-            resumed = [row for row in resumed if row["group"] is None]
-        discards = any(row["discarded_signals"] or row["signalled"] for row in resumed)
-        advice = _DISCARDED_SIGNALS + _REFUSED_SIGNALS if discards else _REFUSED_SIGNALS
-        cancel_warning = _OVERRIDES if self._overrides_cancel else None
-        warning = " ".join(filter(None, (cancel_warning, self._warning)))
+        discards = any(row["resumed"] and row["signalled"] for row in rows)
+        days = self._age_ms // _DAY_MS
+        age = [_AGE.format(format_count(days, "day", "days"))] if days else []
+        children = sorted(self._children, key=lambda child: child.action == "resume")
         return {
-            "summary": "; ".join([*self._summary(), *remarks]),
-            "matching": counts[None],
-            "compensated": counts["compensated"],
-            "skipped": counts["skipped"],
+            "summary": "; ".join(self._summary()),
+            "matching": self._counts[None],
+            "compensated": self._counts["compensated"],
+            "skipped": self._counts["skipped"],
             "reason": self._reason,
-            "warning": warning if warning and counts[None] else None,
-            "signals_advice": advice if resumed and self._warning != _OVERDUE else None,
+            "warning": " ".join([*self._warnings, *age]) or None,
+            "signals_advice": _DISCARDED_SIGNALS if discards else None,
             "groups": rows[:GROUPS_MAX],
             "other_groups": len(groups[GROUPS_MAX:]),
             "waiting_runs": [
                 {"schedule": schedule, "count": len(ids), "tasks": list(ids)[:_IDS_MAX]}
                 for schedule, ids in self._waiting_runs.items()
             ],
-            "dependants": self._dependants,
+            "children": [_serialize_child(child) for child in children[:CHILDREN_MAX]],
+            "dependants": list(self._dependants),
         }
 
     def _must_wait(self, run: resumes.ExclusiveRun) -> bool:
@@ -196,78 +200,65 @@ class Survey:
         oldest = self._oldest_runs.setdefault(run.schedule, run.task_id)
         return run.is_busy or oldest != run.task_id
 
-    def _add_resumed(self, task: Candidate) -> None:
-        self._revived.update((task.id, *task.ancestors))
-        self._oldest_number = min(task.root_number, self._oldest_number or task.root_number)
-        if task.has_children:
-            self.parents[task.id] = None
-        self._overrides_cancel |= task.overrides_cancel
-        # Only one warning is shown. The first two replace an earlier one, the others do not.
-        if task.is_from_backup:
-            self._warning = _OVERDUE
-        elif task.steps.unfinished and self._retry.goes_forward:
-            self._warning = _FORWARD
-        elif task.group is not None:
-            self._warning = self._warning or _FINISHES
-        elif task.is_cancelled and task.steps.stay:
-            self._warning = self._warning or _CANCELLED
+    def _warnings_of(self, task: Candidate, relatives: list[Relative]) -> list[str]:
+        is_plain, goes_forward = self._retry.from_step is None, self._retry.goes_forward
+        applies = {
+            _OVERRIDES: task.cancel == "overridden",
+            _KEEPS_CANCEL: task.cancel == "kept",
+            _OF_BACKUP: task.is_from_backup,
+            _NEW_KEYS: not (is_plain or goes_forward),
+            _FORWARD: goes_forward and task.steps.unfinished,
+            _FINISHES: is_plain and task.group and not task.cancel,
+            _OF_CHILDREN: any(one.has_compensated and one.action == "resume" for one in relatives),
+        }
+        return [text for text, is_so in applies.items() if is_so]
 
-    def _summary(self) -> list[str]:
-        counts, step, hidden = self._counts, self._retry.from_step, len(self.excluded)
-        left_out = (
-            (counts["compensated"], "has compensated, and is", "have compensated, and are"),
-            (counts["cancelled"], f"was {_AFTER_CANCEL} is", f"were {_AFTER_CANCEL} are"),
-            (counts["skipped"] - hidden, "cannot go on, and is", "cannot go on, and are"),
-            (hidden, f"{_REACHES_HIDDEN}, and is", f"{_REACHES_HIDDEN}, and are"),
-            (
-                counts["unselected"],
-                "has not compensated in that way, and is",
-                "have not compensated in that way, and are",
-            ),
-            (
-                sum(map(len, self._waiting_runs.values())),
-                "would overlap with another run of its schedule, and is",
-                "would overlap with other runs of their schedules, and are",
-            ),
-        )
+    def _summary(self) -> Iterator[str]:
+        step = self._retry.from_step
         start = "" if step is None else f" from {step!r}"
-        resumed = f"{format_count(counts[None], 'task', 'tasks')} would be resumed{start}"
-        remarks = [f"{format_count(count, *words)} left out" for count, *words in left_out if count]
-        return [resumed, *remarks]
+        yield f"{format_count(self._counts[None], 'task', 'tasks')} would be resumed{start}"
+        children = Counter((child.status, child.action) for child in self._children)
+        for (status, action), count in children.items():
+            word, (one, many) = "missing" if status == "gone" else status, _ACTIONS[action]
+            yield format_count(count, f"{word} child {one}", f"{word} children {many}")
+        if count := len(self._dependants):
+            yield format_count(count, "cancelled dependant follows", "cancelled dependants follow")
+        counts = self._counts + Counter(overlapping=sum(map(len, self._waiting_runs.values())))
+        for reason, words in _LEFT_OUT.items():
+            if counts[reason]:
+                yield f"{format_count(counts[reason], *words)} left out"
 
 
-async def preview_task(service: Service, retry: Retry) -> types.ResumePreview:
-    """Preview a resume by id. A refusal is raised, unless the workflow has compensated."""
+async def survey_task(service: Service, retry: Retry, *, is_preview: bool) -> Survey:
+    """Examine a resume by id, and raise its refusal."""
     result = await service.read(PreviewResume(retry), queries.FRESH)
     task = or_404(result.value, "task", retry.task_id, {})
-    if task.left_out == "skipped" and task.refused is not None:
+    survey = Survey(retry)
+    if task.left_out and task.refused:
         raise of_refusal(task.refused, {})
-    survey, remarks = Survey(retry), []
-    survey.add(task._replace(run=None))  # A resume by id ignores a schedule's ban on overlaps.
-    if task.left_out is None and (preview := await retry_previews.read(service, retry)):
-        retry_previews.check(retry, preview)
-        remarks = retry_previews.describe_children(list(preview.children))
-        if preview.is_from_backup:
-            remarks.append(retry_previews.OF_BACKUP)
-    await survey.find_dependants(service)
-    return survey.serialize(remarks)
+    survey.add(task, await _relatives(service, task, retry, result.index, is_preview=is_preview))
+    return survey
 
 
-async def survey_matches(service: Service, command: ActOnTasks) -> Survey:
-    """Examine all tasks that match.
-
-    Raises:
-        Problem: 403 if it would reach a hidden child, and cannot leave that workflow out.
-    """
-    query = ListResumable(command)
-    survey = Survey(resumes.retry_of(command, ""))  # It needs only the options, not a task's id.
-    until = end_of_search()
+async def survey_matches(service: Service, command: ActOnTasks, *, is_preview: bool) -> Survey:
+    """Examine all tasks that match."""
+    query, retry = ListResumable(command), resumes.retry_of(command, "")
+    survey, until = Survey(retry), end_of_search()
     result = await service.read(query, queries.FRESH)
     survey.arrival = result.value.arrival
     while True:
         began = service.now()
         for task in result.value.tasks:
-            await _add_or_exclude(service, survey, command, task)
+            if survey.is_reached(task):
+                continue
+            try:
+                found = await _relatives(service, task, retry, result.index, is_preview=is_preview)
+            except Problem as problem:
+                if problem.code not in ("forbidden", "upgrade_pending"):
+                    raise
+                survey.exclude(task, problem)
+            else:
+                survey.add(task, found)
         until += service.now() - began  # These checks do not count against the time limit.
         if result.value.next is None:
             return survey
@@ -275,24 +266,38 @@ async def survey_matches(service: Service, command: ActOnTasks) -> Survey:
         result = await next_step(service, query, result.index, until)
 
 
-async def _add_or_exclude(
-    service: Service, survey: Survey, command: ActOnTasks, task: Candidate
-) -> None:
-    """Add *task*, or exclude it if its resume would reach a queue that the caller may not use."""
-    is_parent = task.left_out is None and task.has_children and not survey.has_ancestor_of(task)
-    if is_parent and (caller := renewed_caller()) is not None and caller.is_limited:
-        retry = resumes.retry_of(command, task.id)
-        preview = await retry_previews.read(service, retry, queries.STALE)
-        try:
-            if preview is not None:
-                retry_previews.check(retry, preview)
-        except Problem as problem:
-            if len(survey.excluded) == EXCLUDED_MAX:
-                detail = f"over {EXCLUDED_MAX:,} workflows {_REACHES_HIDDEN}: use more filters"
-                raise Problem("forbidden", detail) from None
-            survey.exclude(task, problem.detail)
-            return
-    survey.add(task)
+async def _relatives(
+    service: Service, task: Candidate, retry: Retry, index: int, *, is_preview: bool
+) -> list[Relative]:
+    """The tasks that the resume of *task* reaches, if a preview or a restricted token needs them.
+
+    Raises:
+        Problem: one is a child in a hidden queue, or the resume needs newer rules.
+    """
+    if task.left_out is None and task.refused is not None:
+        raise of_refusal(task.refused, {})
+    found: list[Relative] = []
+    pending, until = task.relatives if is_preview or retry.visible else (), end_of_search()
+    while pending:
+        result = await next_step(service, ListRelatives(pending, retry.visible), index, until)
+        found += result.value.found
+        pending = result.value.next
+    for child in found:
+        if child.status == "hidden" and child.action != "stay":
+            what = f"the resume of {task.id} would reach the child of the step {child.step!r}"
+            raise Problem("forbidden", f"{what}, which is in a queue that the token may not use")
+    return found
+
+
+def _serialize_child(child: Relative) -> types.PreviewedChild:
+    step, status = child.step or "", str(child.status)
+    return {
+        "id": child.id,
+        "step": step,
+        "type": child.type,
+        "status": status,
+        "action": child.action,
+    }
 
 
 def _truncate(names: tuple[str, ...]) -> list[str]:

@@ -1,26 +1,41 @@
-"""`/tasks/{id}/resume` and `/tasks/resume`: the retry of workflows, with safe options only."""
+"""`/tasks/{id}/resume` and `/tasks/resume`, their previews, and `retry` as their other name."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from typing import cast
 
 from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.rule_versions import SAFE_RESUME_FROM
+from quorate.cluster.state_machine.searches.queries import GetStatus
 from quorate.cluster.state_machine.tasks.commands import Retry
 from quorate.cluster.state_machine.tasks.compensations import GROUP_CHARACTERS
-from quorate.gateway.access.permits import caller_queues
+from quorate.cluster.state_machine.tasks.retries import RETRYABLE
+from quorate.cluster.state_machine.workflows.queries import GetLaterSignals
+from quorate.gateway.access.permits import acting_as, caller_queues, renewed_caller
 from quorate.gateway.access.roles import OPERATE, READ
-from quorate.gateway.resources import bulk_actions, resume_previews, retries
+from quorate.gateway.resources import bulk_actions, resume_previews
 from quorate.gateway.resources.bulk_actions import DRY_RUN, OPERATION_ID
 from quorate.gateway.resources.operations import OVER, start_operation
-from quorate.gateway.resources.tasks import FORCE, TASK_ID
+from quorate.gateway.resources.tasks import FORCE, TASK_ID, move_task
 from quorate.gateway.responses.steps import check_step_name
 from quorate.gateway.routing.calls import Body, BodyParser, Call
-from quorate.gateway.routing.resource import LOCATION, OWN_QUEUES, Resource, fields_of
+from quorate.gateway.routing.resource import (
+    LOCATION,
+    OWN_QUEUES,
+    Resource,
+    Route,
+    RouteHandler,
+    fields_of,
+)
 from quorate.gateway.schema import queries
-from quorate.gateway.schema.problems import FieldError, Problem, invalid
+from quorate.gateway.schema.outcomes import or_404, read_headers
+from quorate.gateway.schema.problems import FieldError, Problem, invalid, of_refusal
 from quorate.gateway.schema.responses import Reply
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
@@ -34,146 +49,259 @@ resource = Resource("/tasks", key=TASK_ID)
 FROM_STEP = Field(
     "from",
     check_step_name,
-    "The first step that was undone. It and all later ones run again with new step keys, and the "
-    "signals that arrived after it are discarded.",
+    "Go forward from this step: drop the failures, the unfinished compensations and a cancel. "
+    "Completed steps and signals stay. It is refused once a compensation has completed.",
 )
 KEEP_KEYS = Field(
     "keep_keys",
     field_types.boolean,
-    "With `from`, if no compensation has completed. `true`: go forward instead of compensating. "
-    "Failed steps run again with their old step keys. Completed steps and signals stay.",
+    "With `from`. `false`: go back instead. That step and all later ones run again with new step "
+    "keys, so they repeat each effect that was not undone. The default is `true`.",
 )
 SIGNALS = Field(
     "signals",
-    retries.SIGNALS.check,
-    "With `from`: what to do with the signals that arrived after that step. The default is "
-    "`discard`, except with `keep_keys`.",
+    field_types.one_of({"keep": "keep", "discard": "discard"}),
+    "With `from`: what to do with the signals that arrived after that step. They are discarded "
+    "only with new keys, and then by default.",
 )
-_QUERIED_KEEP_KEYS = Field(KEEP_KEYS.name, FORCE.check, KEEP_KEYS.description)
-_OPTIONS = (FROM_STEP, KEEP_KEYS, SIGNALS)
-# What `_choices_of` checks, as JSON Schema.
-_DISCARD_RULE: Schema = {
-    "dependentSchemas": {
-        SIGNALS.name: {
-            "if": {"properties": {SIGNALS.name: {"const": "discard"}}},
-            "then": {"required": ["from"], "properties": {KEEP_KEYS.name: {"const": False}}},
-        }
-    }
-}
+ALONE = Field(
+    "alone",
+    field_types.boolean,
+    "`true`: run a child even if its parent cannot wait for it again, and so never learns of it. "
+    "With filters, it needs `children` or `parent`.",
+)
+ONLY_CHILDREN = Field("children", field_types.boolean, "`true`: only children match.")
 GROUP = Field(
     "group",
     field_types.text(characters_min=GROUP_CHARACTERS, characters_max=GROUP_CHARACTERS),
     "With `from`: only the workflows of this `group` of a dry run.",
 )
+_AFTER_STEP = Field("from", check_step_name, "The step, as in a resume.", is_required=True)
+_QUERIED_FLAGS = [Field(flag.name, FORCE.check, flag.description) for flag in (KEEP_KEYS, ALONE)]
+OPTIONS = (FROM_STEP, KEEP_KEYS, SIGNALS, ALONE)
+# What `_choices_of` checks, as JSON Schema.
+DISCARD_RULE: Schema = {
+    "dependentSchemas": {
+        SIGNALS.name: {
+            "if": {"properties": {SIGNALS.name: {"const": "discard"}}},
+            "then": {
+                "required": [FROM_STEP.name, KEEP_KEYS.name],
+                "properties": {KEEP_KEYS.name: {"const": False}},
+            },
+        }
+    }
+}
+_BODY = fields_of(Shape("Resume", *OPTIONS, rule=DISCARD_RULE))
 _BULK_RESUME = bulk_actions.action_shape(
     "TaskResume",
-    FAILED,
-    options=(*_OPTIONS, GROUP, OVER),
+    *RETRYABLE,
+    options=(*OPTIONS, ONLY_CHILDREN, GROUP, OVER),
     only_with={"group": "from"},
-    rule=_DISCARD_RULE,
+    rule=DISCARD_RULE,
 )
 
 
-@resource.route(
-    "POST",
-    "/{id}/resume",
-    roles=OPERATE,
-    scope=OWN_QUEUES,
-    retry=RetrySafety.NEVER,
-    is_audited=True,
-    body=fields_of(Shape("Resume", *_OPTIONS, rule=_DISCARD_RULE)),
-    statuses=[202],
-    problems=["task_unknown", "not_retryable"],
-)
+def route_by_id(of: Resource, path: str) -> Callable[[RouteHandler[FieldValues]], Route]:
+    """Declare a route that calls `resume_one`."""
+    return of.route(
+        "POST",
+        path,
+        roles=OPERATE,
+        scope=OWN_QUEUES,
+        retry=RetrySafety.NEVER,
+        is_audited=True,
+        body=_BODY,
+        statuses=[202],
+        problems=["task_unknown", "not_retryable", "upgrade_pending"],
+    )
+
+
+@route_by_id(resource, "/{id}/resume")
 async def resume(call: Call, task_id: str, body: FieldValues) -> Reply[types.RetriedTask]:
-    """Continue a failed workflow or child with its old step keys. No completed step runs again.
+    """Continue a failed, cancelled or expired task. Steps keep their keys, and children their ids.
 
-    A workflow that has compensated needs `from`. A child that somebody has cancelled stays
-    cancelled, unless it is the one that you name.
+    No completed step runs again. A workflow that somebody has cancelled needs `from`.
     """
-    command = _retry_of(task_id, body)
-    return await retries.commit_retry(call, await retries.check_retry(call, command))
+    return await resume_one(call, task_id, body)
+
+
+@route_by_id(resource, "/{id}/retry")
+async def retry(call: Call, task_id: str, body: FieldValues) -> Reply[types.RetriedTask]:
+    """Another name of `POST /tasks/{id}/resume`."""
+    return await resume_one(call, task_id, body)
+
+
+async def resume_one(call: Call, task_id: str, body: FieldValues) -> Reply[types.RetriedTask]:
+    """Resume a task. With `from`, the reply names the later signals."""
+    command, service = _retry_of(task_id, body), call.service
+    if command.visible or service.rules < SAFE_RESUME_FROM:  # Otherwise the command checks all.
+        await resume_previews.survey_task(service, command, is_preview=False)
+    if command.from_step is None:
+        return cast("Reply[types.RetriedTask]", await move_task(call, command))
+    later = (await service.read(GetLaterSignals(task_id, command.from_step), queries.FRESH)).value
+    reply = cast("Reply[types.RetriedTask]", await move_task(call, command))
+    names = [] if later is None else list(later.names)
+    reply.value["discarded_signals" if command.discards_signals else "reused_signals"] = names
+    return reply
 
 
 @resource.get(
     "/{id}/resume-preview",
     roles=READ + OPERATE,
     scope=OWN_QUEUES,
-    query=queries.fields_query(FROM_STEP, _QUERIED_KEEP_KEYS, SIGNALS),
-    problems=["task_unknown", "not_retryable"],
+    query=queries.fields_query(FROM_STEP, SIGNALS, *_QUERIED_FLAGS),
+    problems=["task_unknown", "not_retryable", "upgrade_pending"],
 )
 async def get_resume_preview(
     call: Call, task_id: str, query: FieldValues
 ) -> Reply[types.ResumePreview]:
     """List the steps that a resume runs again, those that stay, and the compensations."""
-    with await retries.as_operator(call, task_id):
-        retry = _retry_of(task_id, query)
-        retry = replace(retry, visible=caller_queues())
-        return Reply(await resume_previews.preview_task(call.service, retry))
+    with await _as_operator(call, task_id):
+        command = _retry_of(task_id, query)
+        survey = await resume_previews.survey_task(call.service, command, is_preview=True)
+        return Reply(survey.serialize())
+
+
+async def _as_operator(call: Call, task_id: str) -> AbstractContextManager[object]:
+    """A context in which a preview acts as `operate`, if the caller has that role for the task."""
+    if (caller := renewed_caller()) is not None and caller.grants:
+        task = (await call.service.read(GetStatus(task_id), queries.FRESH)).value
+        if task is not None and caller.has_in(OPERATE, task.queue):
+            return acting_as(OPERATE)
+    return nullcontext()
+
+
+@resource.get(
+    "/{id}/later-signals",
+    roles=READ + OPERATE,
+    scope=OWN_QUEUES,
+    query=queries.fields_query(_AFTER_STEP, *queries.FRESHNESS),
+    problems=["task_unknown"],
+)
+async def get_later_signals(
+    call: Call, task_id: str, query: FieldValues
+) -> Reply[types.LaterSignals]:
+    """List the signals that arrived after a step. A resume from it keeps or discards them."""
+    reading = queries.reading_of(query)
+    result = await call.service.read(GetLaterSignals(task_id, query[_AFTER_STEP]), reading)
+    headers = read_headers(result, reading)
+    later = or_404(result.value, "task", task_id, headers)
+    if later.refused is not None:
+        raise of_refusal(later.refused, headers)
+    return Reply({"signals": list(later.names)}, headers=headers)
 
 
 def _choices_of(fields: FieldValues) -> dict[str, bool]:
-    """The keywords of `Retry.resuming`. Without a step, a resume keeps keys and signals anyway."""
-    keeps_keys, signals = fields.values.get(KEEP_KEYS.name, False), fields.get(SIGNALS, None)
-    has_step = fields.has(FROM_STEP)
-    if signals == "discard" and (keeps_keys or not has_step):
-        raise invalid([FieldError(SIGNALS.name, "discard needs from, and no keep_keys")])
-    return {"keeps_keys": has_step and keeps_keys, "keeps_signals": has_step and signals == "keep"}
+    """The keywords of `Retry.resuming`. Without a step, a resume keeps keys and signals anyway.
+
+    Clients of Quorate 0.9 send `keep_keys: false` by default, so that is no error without a step.
+    """
+    has_step, signals = fields.has(FROM_STEP), fields.get(SIGNALS, None)
+    goes_back = has_step and fields.values.get(KEEP_KEYS.name) is False
+    if signals == "discard" and not goes_back:
+        raise invalid([FieldError(SIGNALS.name, "discard needs from, and keep_keys: false")])
+    return {
+        "keeps_keys": has_step and not goes_back,
+        "keeps_signals": has_step and signals == "keep",
+        "may_be_alone": bool(fields.values.get(ALONE.name)),
+    }
 
 
 def _retry_of(task_id: str, fields: FieldValues) -> Retry:
-    return Retry.resuming(task_id, fields.get(FROM_STEP, None), None, **_choices_of(fields))
+    start = fields.get(FROM_STEP, None)
+    return Retry.resuming(task_id, start, caller_queues(), **_choices_of(fields))
 
 
-def _request_of(body: Body) -> tuple[ActOnTasks, bool]:
-    fields = _BULK_RESUME.read(body.value)
-    selection = bulk_actions.selection_of(fields)._replace(status=FAILED)
-    choices = _choices_of(fields)
-    command = ActOnTasks(
+def command_of(fields: FieldValues, selection: TaskFilter) -> ActOnTasks:
+    """The command that resumes the tasks of *selection*, with the options among the *fields*."""
+    choices, is_of_children = _choices_of(fields), fields.get(ONLY_CHILDREN, False)
+    if choices["may_be_alone"] and not (is_of_children or selection.parent):
+        raise invalid([FieldError(ALONE.name, "needs children or parent")])
+    return ActOnTasks(
         fields.get(OPERATION_ID, "") or new_id(),
-        OperationKind.RESUME,
-        selection,
+        OperationKind.RETRY_CHILDREN if is_of_children else OperationKind.RESUME,
+        selection._replace(status=selection.status or FAILED),
         over_ms=fields.get(OVER, 0),
         from_step=fields.get(FROM_STEP, None),
         group=fields.get(GROUP, None),
         keeps_keys=choices["keeps_keys"],
         keeps_signals=choices["keeps_signals"],
+        may_be_alone=choices["may_be_alone"],
     )
-    return command, fields[DRY_RUN]
 
 
-@resource.route(
-    "POST",
-    "/resume",
-    roles=OPERATE,
-    scope=OWN_QUEUES,
-    retry=RetrySafety.IF_NAMED,
-    is_audited=True,
-    body=BodyParser(_BULK_RESUME, _request_of, reads_empty=True),
-    statuses=[202, 200],
-    problems=["compensations_differ", "operation_conflict", "operations_full"],
-    response_headers=LOCATION,
-)
+def _request_of(body: Body) -> tuple[ActOnTasks, bool]:
+    fields = _BULK_RESUME.read(body.value)
+    return command_of(fields, bulk_actions.selection_of(fields)), fields[DRY_RUN]
+
+
+def _route_by_filters(path: str) -> Callable[[RouteHandler[tuple[ActOnTasks, bool]]], Route]:
+    return resource.route(
+        "POST",
+        path,
+        roles=OPERATE,
+        scope=OWN_QUEUES,
+        retry=RetrySafety.IF_NAMED,
+        is_audited=True,
+        body=BodyParser(_BULK_RESUME, _request_of, reads_empty=True),
+        statuses=[202, 200],
+        problems=[
+            "compensations_differ",
+            "operation_conflict",
+            "operations_full",
+            "upgrade_pending",
+        ],
+        response_headers=LOCATION,
+    )
+
+
+@_route_by_filters("/resume")
 async def resume_tasks(call: Call, request: tuple[ActOnTasks, bool]) -> Reply[types.ResumeStarted]:
-    """Resume the failed workflows and children that match, except those that have compensated.
+    """Resume the failed tasks and children that match, except those that have compensated.
 
-    With `from`, it takes only those that have compensated, or with `keep_keys` those that have
-    begun to. They must all be of one `group`. Of a schedule that allows no overlap, it takes only
-    the oldest run, and only while no other is unfinished.
+    For cancelled or expired tasks, set `status`. With `from`, it takes only the workflows that have
+    begun to compensate, or with new keys those that have finished that. They must all be of one
+    `group`. Of a schedule that allows no overlap, it takes only the oldest run, and only while no
+    other is unfinished.
     """
-    command, is_dry_run = request
-    command = replace(command, visible=caller_queues())
-    survey = await resume_previews.survey_matches(call.service, command)
-    if is_dry_run:
-        await survey.find_dependants(call.service)
-        return Reply(survey.serialize())
+    return await _preview_or_resume(call, *request)
+
+
+@_route_by_filters("/retry")
+async def retry_tasks(call: Call, request: tuple[ActOnTasks, bool]) -> Reply[types.ResumeStarted]:
+    """Another name of `POST /tasks/resume`."""
+    return await _preview_or_resume(call, *request)
+
+
+async def _preview_or_resume(
+    call: Call, command: ActOnTasks, is_dry_run: bool
+) -> Reply[types.ResumeStarted]:
+    if not is_dry_run:
+        return cast("Reply[types.ResumeStarted]", await resume_matches(call, command))
+    return Reply((await _survey(call, command, is_preview=True)).serialize())
+
+
+async def resume_matches(call: Call, command: ActOnTasks) -> Reply[types.Started]:
+    """Start the operation, for the tasks that a preview would show now."""
+    survey = await _survey(call, command, is_preview=False)
     preview = survey.serialize()
-    if command.from_step is not None:
-        command = replace(command, group=_only_group(preview))
-    excluded = tuple(survey.excluded.values())
-    total = preview["matching"]
-    command = replace(command, total=total, ended_by=survey.arrival, excluded=excluded)
-    return cast("Reply[types.ResumeStarted]", await start_operation(call, command))
+    command = replace(
+        command,
+        visible=caller_queues(),
+        group=None if command.from_step is None else _only_group(preview),
+        total=preview["matching"],
+        ended_by=survey.arrival,
+        excluded=tuple(survey.excluded.values()),
+    )
+    return await start_operation(call, command)
+
+
+async def _survey(call: Call, command: ActOnTasks, *, is_preview: bool) -> resume_previews.Survey:
+    is_usual = command.action is OperationKind.RESUME and command.filter.status is FAILED
+    if command.may_be_alone or not is_usual:
+        await call.service.check_rules(SAFE_RESUME_FROM, "this filter or option of a resume")
+    command = replace(command, visible=caller_queues())
+    return await resume_previews.survey_matches(call.service, command, is_preview=is_preview)
 
 
 def _only_group(preview: types.ResumePreview) -> str:

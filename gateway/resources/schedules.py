@@ -14,6 +14,7 @@ from quorate.cluster.cron import without_wrapping
 from quorate.cluster.schedule_times import check_cron, moments, zone_of
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.owners.disowning import Kind
+from quorate.cluster.state_machine.rule_versions import RESUMED_RUNS_FROM
 from quorate.cluster.state_machine.schedules.commands import (
     DeleteSchedule,
     PauseSchedule,
@@ -31,9 +32,11 @@ from quorate.cluster.state_machine.schedules.queries import (
 from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Overlap, Timing
 from quorate.cluster.state_machine.schedules.sizes import definition_bytes
 from quorate.gateway import time_slices
+from quorate.gateway.access.permits import caller_queues
 from quorate.gateway.access.redaction import has_several_grants
 from quorate.gateway.access.roles import MONITOR, OPERATE
 from quorate.gateway.resources import owners
+from quorate.gateway.resources.tasks import check_rules_if_failed
 from quorate.gateway.responses.options import given_options
 from quorate.gateway.responses.tasks import GONE
 from quorate.gateway.routing.calls import Body, BodyParser, Call
@@ -359,13 +362,30 @@ async def resume_schedule(call: Call, name: str) -> Reply[types.Schedule]:
         "in_maintenance",
         "type_refused",
         "tenant_erasing",
+        "not_retryable",
+        "upgrade_pending",
     ],
     response_headers=LOCATION,
 )
 async def run_schedule(call: Call, name: str, body: FieldValues) -> Reply[types.SubmittedTask]:
-    """Submit a task of a schedule now, even if the schedule is paused."""
-    committed = await call.service.propose(RunSchedule(name, body.get(RUN_ID, "") or new_id()))
-    return await submitted_reply(call, committed.reply, committed.index, write_headers(committed))
+    """Submit a task of a schedule now, even if the schedule is paused.
+
+    If its last run is a dead letter, that run is resumed instead, and the reply has `resumed`.
+    """
+    command, service = RunSchedule(name, body.get(RUN_ID, "") or new_id()), call.service
+    if service.rules < RESUMED_RUNS_FROM:
+        view = (await service.read(GetSchedule(name), queries.FRESH)).value
+        if view is not None and view.last is not None:
+            last_id = view.last.task_id
+            what = f"running a failed schedule, other than by `quorate resume {last_id}`,"
+            await check_rules_if_failed(call, last_id, RESUMED_RUNS_FROM, what)
+    if service.rules >= RESUMED_RUNS_FROM:
+        command = replace(command, visible=caller_queues())
+    committed = await service.propose(command)
+    reply = await submitted_reply(call, committed.reply, committed.index, write_headers(committed))
+    if committed.reply.task_id != command.task_id:
+        reply.value["resumed"] = True
+    return reply
 
 
 @_post("/{name}/disown", body=owners.DISOWNING, problems=["schedule_unknown"])

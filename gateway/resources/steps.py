@@ -267,10 +267,17 @@ def _signal_of(body: Body) -> _Signal:
     inner_key=path_name(check_signal_name),
     body=BodyParser(SIGNAL, _signal_of, stored=DATA.name),
     statuses=[201, 200],
-    problems=["task_unknown", "task_ended", "steps_full", "cluster_full", "in_maintenance"],
+    problems=[
+        "task_unknown",
+        "task_ended",
+        "signal_discarded",
+        "steps_full",
+        "cluster_full",
+        "in_maintenance",
+    ],
 )
 async def signal(call: Call, task_id: str, name: str, sent: _Signal) -> Reply[types.Signalled]:
-    """Send a signal to an unfinished task."""
+    """Send a signal to an unfinished task, or to a failed one, which reads it after a resume."""
     payload, content_type, signal_id, in_maintenance = sent
     command = Signal(task_id, name, payload, content_type, signal_id, in_maintenance=in_maintenance)
     if in_maintenance and (caller := renewed_caller()) is not None:

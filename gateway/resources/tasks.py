@@ -18,9 +18,11 @@ from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.debounce.part import GetMerged
 from quorate.cluster.state_machine.idempotency.records import KEYS_MAX, Keys
+from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.records.sizes import KEY_BYTES
+from quorate.cluster.state_machine.rule_versions import HELD_CANCEL_FROM
 from quorate.cluster.state_machine.searches.queries import GetStatus, GetTask, TaskView
-from quorate.cluster.state_machine.tasks.commands import Accepted, Cancel, DeleteTask
+from quorate.cluster.state_machine.tasks.commands import Accepted, Cancel, DeleteTask, RunNow
 from quorate.cluster.state_machine.tasks.queries import GetCounts, GetTimeline, TaskTimeline
 from quorate.gateway.access.roles import MONITOR, OPERATE, SUBMIT
 from quorate.gateway.access.scopes import unknown_task
@@ -140,11 +142,16 @@ FORCE = Field(
     is_audited=True,
     query=queries.fields_query(FORCE),
     statuses=[202],
-    problems=["task_unknown", "not_cancellable"],
+    problems=["task_unknown", "not_cancellable", "upgrade_pending"],
 )
 async def cancel(call: Call, task_id: str, query: FieldValues) -> Reply[types.CancelledTask]:
-    """Cancel a task. If the task is running or has steps, its handler is told to stop."""
+    """Cancel a task. If the task is running or has steps, its handler is told to stop.
+
+    A failed workflow wakes, and may compensate. If one of its compensations or shielded steps has
+    failed, it stays a dead letter, and a resume finishes the cancellation.
+    """
     command = Cancel(task_id, force=bool(query[FORCE]))
+    await check_rules_if_failed(call, task_id, HELD_CANCEL_FROM, "cancelling a failed task")
     reply = cast("Reply[types.CancelledTask]", await move_task(call, command))
     may_compensate = reply.value.get("step_counts") and not command.force
     if may_compensate and (spared := await spared_by_cancel(call.service, task_id)):
@@ -162,8 +169,37 @@ async def cancel(call: Call, task_id: str, query: FieldValues) -> Reply[types.Ca
     problems=["task_unknown", "not_removable"],
 )
 async def delete_task(call: Call, task_id: str) -> Reply[types.Deleted]:
-    """Delete a task permanently, with its descendants, unless it is running."""
+    """Delete a task permanently, with its descendants.
+
+    It is refused for a running task, and for a workflow that has not ended: cancel those first.
+    """
     return await delete_tree(call, DeleteTask(task_id))
+
+
+@resource.route(
+    "POST",
+    "/{id}/run-now",
+    roles=OPERATE,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    is_audited=True,
+    statuses=[202],
+    problems=["task_unknown", "task_ended"],
+)
+async def run_now(call: Call, task_id: str) -> Reply[types.MovedTask]:
+    """End the backoff of a retrying task, or of its retrying steps.
+
+    Any other unfinished task stays as it is.
+    """
+    return await move_task(call, RunNow(task_id))
+
+
+async def check_rules_if_failed(call: Call, task_id: str, needed: int, what: str) -> None:
+    """Like `Service.check_rules`, for a request that needs these rules only for a failed task."""
+    if call.service.rules < needed:
+        task = (await call.service.read(GetStatus(task_id), queries.FRESH)).value
+        if task is not None and task.status is FAILED:
+            await call.service.check_rules(needed, what)
 
 
 async def move_task(call: Call, command: Command[Accepted | Refused]) -> Reply[types.MovedTask]:

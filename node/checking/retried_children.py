@@ -1,4 +1,4 @@
-"""Says what the retry of a failed workflow would do with its children under new code.
+"""Says what the resume of a failed workflow would do with its children under new code.
 
 The cluster's preview knows which children it would resume, and a dry run shows what the code asks
 for in their place. This module only reads.
@@ -44,17 +44,15 @@ def _is_recognized(step: Object, made: Single | None) -> bool:
     # `call` consists of the handler or submission, and its arguments.
     if made.kind == "task" and made.call[0] is None:
         return True  # An adapter has reached the child, but lacks its code.
-    if made.inputs is None or made.inputs != step.get("inputs"):
-        return False
-    return not getattr(made.call[0], "former_names", ())  # The digest may be of a former type.
+    return made.inputs is not None and made.inputs == step.get("inputs")
 
 
 async def _not_resumed(client: Client, task_id: str) -> set[str]:
     try:
-        preview = await client.retry_preview(task_id)
-    except RequestRefused:  # For example, only the retry of its parent can resume the task.
+        preview = await client.resume_preview(task_id)
+    except RequestRefused:  # For example, only the resume of its parent can reach the task.
         return set()
-    return {child["id"] for child in preview["children"] if child["action"] != "resume"}
+    return {child["id"] for child in preview.get("children", ()) if child["action"] != "resume"}
 
 
 async def _judge(client: Client, step: Object, run: LocalRun) -> Finding | None:
@@ -70,29 +68,26 @@ async def _judge(client: Client, step: Object, run: LocalRun) -> Finding | None:
             return None
         return Finding(
             "repeats",
-            f"a retry would not resume the child {name!r}, and a new child would repeat its"
+            f"a resume would not continue the child {name!r}, and a new child would repeat its"
             " completed steps: keep its inputs, and its name or an entry in renamed_steps",
         )
-    if (change := await _change(client, child, step, made)) is None:
+    if (change := await _change(client, child, made)) is None:
         return None
-    if has_steps:
-        text = f"a retry would stop at the child {name!r}, because its {change} changed"
-        return Finding("stops", f"{text}: resume that child by its id")
-    text = f"a retry would not resume the child {name!r}, because its {change} changed"
-    return Finding("warning", f"{text}: resume that child by its id")
+    if not child["started_at"]:  # A new task takes its id.
+        return None
+    text = f"a resume would stop at the child {name!r}, because its {change} changed"
+    return Finding("stops", f"{text}: resume that child by its id")
 
 
 def _new_types(run: LocalRun) -> set[str]:
     return {start.step.request["task"]["type"] for start in run.starts if start.step.kind == "task"}
 
 
-async def _change(client: Client, child: Object, step: Object, made: Single) -> str | None:
+async def _change(client: Client, child: Object, made: Single) -> str | None:
     """Say what has changed, as part of a message. It compares as `workflows/resuming.py` does."""
     work, args, kwargs = made.call
     if (work.name if isinstance(work, Handler) else work.type) != child["type"]:
         return "type has"
-    if made.inputs is not None and made.inputs == step.get("inputs"):
-        return None
     try:
         submission = work.submission(*args, **kwargs) if isinstance(work, Handler) else work
         new_data, _ = kept_with_size(submission.body()["data"], LARGE_BYTES_MAX)

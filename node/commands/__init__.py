@@ -62,8 +62,8 @@ COMMANDS = {
         "workflows", "send_message", "Signal a unique task, and start it if there is none"
     ),
     "cancel": Spec("task_actions", "cancel", "Cancel tasks"),
-    "resume": Spec("resume", "resume", "Continue failed workflows and their children"),
-    "retry": Spec("task_actions", "retry", "Retry failed, cancelled or expired tasks"),
+    "resume": Spec("resume", "resume", "Continue failed tasks, workflows and their children"),
+    "retry": Spec("resume", "retry", "Another name of resume"),
     "run-now": Spec("task_actions", "run_now", "End the backoff of retrying tasks"),
     "copy": Spec("copies", "copy", "Submit completed tasks once more, as new tasks"),
     "wake": Spec("task_actions", "wake", "Let blocked workflows replay with changed code"),

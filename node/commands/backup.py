@@ -106,10 +106,11 @@ def backup(
 )
 @click.option("--check", "is_check", is_flag=True, help="Only check that FILE can be restored.")
 @click.option(
-    "--maintenance",
+    "--maintenance/--no-maintenance",
     "is_held",
-    is_flag=True,
-    help="Start the new cluster in maintenance mode, so that no timer runs and no task starts.",
+    default=None,
+    help="Start the new cluster in maintenance mode, so that no timer runs and no task starts. "
+    "This is the default.",
 )
 @click.option(
     "--replace",
@@ -131,7 +132,7 @@ def restore(
     data: Path | None,
     identities: list[age.Identity] | None,
     is_check: bool,
-    is_held: bool,
+    is_held: bool | None,
     is_replacing: bool,
     replaced: tuple[str, ...],
 ) -> int:
@@ -161,7 +162,9 @@ def restore(
         if is_replacing:
             replaced += (_source_id(content),)
         cluster_id = lineage.successor_id(host.token(), replaced)
-        prepare_maintenance(content.machine, is_requested=is_held, date_ms=host.wall_ms())
+        prepare_maintenance(
+            content.machine, is_requested=is_held is not False, date_ms=host.wall_ms()
+        )
         write_data(content, data, cluster_id=cluster_id, wall_ms=host.wall_ms())
         echo(
             f"{data} is ready for a node of the new cluster {cluster_id}. Start that node with"

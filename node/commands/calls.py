@@ -125,16 +125,20 @@ def confirm(question: str, *, cluster: str | None) -> None:
         ) from None
 
 
+_NOT_RESUMED = (
+    "they were cancelled, cannot go on yet, or not with this token; the same command with --dry-run"
+    " says why"
+)
+_NOT_CANCELLED = "a compensation is not cancelled by a filter; to stop it, cancel it by its id"
 # Why a bulk operation skips tasks, by the kind of operation.
 SKIP_REASONS = {
-    "retry_children": "their parents cannot wait for them again; `quorate resume ID --dry-run` "
-    "says why",
-    "resume": "they are in another group, cannot go on yet, or not with this token; the same "
-    "command with --dry-run says why",
-    "cancel": "a compensation is not cancelled by a filter; to stop it, cancel it by its id",
-    "delete": "a task that is running is not deleted, nor are its children or a compensation; "
-    "cancel it or wait, and delete again",
-    "purge": "a workflow that has started is not purged, nor a compensation; cancel or delete it",
+    "retry_children": _NOT_RESUMED,
+    "resume": _NOT_RESUMED,
+    "cancel": _NOT_CANCELLED,
+    "cancel_failed": _NOT_CANCELLED,
+    "delete": "a running task or an unfinished workflow is not deleted, nor are its children or a "
+    "compensation; cancel it or wait, and delete again",
+    "purge": "a workflow that has started is not purged, nor a compensation; cancel it",
 }
 POLL_SECONDS = 0.2  # The pause between two requests for an operation's progress.
 

@@ -50,7 +50,8 @@ def copy(
     """Submit a new task for each of the given IDs, or for each completed task that matches.
 
     A copy has the same data and options, but no delay, dependencies or deduplication. The copy of a
-    workflow runs all steps again. If the command is interrupted, repeat it.
+    workflow runs all steps again, so a failed one is refused: resume it. If the command is
+    interrupted, repeat it.
     """
     if bool(task_ids) == bool(filters):
         raise click.UsageError("give either IDs or filters")
@@ -58,7 +59,11 @@ def copy(
     async def work(client: Client) -> int:
         run = partial(client.copy_tasks, *task_ids, round=round_, **filters)
         asks = not (task_ids or yes or dry_run)
-        result = await run(dry_run=dry_run or asks)
+        try:
+            result = await run(dry_run=dry_run or asks)
+        except ValueError as error:
+            echo(f"quorate: {error}", err=True)
+            return 1
         if asks and result.copied:
             question = f"Copy {number_of_tasks(result.copied)}? Their side effects happen again"
             confirm(question, cluster=await cluster_name(client))
@@ -78,6 +83,7 @@ def _print_uncopied(result: Copied, round_: int) -> None:
     if result.skipped:
         echo(
             f"{number_of_tasks(result.skipped)} skipped: unfinished tasks, children of workflows,"
-            " tasks of Celery and tasks whose data you cannot read are not copied",
+            " tasks of Celery and tasks whose data you cannot read are not copied. Nor are failed"
+            " workflows: use `quorate resume`",
             err=True,
         )

@@ -49,7 +49,7 @@ _FINISHED = (
 )
 _UNDONE = (
     "undone in the source, but STILL TO RUN here as if they were not; end them by force. If you"
-    " still owe their work, use `quorate resume ID --from STEP`, and never without --from"
+    " still owe their work, use `quorate resume ID --from STEP --new-keys`, and no other resume"
 )
 _HALF_UNDONE = (
     "partly undone in the source, but STILL TO RUN here as if they were not; cancel them, so that"

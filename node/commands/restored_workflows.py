@@ -27,7 +27,7 @@ _IF_HELD = (
     "Before you end the maintenance mode, look up each workflow in your own records:",
     "  to list them:                  {listing}",
     "  if it has ended or was undone: quorate cancel --force ID",
-    "  if you still owe its work:     then quorate resume ID --from STEP",
+    "  if you still owe its work:     then quorate resume ID --from STEP --new-keys",
     "  else, if its signal had come:  quorate signal ID NAME JSON --in-maintenance --id SIGNAL_ID",
     "With an old data directory, this finds them instead, and prints the commands:",
     "  quorate resubmit DIRECTORY --workflows --failed --dry-run",
@@ -47,7 +47,7 @@ _OVERDUE_SCHEDULES = (
 )
 _IF_NOT_HELD = (
     "They go on as soon as the cluster starts. To check them first, empty the directory, and"
-    " restore again with --maintenance."
+    " restore again without --no-maintenance."
 )
 
 

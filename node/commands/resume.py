@@ -1,4 +1,4 @@
-"""`quorate resume`: continue failed workflows.
+"""`quorate resume`: continue failed tasks. `retry` and `dlq retry` are its other names.
 
 On a terminal it may ask for confirmation first. The action is the same as in a script.
 """
@@ -17,7 +17,6 @@ from quorate.node.commands.calls import (
     confirm,
     follow_operation,
     is_terminal,
-    number_of_tasks,
     over_option,
     pace_arguments,
     wait_option,
@@ -26,66 +25,99 @@ from quorate.node.commands.calls import (
 )
 from quorate.node.commands.filters import advised_resume, as_arguments, filter_options
 from quorate.node.commands.options import client_options
-from quorate.node.commands.output import Row, as_json
-from quorate.node.commands.task_actions import all_option, apply_to, dry_run_option, ids_argument
+from quorate.node.commands.output import Row, as_json, table_lines
+from quorate.node.commands.task_actions import (
+    all_option,
+    apply_to,
+    dry_run_option,
+    ids_argument,
+    warn_of_broad_error,
+)
 from quorate.protocol import types
 from quorate.runtime.terminal import echo
 
-_OPTIONS = ("from_step", "keep_keys", "signals", "group")
-_IDS_PER_COMMAND = 100
+_OPTIONS = ("from_step", "signals", "group", "alone", "children")
+_OTHER_VERBS = {"retrying": "run-now", "completed": "copy"}
+_CHILD_COLUMNS = ("id", "type", "status", "action", "step")
+_CHILDREN_MAX = 20
 
 
-@click.command(short_help="Continue failed workflows and their children.")
+@click.command(short_help="Continue failed tasks, workflows and their children.")
 @ids_argument
 @click.option(
     "--from",
     "from_step",
     metavar="STEP",
-    help="For workflows that have compensated: the first step that was undone. It and all later "
-    "steps run again with new step keys, and the signals that arrived after it are discarded.",
+    help="Go forward from this step: drop the failures, the unfinished compensations and a cancel. "
+    "Completed steps and signals stay. It is refused once a compensation has completed.",
 )
 @click.option(
-    "--keep-keys",
-    is_flag=True,
-    help="With --from, if no compensation has completed: go forward instead of compensating. The "
-    "failed steps run again with their old step keys. Completed steps and signals stay.",
+    "--keep-keys/--new-keys",
+    default=True,
+    help="With --from and --new-keys: go back instead. That step and all later ones run again with "
+    "new step keys, so they repeat each effect that was not undone. By default, all keys are kept.",
 )
 @click.option(
     "--signals",
     type=click.Choice(["keep", "discard"]),
-    help="With --from: reuse the signals that arrived after that step, or wait for new ones. By "
-    "default, they are discarded.",
+    help="With --new-keys: reuse the signals that arrived after that step, or wait for new ones. "
+    "By default, they are discarded.",
 )
+@click.option(
+    "--alone",
+    is_flag=True,
+    help="Run a child even if its parent cannot wait for it again, and so never learns of it.",
+)
+@click.option("--children", is_flag=True, help="With filters: take only the children that match.")
 @click.option(
     "--group",
     help="With --from and filters: only this group of workflows, which have failed and compensated "
     "in the same way.",
 )
 @over_option
-@filter_options(has_status=False)
+@filter_options()
 @all_option
 @dry_run_option
 @yes_option
 @wait_option
 @client_options
 def resume(*, task_ids: tuple[str, ...], url: str, patience: float, **options: Any) -> int:
-    """Continue the failed workflows with the given IDs, or all that match the filters.
+    """Continue the tasks with the given IDs, or all failed tasks that match the filters.
 
-    Failed steps and children run again with their old step keys. No completed step runs again. A
-    child that somebody has cancelled stays cancelled, unless you give its ID.
+    Failed steps and children run again with their old step keys, and so do the tasks that the
+    failure has cancelled. No completed step runs again. A workflow that somebody has cancelled only
+    finishes its cancellation, unless you give its ID and --from.
 
-    A workflow that has compensated is left out: it must start over, with --from. Of a schedule that
-    allows no overlap, filters take only the oldest failed run.
+    Filters leave out the workflows that have compensated, and take cancelled or expired tasks only
+    with --status. Of a schedule that allows no overlap, they take only the oldest failed run.
     """
-    if bool(task_ids) == bool(options["filters"] or options["all"]):
+    filters = options["filters"]
+    if bool(task_ids) == bool(filters or options["all"]):
         raise click.UsageError("give either IDs, or filters or --all")
+    if verb := _OTHER_VERBS.get(filters.get("status")):
+        raise click.UsageError(f"for {filters['status']} tasks, use `quorate {verb}`")
+    if not options["keep_keys"] and options["from_step"] is None:
+        raise click.UsageError("--new-keys requires --from, the first step that gets a new key")
     if options["group"] is not None and (task_ids or options["from_step"] is None):
         raise click.UsageError("--group requires --from, and filters or --all")
-    if options["signals"] == "discard" and (options["keep_keys"] or options["from_step"] is None):
-        raise click.UsageError("--signals discard requires --from, without --keep-keys")
+    if options["signals"] == "discard" and options["keep_keys"]:
+        raise click.UsageError("--signals discard requires --new-keys")
+    if options["children"] and task_ids:
+        raise click.UsageError("--children requires filters or --all")
+    if options["alone"] and not (task_ids or options["children"] or "parent" in filters):
+        raise click.UsageError("--alone requires IDs, --parent or --children")
     request = _Resume(pace_arguments(options.pop("over"), task_ids), **options)
     work = partial(request.by_ids, task_ids) if task_ids else request.by_filters
     return with_client(url, patience, work)
+
+
+retry = click.Command(
+    "retry",
+    callback=resume.callback,
+    params=resume.params,
+    help="Another name of `quorate resume`, with the same options.",
+    short_help="Another name of resume.",
+)
 
 
 class _Resume:
@@ -94,10 +126,9 @@ class _Resume:
     def __init__(self, pace: dict[str, Any], *, filters: Any, **options: Any) -> None:
         self._filters: Any = filters | ({"all": True} if options["all"] else {})
         self._selection = as_arguments(filters) + (["--all"] if options["all"] else [])
-        self._options: Any = {
-            key: options[key] for key in _OPTIONS if options[key] not in (None, False)
-        }
-        self._task_ids: tuple[str, ...] = ()  # Set by `by_ids`. They are not listed as dependants.
+        self._options: Any = {key: options[key] for key in _OPTIONS if options[key]}
+        self._options["keep_keys"] = options["keep_keys"]
+        self._flags = [f"--{flag}" for flag in ("children", "alone") if options[flag]]
         self._pace = pace
         self._is_dry = options["dry_run"]
         self._wants_json = options["wants_json"]
@@ -106,12 +137,12 @@ class _Resume:
 
     async def by_ids(self, task_ids: tuple[str, ...], client: Client) -> int:
         """Resume the tasks one by one, so that one refusal does not stop the others."""
-        self._task_ids = task_ids
         action = partial(self._resume_one, client)
         return await apply_to(task_ids, action, wants_json=self._wants_json, is_quiet=self._is_dry)
 
     async def by_filters(self, client: Client) -> int:
         """Resume the tasks that match."""
+        warn_of_broad_error(self._filters)
         preview = await client.resume_preview(**self._filters, **self._options)
         # `--from` fits only one group of workflows, so several groups are refused.
         is_mixed = "from_step" in self._options and len(preview["groups"]) > 1
@@ -137,7 +168,10 @@ class _Resume:
 
     async def _resume_one(self, client: Client, task_id: str) -> Row:
         preview = await client.resume_preview(task_id, **self._options)
-        self._show(preview, [task_id])
+        # A node of Quorate 0.9 sends no `children`.
+        details = [preview["warning"], preview.get("children"), preview["dependants"]]
+        if self._is_dry or any(details) or any(map(_rows, preview["groups"])):
+            self._show(preview, [task_id])
         if self._is_dry:
             return preview
         if preview["warning"]:
@@ -161,38 +195,39 @@ class _Resume:
             lines += self._commands(selection, group, is_refused=is_refused)
         if preview["other_groups"]:
             lines += ["", f"{preview['other_groups']:,} more groups are not shown: add a filter."]
-        if preview["compensated"] or (is_refused and "keep_keys" not in self._options):
+        if any("--from STEP" in line for line in lines):
             lines += ["", "For STEP, name the first step that the compensations have undone."]
+        if children := preview.get("children", [])[:_CHILDREN_MAX]:
+            lines += ["", *table_lines(children, _CHILD_COLUMNS, drop_first=(), width=None)]
         if preview["reason"]:
             lines += ["", f"Left out, for example: {preview['reason']}"]
         for text in filter(None, (preview["warning"], preview["signals_advice"])):
             lines += ["", text]
         for runs in preview["waiting_runs"]:
             lines += ["", *_waiting_run_lines(runs)]
-        dependants = [id_ for id_ in preview["dependants"] if id_ not in self._task_ids]
-        if dependants:
-            lines += ["", *_dependant_lines(dependants)]
         echo(*lines, err=not self._is_dry)
 
     def _commands(
         self, selection: list[str], group: types.ResumeGroup, *, is_refused: bool
     ) -> Iterator[str]:
         """Yield other commands that repair *group*. Only the user knows which step was undone."""
-        words = [*selection]
+        words = [*selection, *self._flags]
         if self._selection:  # The tasks were chosen by filters, not by ids.
             words += ["--group", group["group"] or ""]
         if self._pace:
             words.append(f"--over={self._pace['over']:g}s")
-        # To *go forward* is to resume with `--from` and `--keep-keys`, instead of starting over.
-        is_forward = "keep_keys" in self._options and "from_step" in self._options
-        step = self._options["from_step"] if is_forward else group["forward_from"]
-        if step and (is_refused or not is_forward):
-            command = advised_resume(*words, "--from", step, "--keep-keys")
+        start = self._options.get("from_step")
+        if start and not is_refused:
+            return
+        is_forward = bool(start and self._options["keep_keys"])
+        step = start if is_forward else group["forward_from"]
+        if step and (group["group"] or not self._selection):  # Filters need a group.
+            command = advised_resume(*words, "--from", step)
             yield f"  To go forward instead, if nothing was undone: {command}"
-        if (is_refused and not is_forward) or not group["resumed"]:
+        if group["group"] and not (is_forward or group["unfinished_compensations"]):
             if self._options.get("signals") == "keep":
                 words += ["--signals", "keep"]
-            command = advised_resume(*words, "--from", "STEP")
+            command = advised_resume(*words, "--from", "STEP", "--new-keys")
             yield f"  To start over, if the work is still wanted: {command}"
 
 
@@ -203,29 +238,27 @@ def _waiting_run_lines(runs: types.WaitingRuns) -> Iterator[str]:
     yield "Repeat this command each time that its run has ended. A resume by id starts one at once."
 
 
-def _dependant_lines(ids: list[str]) -> Iterator[str]:
-    yield f"These failures have cancelled {number_of_tasks(len(ids))} with `depends_on`."
-    yield "After this resume has finished, bring them back:"
-    for start in range(0, len(ids), _IDS_PER_COMMAND):
-        yield f"  {advised_resume(*ids[start : start + _IDS_PER_COMMAND])}"
-
-
 def _group_lines(group: types.ResumeGroup) -> Iterator[str]:
     count, example = group["count"], group["example"]
     which = example if count == 1 else f"{count:,} tasks, such as {example}"
     yield f"{group['type']}: {which}" + ("" if group["resumed"] else " (left out)")
+    rows = _rows(group)
+    width = max(map(len, rows), default=0) + 1
+    for title, names in rows.items():
+        yield f"  {f'{title}:':<{width}}  {', '.join(names)}"
+
+
+def _rows(group: types.ResumeGroup) -> dict[str, list[str]]:
+    """The lists of *group* that are not empty, by their titles."""
     begun = [f"{name} (unfinished)" for name in group["unfinished_compensations"]]
-    optional_rows = {
+    rows = {
+        "cause": group["causes"],
+        "run again": group["again"],
+        "with new keys": group.get("new_keys", []),
+        "stay" if group["resumed"] else "steps": group["stay"],
+        "compensations": [*group["compensations"], *begun],
         "discarded signals": group["discarded_signals"],
         "reused signals": group["reused_signals"],
-        "of the tasks": group["signalled"] if count > 1 else [],
+        "of the tasks": group["signalled"] if group["count"] > 1 else [],
     }
-    rows = {"cause": group["causes"]} if group["causes"] else {}
-    if group["resumed"]:
-        rows["run again"] = group["again"]
-    rows["stay" if group["resumed"] else "steps"] = group["stay"]
-    rows["compensations"] = [*group["compensations"], *begun]
-    rows |= {title: names for title, names in optional_rows.items() if names}
-    width = max(map(len, rows)) + 1
-    for title, names in rows.items():
-        yield f"  {f'{title}:':<{width}}  {', '.join(names) or 'none'}"
+    return {title: names for title, names in rows.items() if names}

@@ -13,6 +13,7 @@ from quorate.node.commands.calls import ListGroup, client_command, defer_to_subc
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import print_object, print_row, print_table
 from quorate.protocol import types
+from quorate.runtime.terminal import echo
 from quorate.worker.loading.declared import load_schedules
 from quorate.worker.schedules import Stated
 
@@ -82,8 +83,14 @@ async def resume(client: Client, *, name: str, wants_json: bool) -> int:
 @click.argument("name")
 @client_command
 async def run(client: Client, *, name: str, wants_json: bool) -> int:
-    """Submit a task of the schedule NAME now, and show the task."""
-    print_object(await client.run_schedule(name), wants_json=wants_json)
+    """Submit a task of the schedule NAME now, and show the task.
+
+    If its last run is a dead letter, that run is resumed instead, so that no work is done twice.
+    """
+    task = await client.run_schedule(name)
+    if task.get("resumed"):
+        echo(f"quorate: the last run, {task['id']}, had failed, and was resumed", err=True)
+    print_object(task, wants_json=wants_json)
     return 0
 
 

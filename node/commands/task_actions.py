@@ -1,4 +1,4 @@
-"""`quorate cancel`, `retry`, `run-now`, `wake` and `delete`: for tasks by ids or by filters."""
+"""`quorate cancel`, `run-now`, `wake` and `delete`: for tasks by ids or by filters."""
 
 from __future__ import annotations
 
@@ -10,12 +10,10 @@ from typing import Any, Literal, NamedTuple
 
 import click
 
-from quorate.client.calls import SignalChoice
 from quorate.client.client import Client
 from quorate.client.errors import RequestRefused
-from quorate.client.submissions import without_none
 from quorate.cluster.state_machine.records.error_groups import NO_VARIANT, cause_of
-from quorate.cluster.state_machine.step_values import DORMANT, advice_for_failed
+from quorate.cluster.state_machine.step_values import DORMANT
 from quorate.node.commands.calls import (
     check_strict,
     cluster_name,
@@ -33,15 +31,12 @@ from quorate.node.commands.calls import (
 from quorate.node.commands.filters import filter_options
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import Row, as_json
-from quorate.node.commands.retry_notices import Previewer, report_retry, warn_of_workflows
-from quorate.node.commands.step_keys import ask_to_keep_keys, choose_keys, key_options
 from quorate.protocol import types
 from quorate.runtime.terminal import echo
 
-ActionName = Literal["cancel", "retry", "run_now", "wake", "delete"]
+ActionName = Literal["cancel", "run_now", "wake", "delete"]
 
 _PREVIEWED_MAX = 100  # How many ids one preview request takes.
-_OTHER_VERBS = {"retrying": "run-now", "completed": "copy"}  # Use these instead of `retry`.
 
 ids_argument = click.argument("task_ids", metavar="[ID]...", nargs=-1)
 all_option = click.option(
@@ -67,11 +62,9 @@ class _Action(NamedTuple):
     done: str  # The participle for messages, such as "cancelled".
     one: Callable[[Client, str], Awaitable[Row]]
     many: Callable[..., Awaitable[str]]
-    dry: Callable[[Client, tuple[str, ...]], Awaitable[int]] | None = None  # For a dry run by ids.
 
 
 _CANCEL = _Action("cancel", "cancelled", Client.cancel, Client.cancel_tasks)
-_RETRY = _Action("retry", "retried", Client.retry, Client.retry_tasks)
 _RUN_NOW = _Action("run_now", "made due", Client.run_now, Client.run_tasks_now)
 _WAKE = _Action("wake", "woken", Client.wake, Client.wake_tasks)
 _DELETE = _Action(
@@ -99,117 +92,11 @@ def cancel(*, force: bool, **options: Any) -> int:
     """Cancel the tasks with the given IDs, or all unfinished tasks that match the filters.
 
     If a task is running, its worker stops it. A task with steps first cancels its children, and may
-    then undo its work.
+    then undo its work. So may a failed one, which filters take only with --status failed.
     """
     if force and not options["task_ids"]:
         raise click.UsageError("--force requires IDs")
     return _run(_CANCEL._replace(one=partial(Client.cancel, force=force)), **options)
-
-
-@click.command(short_help="Retry failed, cancelled or expired tasks.")
-@ids_argument
-@click.option(
-    "--from",
-    "from_step",
-    metavar="STEP",
-    help="With IDs: also run this step and all later ones again, for example 'reserve#1'. A name "
-    "that was used once needs no #1.",
-)
-@click.option(
-    "--signals",
-    type=click.Choice(["keep", "discard"]),
-    help="With --from: reuse the signals that arrived after that step, or wait for new ones. By "
-    "default, a terminal asks, and a script reuses them.",
-)
-@click.option(
-    "--anew",
-    metavar="CHILD",
-    multiple=True,
-    help="With one ID: run this child or descendant again from its start, instead of resuming it. "
-    "Repeat it for more.",
-)
-@key_options
-@click.option(
-    "--children",
-    is_flag=True,
-    help="With filters: retry the children that match, instead of the other tasks. --parent "
-    "implies this.",
-)
-@click.option(
-    "--alone",
-    is_flag=True,
-    help="Run a child even if its parent cannot wait for it again, and so never learns of it.",
-)
-@over_option
-@filter_options()
-@all_option
-@dry_run_option
-@yes_option
-@wait_option
-@client_options
-def retry(
-    *,
-    from_step: str | None,
-    signals: SignalChoice | None,
-    anew: tuple[str, ...],
-    keep_keys: bool | None,
-    children: bool,
-    alone: bool,
-    **options: Any,
-) -> int:
-    """Run the tasks with the given IDs again, or all failed tasks that match the filters.
-
-    To repair failed work, use `quorate resume`, whose defaults cannot repeat a payment. A retry
-    gives failed steps new step keys. A terminal asks first, unless an option has chosen.
-
-    With IDs or --status, cancelled and expired tasks can be retried too. A task keeps its completed
-    steps, and so do its children. The retry of a child leaves its siblings as they are.
-
-    A retry does not bring back the dependants that the task's failure has cancelled.
-    `quorate resume` names them.
-    """
-    if from_step is not None and not options["task_ids"]:
-        raise click.UsageError("--from requires IDs")
-    if signals is not None and from_step is None:
-        raise click.UsageError("--signals requires --from")
-    if anew and len(options["task_ids"]) != 1:
-        raise click.UsageError("--anew requires one ID")
-    if keep_keys and from_step is not None:
-        raise click.UsageError("--keep-keys cannot be combined with --from, which gives new keys")
-    if alone and not (options["task_ids"] or children or "parent" in options["filters"]):
-        raise click.UsageError("--alone requires IDs, --parent or --children")
-    if not options["task_ids"] and (options["filters"] or options["all"]):
-        flags = {"children": children or None, "alone": alone or None, "keep_keys": keep_keys}
-        options["filters"] |= without_none(flags)
-    preview = Previewer(from_step, anew, alone, keep_keys, wants_json=options["wants_json"])
-    asks = not options["yes"] and is_terminal()
-
-    async def one(client: Client, task_id: str) -> types.RetriedTask:
-        choice = signals or (await _ask_about_signals(client, task_id, from_step))
-        keeps = await preview.announce(client, task_id, asks=asks)
-        rest: Any = {"anew": anew, "keep_keys": keeps, "alone": alone}
-        task = await client.retry(task_id, from_step=from_step, signals=choice or "keep", **rest)
-        report_retry(task, has_chosen=choice is not None)
-        return task
-
-    options["yes"] = bool(options["task_ids"]) or not asks  # With ids, `one` asks for each task.
-    return _run(_RETRY._replace(one=one, dry=preview.show), **options)
-
-
-async def _ask_about_signals(client: Client, task_id: str, step: str | None) -> SignalChoice | None:
-    if step is None or not is_terminal():
-        return None
-    try:
-        later = await client.later_signals(task_id, step)
-    except RequestRefused:  # The retry reports the reason.
-        return None
-    if not later:
-        return None
-    confirm(
-        f"Reuse {', '.join(later)}? To wait for new signals instead, use --signals discard",
-        cluster=await cluster_name(client),
-    )
-    return "keep"
 
 
 @click.command("run-now", short_help="End the backoff of retrying tasks.")
@@ -258,8 +145,8 @@ def wake(**options: Any) -> int:
 def delete(*, damaged: bool, **options: Any) -> int:
     """Permanently delete tasks by their IDs or by filters, except running ones.
 
-    Deleting a workflow also deletes its descendants. The command says how many matching tasks it
-    has skipped.
+    A workflow that has not ended must be cancelled first. Deleting a workflow also deletes its
+    descendants. The command says how many matching tasks it has skipped.
     """
     if damaged:
         options["filters"]["damaged"] = True
@@ -316,29 +203,23 @@ def _run(
 
 
 async def _prepare(client: Client, action: _Action, filters: Any, *, asks: bool) -> _Verdict:
-    """Print the warnings for a bulk action, and confirm it if *asks*.
+    """Print the warnings for a bulk action, and confirm it if *asks*."""
+    warn_of_broad_error(filters)
+    if action.name == "cancel" and filters:
+        await _warn_of_ended(client, filters)
+    return await _ask(client, action, filters) if asks else _Verdict.GO_AHEAD
 
-    For a retry that may reach workflows, the choice of step keys is added to *filters*.
-    """
-    if action.name == "retry" and (verb := _OTHER_VERBS.get(filters.get("status"))):
-        raise click.UsageError(f"for {filters['status']} tasks, use `quorate {verb}`")
+
+def warn_of_broad_error(filters: Any) -> None:
+    """Warn if `--error` selects more tasks than its text suggests."""
     if (variant := cause_of(filters.get("error")).variant) != NO_VARIANT:
         advice = "to select only such errors, use --error-group with the same text"
         echo(f"quorate: --error ignores {variant!r}; {advice}", err=True)
-    if action.name == "cancel" and filters:
-        await _warn_of_ended(client, filters)
-    has_keys = action.name == "retry" and filters and await warn_of_workflows(client, filters)
-    verdict = await _ask(client, action, filters) if asks else _Verdict.GO_AHEAD
-    if verdict is _Verdict.GO_AHEAD and has_keys and "keep_keys" not in filters:
-        filters["keep_keys"] = choose_keys(asks=asks)
-    return verdict
 
 
 async def _dry_run(
     client: Client, action: _Action, task_ids: tuple[str, ...], filters: Any, *, wants_json: bool
 ) -> int:
-    if task_ids and action.dry is not None:
-        return await action.dry(client, task_ids)
     preview = await client.preview(action.name, *task_ids, **filters)
     if action is _DELETE and not task_ids:
         await _warn_of_running(client, filters)
@@ -348,19 +229,14 @@ async def _dry_run(
 
 
 async def _ask(client: Client, action: _Action, filters: Any) -> _Verdict:
-    """Ask the user to confirm a bulk action. The choice of step keys is added to *filters*."""
+    """Ask the user to confirm a bulk action."""
     preview = await client.preview(action.name, **filters)
     skips = action is _DELETE and await _warn_of_running(client, filters)
     if preview["matching"] == 0:
         _, notes = _summarize(preview)
         echo(f"no task can be {action.done}{notes}", err=True)
         return _Verdict.ALL_SKIPPED if skips or "reach" in preview else _Verdict.NO_MATCH
-    is_broad = cause_of(filters.get("error")).variant != NO_VARIANT
-    # A retry asks only if it reaches beyond the matching tasks, or `--error` may match too many.
-    if action.name != "retry" or "reach" in preview or is_broad:
-        confirm(_question(action.name, preview), cluster=await cluster_name(client))
-        if action.name == "retry" and "reach" in preview and "keep_keys" not in filters:
-            filters["keep_keys"] = ask_to_keep_keys()
+    confirm(_question(action.name, preview), cluster=await cluster_name(client))
     return _Verdict.GO_AHEAD
 
 
@@ -412,16 +288,15 @@ async def _warn_of_ended(client: Client, filters: Any) -> None:
     """Warn if a bulk cancel skips ended tasks that are likely to run again."""
     with suppress(RequestRefused):  # The token may lack the role `read`.
         if task := await _first_match(client, filters, status="failed"):
-            message = f"failed tasks match, and are not cancelled. One is {task['id']}"
-            advice = advice_for_failed(task.get("parent"))
-            if task.get("step_counts") and not task.get("parent"):
-                advice = f"It may have steps to undo: `quorate cancel {task['id']}` says how"
-            echo(f"quorate: {message}. {advice}", err=True)
+            echo(
+                f"quorate: failed tasks match, such as {task['id']}, and a resume would still run"
+                " them. To cancel those too, repeat this command with --status failed",
+                err=True,
+            )
         if task := await _first_match(client, filters, status="cancelled", error=DORMANT):
             echo(
                 f"quorate: children from a backup match, such as {task['id']}. They go on when"
-                " their workflow is resumed: pause their queue, and cancel them after that."
-                " One that starts anew is another task, which exists only once its parent has run",
+                " their workflow is resumed: pause their queue, and cancel them after that",
                 err=True,
             )
 
@@ -457,8 +332,11 @@ async def apply_to(
         if spared := ", ".join(task.get("spared", ())):
             advice = f"`quorate cancel --force {task_id}` stops them"
             echo(f"quorate: these compensations go on: {spared}; {advice}", err=True)
+        elif task["status"] == "failed" and task.get("cancel_requested"):
+            why = "a compensation or a shielded step has failed"
+            advice = f"It remembers the cancel. To finish it: quorate resume {task_id}"
+            echo(f"quorate: {task_id} stays a dead letter, because {why}. {advice}", err=True)
         elif task.get("step_counts") and task["cancel_requested"] and not task["finished_at"]:
-            advice = "`quorate cancel --force` ends it now"
             effect = "its handler decides what is undone, which may be nothing"
-            echo(f"quorate: {task_id} is being cancelled: {effect}; {advice}", err=True)
+            echo(f"quorate: {task_id} is being cancelled: {effect}", err=True)
     return status

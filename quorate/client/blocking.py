@@ -146,7 +146,6 @@ class BlockingHandle(Generic[R]):
     resume_preview = blocking(Handle.resume_preview)
     retry = blocking(Handle.retry)
     wake = blocking(Handle.wake)
-    retry_preview = blocking(Handle.retry_preview)
     later_signals = blocking(Handle.later_signals)
 
 
@@ -378,7 +377,6 @@ class BlockingClient(BlockingSchedules):
     resume_tasks = blocking(Client.resume_tasks)
     retry = blocking(Client.retry)
     wake = blocking(Client.wake)
-    retry_preview = blocking(Client.retry_preview)
     later_signals = blocking(Client.later_signals)
     steps = blocking(Client.steps)
     steps_page = blocking(Client.steps_page)

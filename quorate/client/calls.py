@@ -7,8 +7,8 @@ methods return plain dicts, which `quorate.types` describes. `client.py` submits
 from __future__ import annotations
 
 import logging
-from collections.abc import AsyncGenerator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Literal, TypedDict, TypeVar, Unpack, cast, overload
+from collections.abc import AsyncGenerator, Mapping
+from typing import TYPE_CHECKING, Any, Literal, TypedDict, TypeVar, Unpack, overload
 
 from quorate.client.callers import Callers, DefaultCallers
 from quorate.client.failover import REPLY_SECONDS, Caller
@@ -167,24 +167,23 @@ class PacedFilters(ActionFilters, total=False):
     over: Duration  # Spread the tasks evenly over this time, instead of starting all at once.
 
 
-class ResumeFilters(PacedFilters, total=False):
-    """Filters for resuming many workflows."""
+class ResumeOptions(TypedDict, total=False):
+    """The options of a resume, as in `Client.resume`."""
 
-    from_step: str  # Take those that have compensated, and run them again from this step.
+    from_step: str | None  # Go forward from this step, or with new keys go back to it.
+    keep_keys: bool  # False gives that step and all later ones new keys.
+    signals: SignalChoice | None  # With new keys: "keep" reuses the later signals.
+    alone: bool  # Run a child even if its parent cannot wait for it again.
+
+
+class ResumeFilters(PacedFilters, ResumeOptions, total=False):
+    """Filters for resuming many tasks. With `from_step`, only compensating workflows match."""
+
     group: str  # With `from_step`: only those of this `group` of the preview.
-    keep_keys: bool  # With `from_step`: go forward, as in `Client.resume`.
-    signals: SignalChoice  # With `from_step`: as in `Client.resume`.
+    children: bool  # True: only children match.
 
 
-class RetryFilters(PacedFilters, total=False):
-    """Filters for a retry of many tasks."""
-
-    children: bool  # The children that match, instead of the other tasks. `parent` implies this.
-    alone: bool  # Also the children for which their parents cannot wait again.
-    keep_keys: bool  # The local steps that have failed keep their `step_key`, as in `Client.retry`.
-
-
-class PreviewFilters(DeletionFilters, RetryFilters, total=False):
+class PreviewFilters(DeletionFilters, ResumeFilters, total=False):
     """The filters of any action on many tasks."""
 
 
@@ -215,12 +214,15 @@ def as_fields(filters: Mapping[str, Any]) -> dict[str, object]:
     return fields
 
 
-def resume_options(
-    from_step: str | None, *, keep_keys: bool, signals: SignalChoice | None
-) -> ResumeFilters:
-    """Return the options that are set, as filters."""
-    options = {"from_step": from_step, "keep_keys": keep_keys or None, "signals": signals}
-    return cast("ResumeFilters", without_none(options))
+def resume_fields(options: Mapping[str, Any]) -> dict[str, object]:
+    """Return the options and filters of a resume as fields of a request body."""
+    fields = as_fields(without_none({**options, "alone": options.get("alone") or None}))
+    keeps_keys = fields.pop("keep_keys", True)
+    if "from" in fields:  # A node of Quorate 0.9 gives new keys unless it is told otherwise.
+        return {**fields, "keep_keys": keeps_keys}
+    if not keeps_keys:
+        raise ValueError("keep_keys=False needs from_step, the first step that gets a new key")
+    return fields
 
 
 def _as_text(name: str, argument: object) -> str:
@@ -381,14 +383,16 @@ class Pages(Calls):
     async def cancel(self, task_id: str, *, force: bool = False) -> types.CancelledTask:
         """Cancel a waiting task, or ask the worker of a running one to stop. Returns the task.
 
-        If compensations continue, the field `spared` names them.
+        If compensations continue, the field `spared` names them. A failed workflow wakes, and may
+        compensate. If a compensation or a shielded step has failed, it stays a dead letter, and
+        remembers the cancel.
 
         Args:
             task_id: the task's id.
             force: end the task and its descendants at once. No compensation runs.
 
         Raises:
-            RequestRefused: the task has ended in another way (`not_cancellable`).
+            RequestRefused: the task has completed or expired (`not_cancellable`).
             TaskUnknown: there is no task with this id, or it is no longer kept.
         """
         return await self.call("cancel", {"id": task_id, **({"force": True} if force else {})})
@@ -398,104 +402,45 @@ class Pages(Calls):
         task_id: str,
         *,
         from_step: str | None = None,
-        keep_keys: bool = False,
+        keep_keys: bool = True,
         signals: SignalChoice | None = None,
-    ) -> types.RetriedTask:
-        """Continue a failed workflow or child, with its old step keys. Returns the task.
-
-        No completed step runs again, and a child that somebody has cancelled stays cancelled.
-
-        Args:
-            task_id: the task's id.
-            from_step: for a workflow that has compensated, the first step that was undone. It and
-                all later steps run again with new keys, and later signals are discarded.
-            keep_keys: with *from_step*, go forward instead of compensating, if no compensation has
-                completed. Failed steps run again with their old keys, and all else stays.
-            signals: with *from_step*, "keep" reuses the later signals.
-
-        Raises:
-            RequestRefused: the task has not failed, or has compensated (`not_retryable`).
-            OutcomeUnknown: the response was lost. The client does not repeat the call.
-            TaskUnknown: there is no task with this id, or it is no longer kept.
-        """
-        options = resume_options(from_step, keep_keys=keep_keys, signals=signals)
-        return await self.call("resume", {"id": task_id, **as_fields(options)})
-
-    async def retry(
-        self,
-        task_id: str,
-        *,
-        from_step: str | None = None,
-        signals: SignalChoice | None = None,
-        anew: Sequence[str] = (),
-        keep_keys: bool = False,
         alone: bool = False,
     ) -> types.RetriedTask:
-        """Queue a failed, cancelled or expired task again. Returns the task.
+        """Continue a failed, cancelled or expired task. Returns the task.
 
-        For a workflow, use `resume`, whose defaults cannot repeat a payment.
+        Steps keep their keys, and children their ids. No completed step runs again, and a workflow
+        that somebody has cancelled only finishes its cancellation.
 
         Args:
             task_id: the task's id.
-            from_step: discard this step, such as "reserve#1", and all later ones, except signals.
-            signals: whether to "keep" or "discard" the signals that arrived after that step.
-                Without it, they are kept, and a warning is logged. The task names them in
-                `reused_signals` or `discarded_signals`.
-            anew: the ids of children, at any depth, that run again from their start. The other
-                children that have not completed are resumed.
-            keep_keys: whether the local steps that have failed keep their `step_key`. Try this
-                first, because a new key can repeat a step's side effect. Otherwise the task names
-                the steps that get a new key in `new_keys`.
+            from_step: go forward from this step: drop the failures, the unfinished compensations
+                and a cancel. This is refused once a compensation has completed.
+            keep_keys: if false, go back to *from_step* instead. It and all later steps run again
+                with new keys, so they repeat each effect that was not undone.
+            signals: with new keys, "keep" reuses the signals that arrived after that step.
             alone: run a child even if its parent cannot wait for it again, and never learns of it.
 
         Raises:
-            RequestRefused: the task cannot be retried in its present state (`not_retryable`).
-            OutcomeUnknown: the response was lost. The client does not repeat a retry.
+            RequestRefused: the task cannot be resumed in this way (`not_retryable`).
+            OutcomeUnknown: the response was lost. The client does not repeat the call.
             TaskUnknown: there is no task with this id, or it is no longer kept.
+            ValueError: *keep_keys* is false without *from_step*.
         """
-        body: dict[str, Any] = {"id": task_id}
-        if from_step is not None:
-            body["from"] = from_step
-        if anew:
-            body["anew"] = [anew] if isinstance(anew, str) else list(anew)
-        if alone:
-            body["alone"] = alone
-        if keep_keys:
-            body["keep_keys"] = keep_keys
-        if signals not in (None, "keep"):  # Nodes accept the field only with `from`.
-            body["signals"] = signals
-        task = await self.call("retry", body)
-        if signals is None and task.get("reused_signals"):
-            log.warning(
-                "task %s reuses %s, which arrived after the step %r; "
-                'choose with signals="keep" or signals="discard"',
-                task_id,
-                ", ".join(task["reused_signals"]),
-                from_step,
-            )
-        return task
+        options = {"from_step": from_step, "keep_keys": keep_keys, "signals": signals}
+        fields = resume_fields({**options, "alone": alone})
+        return await self.call("resume", {"id": task_id, **fields})
 
-    async def retry_preview(
-        self, task_id: str, *, from_step: str | None = None, anew: Sequence[str] = ()
-    ) -> types.RetryPreview:
-        """Return what a retry would do with each child, and how many steps it would repeat.
+    async def retry(self, task_id: str, **options: Unpack[ResumeOptions]) -> types.RetriedTask:
+        """Another name of `resume`.
 
         Args:
             task_id: the task's id.
-            from_step: as in `retry`.
-            anew: as in `retry`, but up to 100 ids.
-
-        Raises:
-            RequestRefused: the retry would be refused, even with `alone`.
-            TaskUnknown: there is no task with this id, or it is no longer kept.
+            **options: those of `resume`.
         """
-        body = {"id": task_id} if from_step is None else {"id": task_id, "from": from_step}
-        if anew:
-            body["anew"] = anew if isinstance(anew, str) else ",".join(anew)
-        return await self.call("retry_preview", body, answer_seconds=SEARCH_SECONDS)
+        return await self.resume(task_id, **options)
 
     async def later_signals(self, task_id: str, from_step: str) -> list[str]:
-        """Return the step names of the signals that a retry from this step would reuse.
+        """Return the step names of the signals that arrived after this step.
 
         Args:
             task_id: the task's id.

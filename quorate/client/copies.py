@@ -34,8 +34,8 @@ class Copied(NamedTuple):
     Attributes:
         copied: how many new tasks were submitted.
         existing: how many tasks already had a copy of this round.
-        skipped: how many are unfinished, are children of workflows or tasks of Celery, or have
-            lost their data.
+        skipped: how many are unfinished, are failed workflows, children of workflows or tasks of
+            Celery, or have lost their data.
     """
 
     copied: int = 0
@@ -66,7 +66,8 @@ class Copies(Pages):
                 copy tasks that have ended in another way.
 
         Raises:
-            ValueError: there are neither ids nor filters, or both, or *round* is out of range.
+            ValueError: there are neither ids nor filters, or both, or *round* is out of range. Or
+                an id is that of a failed workflow, which must be resumed. Nothing was copied then.
             TaskUnknown: one of the ids is unknown. Nothing was copied then.
 
         Examples:
@@ -95,7 +96,13 @@ class Copies(Pages):
         self, task_ids: tuple[str, ...], filters: TaskFilters
     ) -> AsyncIterator[list[types.Task]]:
         if task_ids:
-            yield [await self.task(task_id) for task_id in task_ids]
+            tasks = [await self.task(task_id) for task_id in task_ids]
+            if failed := next(filter(_is_failed_workflow, tasks), None):
+                raise ValueError(
+                    f"task {failed['id']} has failed with steps, which a copy would repeat with new"
+                    f" keys. To continue it: quorate resume {failed['id']}"
+                )
+            yield tasks
             return
         query: Any = {**filters, "status": filters.get("status") or "completed"}
         page = await self.tasks_page(limit=_PAGE_TASKS, **query)
@@ -138,4 +145,10 @@ def _can_be_copied(task: Mapping[str, Any]) -> bool:
         case {"celery": {"envelope": _}}:  # Its message has the id under which its result is kept.
             return False
     is_whole = not (task.get("body_unavailable") or task.get("content_hidden"))
-    return is_whole and task["status"] in _ENDED and task.get("parent") is None
+    is_own = task.get("parent") is None and not _is_failed_workflow(task)
+    return is_whole and task["status"] in _ENDED and is_own
+
+
+def _is_failed_workflow(task: Mapping[str, Any]) -> bool:
+    # `step_counts` would also count the signals and dependencies of a plain task.
+    return task["status"] == "failed" and "replay" in task

@@ -1,16 +1,16 @@
-"""Handles of submitted tasks: follow, signal, cancel or retry a task, and wait for its result."""
+"""Handles of submitted tasks: follow, signal, cancel or resume a task, and wait for its result."""
 
 from __future__ import annotations
 
 import asyncio
 import inspect
 import logging
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Generator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Generator
 from contextlib import AbstractContextManager, aclosing, nullcontext
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, Generic, NoReturn, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, Generic, NoReturn, TypeVar, Unpack, cast, overload
 
-from quorate.client.calls import SignalChoice, resume_options
+from quorate.client.calls import ResumeOptions
 from quorate.client.errors import NO_RESULTS
 from quorate.client.following import FINAL, OnGap, OnRestart, OnRewind, Page, changes, output_pages
 from quorate.client.signals import Signal
@@ -54,7 +54,7 @@ _NAMES_ELSEWHERE = {
     ),
     "task()": ("exception", "get_progress", "info", "refresh", "result_info", "traceback"),
     "cancel()": ("abort", "revoke"),
-    "retry()": ("requeue",),
+    "resume()": ("requeue",),
     "id": ("job_id", "message_id", "task_id"),
 }  # fmt: skip
 
@@ -359,82 +359,33 @@ class Handle(Generic[R]):
         Args:
             force: end the task and its descendants at once. No compensation runs.
         """
+        self._known_index = None  # A stale read could miss this change.
         return await self._client.cancel(self.id, force=force)
 
-    async def resume(
-        self,
-        *,
-        from_step: str | None = None,
-        keep_keys: bool = False,
-        signals: SignalChoice | None = None,
-    ) -> types.RetriedTask:
-        """Continue the failed workflow, as `Client.resume` does. Returns the task.
+    async def resume(self, **options: Unpack[ResumeOptions]) -> types.RetriedTask:
+        """Continue the failed task, as `Client.resume` does. Returns the task.
 
         Args:
-            from_step: if it has compensated, the first step that was undone, such as "reserve".
-            keep_keys: go forward from that step with the old keys, if nothing was undone.
-            signals: "keep" reuses the signals that arrived after that step.
+            **options: those of `Client.resume`.
         """
         self._known_index = None  # A stale read could miss this change.
-        return await self._client.resume(
-            self.id, from_step=from_step, keep_keys=keep_keys, signals=signals
-        )
+        return await self._client.resume(self.id, **options)
 
-    async def resume_preview(
-        self,
-        *,
-        from_step: str | None = None,
-        keep_keys: bool = False,
-        signals: SignalChoice | None = None,
-    ) -> types.ResumePreview:
+    async def resume_preview(self, **options: Unpack[ResumeOptions]) -> types.ResumePreview:
         """Return which steps `resume` would run again, which stay, and the compensations.
 
         Args:
-            from_step: as in `resume`.
-            keep_keys: as in `resume`.
-            signals: as in `resume`.
+            **options: those of `Client.resume`.
         """
-        options = resume_options(from_step, keep_keys=keep_keys, signals=signals)
         return await self._client.resume_preview(self.id, **options)
 
-    async def retry(
-        self,
-        *,
-        from_step: str | None = None,
-        signals: SignalChoice | None = None,
-        anew: Sequence[str] = (),
-        keep_keys: bool = False,
-        alone: bool = False,
-    ) -> types.RetriedTask:
-        """Queue the task again, as `Client.retry` does. Returns the task.
+    async def retry(self, **options: Unpack[ResumeOptions]) -> types.RetriedTask:
+        """Another name of `resume`.
 
         Args:
-            from_step: run this step, such as "reserve#1", and all later ones again.
-            signals: whether to "keep" or "discard" the signals that arrived after that step.
-            anew: the ids of children, at any depth, that run again from their start.
-            keep_keys: whether the local steps that have failed keep their `step_key`.
-            alone: run a child even if its parent cannot wait for it again, and never learns of it.
+            **options: those of `Client.resume`.
         """
-        self._known_index = None  # A stale read could miss this change.
-        return await self._client.retry(
-            self.id,
-            from_step=from_step,
-            signals=signals,
-            anew=anew,
-            keep_keys=keep_keys,
-            alone=alone,
-        )
-
-    async def retry_preview(
-        self, *, from_step: str | None = None, anew: Sequence[str] = ()
-    ) -> types.RetryPreview:
-        """Return what a retry would do with each child, and how many steps it would repeat.
-
-        Args:
-            from_step: as in `retry`.
-            anew: as in `retry`, but up to 100 ids.
-        """
-        return await self._client.retry_preview(self.id, from_step=from_step, anew=anew)
+        return await self.resume(**options)
 
     async def wake(self) -> types.MovedTask:
         """Let a blocked workflow replay, as `Client.wake` does. Returns the task.
@@ -445,7 +396,7 @@ class Handle(Generic[R]):
         return await self._client.wake(self.id)
 
     async def later_signals(self, from_step: str) -> list[str]:
-        """Return the step names of the signals that a retry from this step would reuse.
+        """Return the step names of the signals that arrived after this step.
 
         Args:
             from_step: the step, such as "reserve#1".

@@ -8,7 +8,6 @@ from typing import TypedDict, Unpack
 from quorate.client.calls import Calls, page_body
 from quorate.protocol import types
 from quorate.protocol.wire.ids import new_id
-from quorate.protocol.wire.timestamps import Duration, in_seconds
 
 
 class DeadFilters(TypedDict, total=False):
@@ -86,21 +85,6 @@ class Queues(Calls):
         async for task in self._all("dead_letters", "tasks", filters):
             yield task
 
-    async def retry_dead_letter(
-        self, task_id: str, *, keep_keys: bool = False
-    ) -> types.RetriedTask:
-        """Queue one dead letter again. Returns the task.
-
-        Args:
-            task_id: the task's id.
-            keep_keys: whether the local steps that have failed keep their `step_key`.
-
-        Raises:
-            RequestRefused: the task is no dead letter (`not_retryable`).
-            TaskUnknown: there is no task with this id, or it is no longer kept.
-        """
-        return await self.call("retry_dead_letter", {"id": task_id, "keep_keys": keep_keys})
-
     async def delete_dead_letter(self, task_id: str) -> types.Reach | None:
         """Delete one dead letter permanently, with its descendants.
 
@@ -115,28 +99,6 @@ class Queues(Calls):
         """
         reply: types.Deleted = await self.call("delete_dead_letter", {"id": task_id})
         return reply.get("reach")
-
-    async def retry_dead_letters(
-        self,
-        *,
-        keep_keys: bool = False,
-        over: Duration | None = None,
-        **filters: Unpack[DeadFilters],
-    ) -> str:
-        """Start an operation that retries all matching dead letters. Returns the operation's id.
-
-        Args:
-            keep_keys: whether the local steps that have failed keep their `step_key`.
-            over: spread the tasks evenly over this time, instead of starting all at once.
-            **filters: only those of this `queue` or `type`.
-
-        Raises:
-            RequestRefused: too many operations are in progress (`operations_full`).
-        """
-        body = {**filters, "keep_keys": keep_keys}
-        if over is not None:
-            body["over"] = in_seconds(over)
-        return str((await self.call("retry_dead_letters", body))["operation"])
 
     async def operation(self, operation_id: str) -> types.Operation:
         """Return an operation's progress: `done`, `total` and `finished`.

@@ -122,6 +122,8 @@ class Schedules(Calls):
     async def run_schedule(self, name: str) -> types.SubmittedTask:
         """Submit a task of the schedule now. Returns the task.
 
+        If its last run is a dead letter, that run is resumed instead, and has the field `resumed`.
+
         Args:
             name: the schedule's name.
 

@@ -34,7 +34,7 @@ _called: ContextVar[list[str] | None] = ContextVar("quorate.inner_calls", defaul
 
 @contextmanager
 def running(agent: str) -> Iterator[None]:
-    """Wrap an agent run. If it fails after a tool call, warn, and let a retry keep the key."""
+    """Wrap an agent run. If it fails after a tool call, warn."""
     if (context := Context.current()) is None or not adapters.is_in_step(context):
         yield
         return
@@ -45,7 +45,6 @@ def running(agent: str) -> Iterator[None]:
         yield
     except Exception as error:
         if called:
-            adapters.mark_uncertain(error)
             amend_advice(error)
             adapters.steps_of(context).warn(
                 f"the agent {agent!r} has failed inside a step after it had called {called[0]!r},"

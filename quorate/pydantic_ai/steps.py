@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import nullcontext
 from typing import Any, NotRequired
 
-from pydantic_ai import AgentRunError, RunUsage
+from pydantic_ai import RunUsage
 from pydantic_ai.durable_exec import durable_unit_scope, record_durable_unit
 from typing_extensions import TypedDict
 
@@ -184,8 +184,6 @@ class _Call:
         except Exception as error:
             if self.spending:
                 inner.amend_advice(error)
-            if self.spending and keys and isinstance(error, AgentRunError):
-                adapters.mark_uncertain(error)  # An inner agent has failed after a tool's effect.
             is_last = errors.is_last(error, running_context())
             if not (self._is_trial and is_last and errors.is_user_error(error)):
                 raise

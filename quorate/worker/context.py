@@ -584,6 +584,22 @@ class Context:
         """
         return compensation.declared(compensates)
 
+    def shielded(self) -> AbstractContextManager[None]:
+        """Keep a cancel from the steps, sleeps and waits for signals in a `with` block.
+
+        The first wait after the block raises the cancel. If the handler returns first, the task
+        completes. The block does not make its steps compensations.
+
+        Examples:
+            ```python
+            async def settle(context: Context, seller: str) -> None:
+                with context.shielded():  # The parcel has left, so it is too late to cancel.
+                    await context.sleep("returns", timedelta(days=14))
+                    await context.step("payout", print, seller)
+            ```
+        """
+        return compensation.shielded()
+
     def restart(self, checkpoint: Any = None) -> NoReturn:
         """Discard the steps, and start the task again with *checkpoint* as `last_checkpoint`.
 

@@ -18,11 +18,11 @@ from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.cluster.state_machine.records.steps import Step
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.task_index import with_error
-from quorate.cluster.state_machine.records.tasks import Task, steps_of
+from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.rule_versions import TREES_FROM
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import CANCEL, OPEN
-from quorate.cluster.state_machine.tasks import family
+from quorate.cluster.state_machine.step_values import OPEN
+from quorate.cluster.state_machine.tasks import compensations, family
 from quorate.cluster.state_machine.workflows.records import Deletions
 
 ANCESTOR_COST: Final = 30  # Examining an ancestor costs as much as this many plain tasks.
@@ -110,7 +110,4 @@ def compensates(parent: Task, child: Task) -> bool:
 
 def is_compensation(parent: Task, step: Step) -> bool:
     """Whether an open *step* is marked so, or was added after the request to cancel."""
-    steps = steps_of(parent)
-    cancel = None if steps is None else steps.by_name.get(CANCEL)
-    is_reaction = cancel is not None and cancel.added < step.added
-    return not parent.status.is_final and (step.compensates is not None or is_reaction)
+    return not parent.status.is_final and compensations.is_spared(parent, step)

@@ -4,14 +4,15 @@ Once the archive may have a match, the leader does the operation's search, in me
 proposes the next tasks with their rows. The state machine checks each of them again.
 
 Only the leader knows which bodies no node has, so it also searches for the filter `is_damaged`.
-It always searches for an erasure, a resume and a retry of children, which need the ancestors too,
-and for an operation with a pace.
+It always searches for an erasure, a resume and a cancel of failed tasks, which need the ancestors
+too, and for an operation with a pace.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
+from itertools import pairwise
 from typing import Any, ClassVar, Final
 
 from quorate.cluster.state_machine.archive import lookups, rows
@@ -19,7 +20,7 @@ from quorate.cluster.state_machine.archive.block_filter import classes_of
 from quorate.cluster.state_machine.archive.commands import WithRows
 from quorate.cluster.state_machine.archive.records import Archive, Found
 from quorate.cluster.state_machine.archive.search import BLOCK_WORK, Search
-from quorate.cluster.state_machine.commands import Command, Noted
+from quorate.cluster.state_machine.commands import Command, Noted, Refusal
 from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.operations import ancestors, pacing, resumes
 from quorate.cluster.state_machine.operations.filtered_actions import (
@@ -38,13 +39,21 @@ from quorate.cluster.state_machine.records.task_index import SearchStep
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.records.text_search import with_content
 from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
-from quorate.cluster.state_machine.rule_versions import ARCHIVE_FROM, CHILD_RETRIES_FROM, TREES_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    ARCHIVE_FROM,
+    CHILD_RETRIES_FROM,
+    SAFE_RESUME_FROM,
+    TREES_FROM,
+)
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import (
+    cancel_requests,
     child_retries,
+    compensations,
     dormancy,
     erased_children,
+    family,
     restoring,
     retries,
 )
@@ -53,7 +62,12 @@ from quorate.cluster.state_machine.tasks.commands import Retry
 
 BYTES_MAX: Final = 400_000  # Of the tasks that one command changes: about 400 small ones.
 ROWS_BYTES_MAX: Final = 4 << 20  # Of their rows, which repeat what tasks share in memory.
-_WITH_ANCESTORS: Final = (OperationKind.ERASE, OperationKind.RETRY_CHILDREN, OperationKind.RESUME)
+_WITH_ANCESTORS: Final = (
+    OperationKind.ERASE,
+    OperationKind.RETRY_CHILDREN,
+    OperationKind.RESUME,
+    OperationKind.CANCEL_FAILED,
+)
 _STEPS_PER_TASK_COST: Final = 10  # Examining this many steps costs as much as examining one task.
 _REMOVING: Final = (OperationKind.DELETE, OperationKind.ERASE)
 
@@ -128,10 +142,12 @@ def _needs_ancestors(state: State, operation: Operation) -> bool:
 
 def _change(state: State, operation: Operation, relatives: Relatives, task: Task) -> bool:
     """Apply the operation to *task*. Return False if the cluster has no space for it."""
-    if operation.kind is OperationKind.RETRY_CHILDREN:
+    if operation.kind is OperationKind.RETRY_CHILDREN and state.machine_version < SAFE_RESUME_FROM:
         return _retry_child(state, operation, relatives, task)
-    if operation.kind is OperationKind.RESUME:
+    if operation.kind in (OperationKind.RESUME, OperationKind.RETRY_CHILDREN):
         return _resume(state, operation, relatives, task)
+    if operation.kind is OperationKind.CANCEL_FAILED:
+        return _cancel(state, operation, relatives, task)
     if operation.kind not in _REMOVING and restoring.refuse_retry(state, task):
         return False
     if _needs_ancestors(state, operation):
@@ -184,6 +200,23 @@ def _resume(state: State, operation: Operation, relatives: Relatives, task: Task
     if retries.carry_out(state, relatives, task, path, retry):  # It returns a refusal, or None.
         return False
     operation.count(task)
+    return True
+
+
+def _cancel(state: State, operation: Operation, relatives: Relatives, task: Task) -> bool:
+    """Cancel a failed task, unless it compensates or the cancel of an ancestor reaches it."""
+    if child_retries.cancelled_ancestor(relatives, task) is not None:
+        return True
+    refused = cancel_requests.refusal(state, task)
+    if refused is not None and refused.refusal is Refusal.CLUSTER_FULL:
+        return False
+    pairs = pairwise(relatives.lineage(task))
+    path = [(parent, family.step_of(parent, child)) for child, parent in pairs]
+    if refused or any(step and compensations.is_spared(parent, step) for parent, step in path):
+        operation.skipped += 1
+    else:
+        cancel_requests.carry_out(state, task, relatives)
+        operation.count(task)
     return True
 
 

@@ -48,6 +48,7 @@ from quorate.cluster.state_machine.rule_versions import (
     ERASING_FROM,
     FILTERS_FROM,
     FORWARD_RESUME_FROM,
+    HELD_CANCEL_FROM,
     INCIDENTS_FROM,
     MAINTENANCE_FROM,
     RESUME_FROM,
@@ -67,6 +68,7 @@ LATER_ACTIONS: Mapping[OperationKind, tuple[str, int]] = MappingProxyType(
         OperationKind.RETRY_CHILDREN: ("retrying children", CHILD_RETRIES_FROM),
         OperationKind.RUN_NOW: ("running tasks now", INCIDENTS_FROM),
         OperationKind.RESUME: ("resuming", RESUME_FROM),
+        OperationKind.CANCEL_FAILED: ("cancelling failed tasks", HELD_CANCEL_FROM),
     }
 )
 
@@ -148,7 +150,7 @@ def act_on_tasks(state: State, command: ActOnTasks) -> Started | Refused:
     what, since = LATER_ACTIONS.get(command.action, ("", 0))
     if command.filter.is_of_incidents and since < INCIDENTS_FROM:
         what, since = "this filter", INCIDENTS_FROM
-    if command.needs_forward_resume:
+    if command.needs_forward_resume and since < FORWARD_RESUME_FROM:
         what, since = "this option or filter", FORWARD_RESUME_FROM
     if state.machine_version < since:
         return too_early(state.machine_version, what, since)

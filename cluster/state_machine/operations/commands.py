@@ -66,7 +66,7 @@ class ActOnTasks(Command[Started | Refused]):
     op: ClassVar[str] = "act_on_tasks"
     operation_id: str
     # RETRY, CANCEL, DELETE, since version 5 WAKE, since 7 RETRY_CHILDREN, since 8 RUN_NOW,
-    # and since 9 RESUME.
+    # since 9 RESUME, and since 11 CANCEL_FAILED. RETRY_CHILDREN is then a resume of children.
     action: OperationKind
     filter: TaskFilter  # The times in the filter are calendar time.
     namespace: str = DEFAULT_NAMESPACE

@@ -22,7 +22,11 @@ from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.cluster.state_machine.records.task_index import PAGE_BITS
 from quorate.cluster.state_machine.records.tasks import Task, is_dead_letter
 from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import DELETING_FROM, TREES_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    DELETING_FROM,
+    TREES_FROM,
+    UNDELETED_WORKFLOWS_FROM,
+)
 from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import cancellation, leases, restoring, transitions
@@ -64,9 +68,21 @@ def delete_task(state: State, command: DeleteTask) -> Removed | Refused:
         return leases.unknown(command.task_id)
     if task.status is PROCESSING:
         return Refused(Refusal.NOT_REMOVABLE, f"task {task.id} is running: cancel it first")
+    if must_be_cancelled(state, task):
+        return Refused(
+            Refusal.NOT_REMOVABLE,
+            f"task {task.id} is a workflow that has not ended, and may have steps to undo: cancel"
+            " it first, and delete it when it has ended",
+        )
 
     delete(state, task, requested(state, command.descendants_in))
     return Removed(task.id)
+
+
+def must_be_cancelled(state: State, task: Task) -> bool:
+    """Whether *task* is an unfinished workflow, whose deletion would skip its compensations."""
+    is_unfinished = task.spec.has_steps and not task.status.is_final
+    return is_unfinished and state.machine_version >= UNDELETED_WORKFLOWS_FROM
 
 
 def requested(

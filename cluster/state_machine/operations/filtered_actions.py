@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from quorate.cluster.state_machine.archive.records import TaskClass
 from quorate.cluster.state_machine.debounce.records import DebounceKeys
-from quorate.cluster.state_machine.model import PROCESSING
+from quorate.cluster.state_machine.model import FAILED, PROCESSING
 from quorate.cluster.state_machine.operations import ancestors, deleting
 from quorate.cluster.state_machine.operations.records import Operation, OperationKind, Operations
 from quorate.cluster.state_machine.records import text_search
@@ -25,6 +25,7 @@ from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.rule_versions import ERASING_FROM, SHORT_SEARCHES_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import (
+    cancel_requests,
     cancellation,
     family,
     restoring,
@@ -207,9 +208,11 @@ def concerns(state: State, operation: Operation, task: Task) -> bool:
 
     A deletion skips the tasks that run, or that have ended since it was requested. It reports
     them as skipped, unless it has the filter `status`: then nobody has asked to delete them.
+    It always reports the unfinished workflows.
     """
     filter_, is_deletion = operation.filter, operation.kind is OperationKind.DELETE
     reports = is_deletion and filter_ is not None and filter_.status is None
+    reports |= is_deletion and deleting.must_be_cancelled(state, task)
     if reports and state.machine_version >= ERASING_FROM:
         return not state.of(DebounceKeys).is_replaced_after(task, operation.end)
     return is_meant(state, action_of(operation), task, operation.end)
@@ -217,7 +220,18 @@ def concerns(state: State, operation: Operation, task: Task) -> bool:
 
 def action_of(operation: Operation) -> Action:
     """The action of any operation but a purge."""
-    return ACTIONS[OperationKind.RETRY if operation.filter is None else operation.kind]
+    filter_ = operation.filter
+    return ACTIONS[OperationKind.RETRY] if filter_ is None else action_for(operation.kind, filter_)
+
+
+def action_for(kind: OperationKind, filter_: TaskFilter) -> Action:
+    """The action of a *kind*. A damaged workflow could not compensate, so it is deleted at once."""
+    is_of_damaged = kind is OperationKind.DELETE and filter_.is_damaged
+    return ACTIONS[kind]._replace(applies=_is_idle) if is_of_damaged else ACTIONS[kind]
+
+
+def _is_idle(_state: State, task: Task) -> bool:
+    return task.status is not PROCESSING
 
 
 def _erase(state: State, task: Task) -> None:
@@ -233,7 +247,7 @@ ACTIONS: Mapping[OperationKind, Action] = MappingProxyType(
             lambda class_: class_.status in retries.RETRYABLE and not class_.is_child,
             is_oldest_first=True,
         ),
-        # `archived_tasks.py` carries out the next two, because they need the ancestors too.
+        # `archived_tasks.py` carries out the next three, because they need the ancestors too.
         OperationKind.RETRY_CHILDREN: Action(
             lambda _state, task: task.status in retries.RETRYABLE and task.spec.is_child,
             retries.begin_anew,
@@ -246,13 +260,21 @@ ACTIONS: Mapping[OperationKind, Action] = MappingProxyType(
             lambda class_: class_.status in retries.RETRYABLE,
             is_oldest_first=True,
         ),
+        OperationKind.CANCEL_FAILED: Action(
+            lambda _state, task: task.status is FAILED,
+            cancel_requests.cancel_match,
+            lambda class_: class_.status is FAILED,
+            is_oldest_first=True,
+        ),
         OperationKind.CANCEL: Action(
             lambda _state, task: cancellation.is_cancellable(task),
-            cancellation.request,
+            cancel_requests.cancel_match,
             lambda _class: False,
         ),
         OperationKind.DELETE: Action(
-            lambda _state, task: task.status is not PROCESSING,
+            lambda state, task: (
+                _is_idle(state, task) and not deleting.must_be_cancelled(state, task)
+            ),
             transitions.delete,
             lambda _class: True,
         ),

@@ -33,6 +33,7 @@ class OperationKind(StrEnum):
     RETRY_CHILDREN = "retry_children"
     RUN_NOW = "run_now"
     RESUME = "resume"  # See `resumes.py`.
+    CANCEL_FAILED = "cancel_failed"
 
 
 @dataclass(slots=True, eq=False)

@@ -9,20 +9,25 @@ from __future__ import annotations
 from bisect import bisect_right
 from typing import Literal, NamedTuple
 
+from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import Operation
 from quorate.cluster.state_machine.records.tasks import Task
-from quorate.cluster.state_machine.rule_versions import FORWARD_RESUME_FROM, KEPT_CANCEL_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    FORWARD_RESUME_FROM,
+    KEPT_CANCEL_FROM,
+    SAFE_RESUME_FROM,
+)
 from quorate.cluster.state_machine.schedules.records import Overlap, Schedules
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import child_retries, compensations, retries
+from quorate.cluster.state_machine.tasks import child_retries, compensations, retries, step_retries
 from quorate.cluster.state_machine.tasks.child_retries import Obstacle, Path, Relatives
 from quorate.cluster.state_machine.tasks.commands import Retry
 
 # Why a resume leaves a task out.
 LeftOut = Literal[
     "compensated",  # It has compensated, so only a resume from a step can start it over.
-    "cancelled",  # It has failed after a cancel, so only a resume by its id does its work.
+    "cancelled",  # A person has cancelled it, so only a resume by its id from a step does its work.
     "skipped",  # A resume by its id would be refused, for example for a child.
     "unselected",  # It is not among those that `from_step` and the group select.
     "reached",  # The resume of an ancestor takes care of it.
@@ -45,24 +50,36 @@ def retry_of(resume: Operation | ActOnTasks, task_id: str) -> Retry:
         resume.visible,
         keeps_keys=resume.keeps_keys,
         keeps_signals=resume.keeps_signals,
+        may_be_alone=resume.may_be_alone,
     )
 
 
 def plan(
-    state: State, relatives: Relatives, task: Task, retry: Retry, group: str | None
+    state: State, relatives: Relatives, task: Task, retry: Retry, group: str | None, rules: int = 0
 ) -> Path | LeftOut:
-    """How *retry* resumes *task*, or why it leaves the task out. A plain resume ignores *group*."""
-    is_plain = retry.from_step is None
-    respects_cancel = state.machine_version >= KEPT_CANCEL_FROM
-    if is_plain and compensations.has_compensated(task):
-        was_cancelled = respects_cancel and compensations.has_failed_after_cancel(task)
-        return "cancelled" if was_cancelled else "compensated"
-    if respects_cancel and compensations.overrides_cancel(task, retry.from_step):
-        return "cancelled"
+    """How *retry* resumes *task*, or why it leaves the task out. A plain resume ignores *group*.
+
+    *rules* are as in `retries.check`.
+    """
+    is_plain, rules = retry.from_step is None, rules or state.machine_version
+    is_undone = is_plain and compensations.has_compensated(task)
+    if rules >= SAFE_RESUME_FROM:
+        owes_steps = is_plain and compensations.owes_steps(task)
+        # A failed one may not have got its cancel yet. A plain resume keeps that.
+        may_finish = owes_steps or (is_plain and task.status is FAILED and not is_undone)
+        is_cancelled = step_retries.is_called_off(task) and not may_finish
+        is_undone = is_undone and not owes_steps
+    elif is_undone:
+        is_cancelled = rules >= KEPT_CANCEL_FROM and compensations.has_failed_after_cancel(task)
+    else:
+        overrides = compensations.overrides_cancel(task, retry.from_step)
+        is_cancelled = rules >= KEPT_CANCEL_FROM and overrides
+    if is_cancelled or is_undone:
+        return "cancelled" if is_cancelled else "compensated"
     is_selected = is_plain or _is_selected(state, task, retry, group)
     if not is_selected:
         return "unselected"
-    path = retries.check(state, relatives, task, retry)
+    path = retries.check(state, relatives, task, retry, rules)
     if isinstance(path, Path):
         return path
     # The retry is refused. That does not matter if the retry of an ancestor will resume the task.

@@ -316,6 +316,7 @@ class Steps:
         "next_task",
         "open",
         "readers",
+        "reruns_gone",
         "restarts",
         "resumable",
         "resumed_at",
@@ -326,6 +327,7 @@ class Steps:
         "size",
         "source",
         "stored",
+        "stranded",
         "visible",
         "wait",
         "warnings",
@@ -371,9 +373,11 @@ class Steps:
         self.keeps_keys = False
         self.is_resume = False
         self.visible: tuple[str, ...] | None = None
+        self.reruns_gone = False  # Whether it was by id, so that a child that is gone runs again.
 
         self.is_alone = False  # Whether it is a child that was retried without its parent.
         self.is_withdrawn = False  # Whether it is a child that has had the fate `WITHDRAWN`.
+        self.stranded: dict[str, None] | None = None  # The dependants that its end has cancelled.
         self.hand_overs = 0  # How many next tasks its messages may still cause: see `messages/`.
         self.next_task: str | None = None  # The task that has got its unread messages.
         self.source = 0  # `Resubmit.source` while the task is being imported from a backup; else 0.

@@ -50,7 +50,7 @@ _OF_CHILDREN: Final = (
     "Children that were deleted since may have compensated, and have then used up their step keys:"
     " check each that had not completed, also the failed ones. Pause the queues before the retry."
     " After it, send each such child back with `quorate cancel --force CHILD` and"
-    " `quorate resume CHILD --from STEP`."
+    " `quorate resume CHILD --from STEP --new-keys`."
 )
 _OF_TENANTS: Final = "Tenants that were erased or cancelled since are back: erase them first."
 
@@ -91,7 +91,7 @@ def _error(root: Task, time: str) -> str:
     """The root's error, which tells the user what to check and how to go on."""
     earlier = (root.run or TaskRun()).error if root.status is FAILED else f"it was {root.status}"
     steps = steps_of(root) or Steps(0)
-    start = " --from STEP" if compensations.has_compensated(root) else ""
+    start = " --from STEP --new-keys" if compensations.has_compensated(root) else ""
     sentences = (
         f"this workflow is from a backup of {time}, which lacks all that came later.",
         (

@@ -11,9 +11,11 @@ from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.owners.records import Owners, claim, described
+from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.tasks import is_dead_letter
 from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import SCHEDULES_FROM
+from quorate.cluster.state_machine.rule_versions import RESUMED_RUNS_FROM, SCHEDULES_FROM
 from quorate.cluster.state_machine.schedules import due_occurrences
 from quorate.cluster.state_machine.schedules.commands import (
     DeleteSchedule,
@@ -33,7 +35,8 @@ from quorate.cluster.state_machine.schedules.sizes import (
 from quorate.cluster.state_machine.scope import AddsTasksLater, ChoosesName, Scope, UsesRecord
 from quorate.cluster.state_machine.searches.queries import GetStatus
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks.commands import SubmittedTask
+from quorate.cluster.state_machine.tasks import retries
+from quorate.cluster.state_machine.tasks.commands import Retry, SubmittedTask
 
 SCHEDULES_MAX = 100_000
 
@@ -217,10 +220,10 @@ def _of_run(command: RunSchedule) -> Scope:
     RunSchedule, code=30, since=SCHEDULES_FROM, traffic=UPKEEP, scope=_of_run, describe=all_fields
 )
 def run(state: State, command: RunSchedule) -> SubmittedTask | Refused:
-    """Submit one task now.
+    """Submit one task now, or resume the last one if it is a dead letter.
 
     Refused: ID_CONFLICT when another task has the id; CLUSTER_FULL when the task would exceed the
-    memory quota; IN_MAINTENANCE; TYPE_REFUSED.
+    memory quota; IN_MAINTENANCE; TYPE_REFUSED; as `Retry`.
     """
     schedule = state.of(Schedules).by_key.get(command.name)
     if schedule is None:
@@ -228,8 +231,31 @@ def run(state: State, command: RunSchedule) -> SubmittedTask | Refused:
     task = lookups.named_task(state, command.task_id)
     if task is not None and task.spec.schedule == schedule.name:
         return SubmittedTask(task.id, task.status, is_duplicate=True)
+    if state.machine_version >= RESUMED_RUNS_FROM and (reply := _resume(state, schedule, command)):
+        return reply
     now_ms = calendar.date_ms(state, state.now.wall_ms)
     return due_occurrences.submit(state, schedule, now_ms, command.task_id)
+
+
+def _resume(
+    state: State, schedule: Schedule, command: RunSchedule
+) -> SubmittedTask | Refused | None:
+    """Resume the last run if it is a dead letter. A new run would repeat its work with new keys."""
+    last_id = schedule.last_task_id
+    last = None if last_id is None else lookups.named_task(state, last_id)
+    if last_id is not None and schedule.resumed_by == command.task_id:
+        return SubmittedTask(last_id, last.status if last else None, is_duplicate=True)
+    if last is None or last.spec.schedule != schedule.name or not is_dead_letter(last):
+        return None
+    if not matches(command.visible, last.spec.queue):
+        return Refused(
+            Refusal.FORBIDDEN, "the last run has failed in a queue that the token may not use"
+        )
+    reply = retries.retry(state, Retry.resuming(last.id, visible=command.visible))
+    if isinstance(reply, Refused):
+        return reply
+    schedule.resumed_by = command.task_id
+    return SubmittedTask(last.id, reply.status, is_duplicate=False)
 
 
 def _set_paused(state: State, schedule: Schedule, note: str | None, *, is_paused: bool) -> None:

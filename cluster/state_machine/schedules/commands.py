@@ -89,6 +89,7 @@ class ResumeSchedule(Command[ScheduleChanged | Refused]):
 class RunSchedule(Command[SubmittedTask | Refused]):
     """Submit a task now, even if the schedule is paused or an earlier task has not ended.
 
+    If the last run is a dead letter, this resumes that run instead, and the reply has its id.
     Repeating the command with the same task id changes nothing.
     """
 
@@ -96,6 +97,7 @@ class RunSchedule(Command[SubmittedTask | Refused]):
     name: str
     task_id: str
     namespace: str = DEFAULT_NAMESPACE
+    visible: tuple[str, ...] | None = field(default=None, metadata={"since": 11})  # As in `Retry`.
 
 
 class Plan(NamedTuple):

@@ -35,7 +35,7 @@ from quorate.cluster.state_machine.scope import all_queues
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics import counting, lapses
 from quorate.cluster.state_machine.submitting import submissions
-from quorate.cluster.state_machine.tasks import cancellation
+from quorate.cluster.state_machine.tasks import cancel_requests
 from quorate.cluster.state_machine.tasks.commands import Cancel, SubmittedTask
 from quorate.cluster.state_machine.type_options.records import OptionsByType
 
@@ -201,7 +201,7 @@ def _cancel_open(state: State, schedule: Schedule) -> None:
     tasks = state.tables.tasks
     open_ids = state.of(Schedules).open_tasks.get(schedule.name, ())
     for task_id in sorted(open_ids, key=lambda task_id: tasks[task_id].number):
-        cancellation.cancel(state, Cancel(task_id))
+        cancel_requests.cancel(state, Cancel(task_id))
 
 
 def _submit(state: State, schedule: Schedule, occurrence_ms: int, now_ms: int) -> bool:

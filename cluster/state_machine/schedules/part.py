@@ -28,7 +28,9 @@ from quorate.cluster.state_machine.state import State
 
 # The counters of all schedules. Add new ones only at the end.
 COUNTS = ("newest_number", "submitted_ever", "missed_ever", "skipped_ever")
-_SCHEDULES = Layout(Schedule, last={3: "skipped"}, derived=("timer", "owners"), namespace_at=0)
+_SCHEDULES = Layout(
+    Schedule, last={3: "skipped", 10: "backlog"}, derived=("timer", "owners"), namespace_at=0
+)
 
 
 def _dump_counts(state: State) -> Contents:

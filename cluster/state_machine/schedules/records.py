@@ -119,6 +119,7 @@ class Schedule:
     skipped: int = 0  # Occurrences that were skipped because an earlier task had not ended.
     # Missed occurrences that run one after the other because of `CatchUp.ALL`, oldest first.
     backlog: tuple[int, ...] = ()
+    resumed_by: str | None = None  # The `RunSchedule.task_id` that has resumed `last_task_id`.
     # The calendar time at which the schedule is next due, encoded by `due_key`.
     timer: int | None = None
     owners: tuple[str, ...] = ()  # See `owners/records.py`. `owners/part.py` stores them.

@@ -244,7 +244,7 @@ def count_tasks(state: State, query: CountTasks) -> TaskCount:
     The first step also counts the blocks of the archive that need not be read. The cursor has the
     newest block of that moment, and a task number.
     """
-    action = filtered_actions.ACTIONS[query.action]
+    action = filtered_actions.action_for(query.action, query.filter)
     task_filter = query.filter.in_wall_time(state.calendar_offset_ms)
     among = action.applies_to_archived
     search = Search(state, task_filter, among=among, lost=query.lost())

@@ -1,42 +1,54 @@
-"""Says what a resume would do with each workflow: which steps run again, and which stay.
+"""Says what a resume would do: which steps run again, and which other tasks it reaches.
 
-It changes nothing. Each query examines a limited number of tasks. The caller asks again with the
-result's `next`. `ListStranded` serves the same preview: it finds the tasks that were cancelled
-because a dependency has failed.
+It changes nothing, and does not know what changed code will do. Each query examines a limited
+number of tasks. The caller asks again with the result's `next`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import ClassVar, Final, NamedTuple
+from typing import ClassVar, Final, Literal, NamedTuple
 
-from quorate.cluster.frozen_texts import BY_DEPENDENCY
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.archive.search import BLOCK_WORK, Search
-from quorate.cluster.state_machine.commands import Refused
-from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.commands import Refused, too_early
+from quorate.cluster.state_machine.model import FAILED
+from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.operations import ancestors, resumes
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.filtered_actions import ACTIONS
-from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query, Sees
-from quorate.cluster.state_machine.records.steps import Step, Steps
-from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query
+from quorate.cluster.state_machine.queue_patterns import Patterns, matches
+from quorate.cluster.state_machine.records.steps import ERASED, Step, Steps
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.records.text_search import with_content
 from quorate.cluster.state_machine.registry import answers
+from quorate.cluster.state_machine.rule_versions import SAFE_RESUME_FROM
 from quorate.cluster.state_machine.scope import Hides, UsesQueue, no_queue
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import TIMER_PREFIX, StepKind, StepStatus
-from quorate.cluster.state_machine.tasks import compensations, later_signals, retries, step_retries
-from quorate.cluster.state_machine.tasks.child_retries import Relatives
+from quorate.cluster.state_machine.step_values import (
+    CANCEL,
+    THIRD_REPLAY,
+    TIMEOUT_PREFIX,
+    TIMER_PREFIX,
+    StepKind,
+    StepStatus,
+)
+from quorate.cluster.state_machine.tasks import (
+    compensations,
+    dependencies,
+    later_signals,
+    retries,
+    step_retries,
+)
+from quorate.cluster.state_machine.tasks.child_retries import Path, Relatives
 from quorate.cluster.state_machine.tasks.commands import Retry
+from quorate.cluster.state_machine.workflows import resuming
 
 NAMES_MAX: Final = 50  # In each list that a user sees.
 _TASK_WORK: Final = 50
 _STEP_WORK: Final = 2
-_TIMEOUT_PREFIX: Final = "timeout:"
 _COMPLETED: Final = StepStatus.COMPLETED
 
 
@@ -45,9 +57,23 @@ class StepLists(NamedTuple):
 
     again: tuple[str, ...]
     stay: tuple[str, ...]
+    new_keys: tuple[str, ...]  # Those of `again` that get new keys.
     compensations: tuple[str, ...]
     unfinished: tuple[str, ...]  # The compensations that have begun, and have not completed.
     signals: tuple[str, ...]  # Those that have arrived after the first step that runs again.
+
+
+class Relative(NamedTuple):
+    """A descendant, or a dependant that has no *step*. `ListRelatives` adds the last fields."""
+
+    id: str
+    of: str  # Its parent or its dependency.
+    step: str | None  # Its path, such as `order#1/charge#1`.
+    # It goes on, runs from its start under its old id, is replaced with new keys, or stays.
+    action: Literal["resume", "rerun", "replace", "stay"]
+    status: str = "gone"  # That of the task, or `erased` or `hidden`.
+    type: str | None = None
+    has_compensated: bool = False
 
 
 class Candidate(NamedTuple):
@@ -57,19 +83,18 @@ class Candidate(NamedTuple):
     queue: str
     type: str
     left_out: resumes.LeftOut | None
-    refused: Refused | None  # Why it is `skipped`.
+    refused: Refused | None  # Why it is `skipped`, or why it must wait for the upgrade.
     group: str | None  # Set if it has begun to compensate.
     ancestors: tuple[str, ...]
-    has_children: bool
+    relatives: tuple[Relative, ...]  # Its children and dependants.
     is_from_backup: bool
-    is_cancelled: bool
-    overrides_cancel: bool  # See `compensations.overrides_cancel`.
+    cancel: Literal["kept", "overridden"] | None  # What becomes of a person's cancel.
     steps: StepLists
     causes: tuple[str, ...]  # See `compensations.causes_of`.
     forward_from: str | None  # See `compensations.forward_step`.
     run: resumes.ExclusiveRun | None  # Set if it belongs to a schedule that allows no overlap.
     number: int  # See `Task.number`.
-    root_number: int  # The number of its topmost ancestor, or its own.
+    age_ms: int  # How long ago the keys that it uses again may have been used first.
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,15 +106,17 @@ class PreviewResume(Query[Candidate | None]):
 
 @answers(PreviewResume, scope=no_queue, hides=Hides.RESULT)
 def preview_resume(state: State, query: PreviewResume) -> Candidate | None:
-    """Preview one task. With `from_step`, it need not have begun to compensate."""
-    task = lookups.read_task(state, query.retry.task_id)
+    """Preview one task. A resume by id ignores a schedule's ban on overlaps."""
+    task, relatives = (
+        lookups.read_task(state, query.retry.task_id),
+        Relatives(state, lookups.read_task),
+    )
     if task is None:
         return None
-    found = _candidate(state, Relatives(state, lookups.read_task), task, query.retry, None)
-    if found.refused is None:
-        return found._replace(left_out=None)
-    is_next_step_due = _is_undone(task, query.retry) and task.status in retries.RETRYABLE
-    return found._replace(left_out="compensated" if is_next_step_due else "skipped")
+    path = retries.check(state, relatives, task, query.retry, SAFE_RESUME_FROM)
+    return _candidate(
+        state, relatives, task, query.retry, None if isinstance(path, Path) else "skipped"
+    )
 
 
 class Candidates(NamedTuple):
@@ -114,7 +141,7 @@ class ListResumable(Query[Candidates]):
 )
 def list_resumable(state: State, query: ListResumable) -> Candidates:
     """Search oldest first, so that an ancestor comes before its descendants."""
-    action = ACTIONS[OperationKind.RESUME]
+    action = ACTIONS[query.resume.action]
     task_filter = query.resume.filter.in_wall_time(state.calendar_offset_ms)
     search = Search(state, task_filter, among=action.applies_to_archived)
     relatives = Relatives(state, lookups.read_task)
@@ -123,117 +150,180 @@ def list_resumable(state: State, query: ListResumable) -> Candidates:
         examined += visit.examined + visit.surcharge
         if (task := visit.task) is not None and action.applies(state, task):
             retry = resumes.retry_of(query.resume, task.id)
-            found.append(_candidate(state, relatives, task, retry, query.resume.group))
+            path = resumes.plan(state, relatives, task, retry, query.resume.group, SAFE_RESUME_FROM)
+            one = _candidate(state, relatives, task, retry, path if isinstance(path, str) else None)
+            run = None if isinstance(path, str) else resumes.exclusive_run(state, task, path)
+            found.append(one._replace(run=run))
             examined += _TASK_WORK + _STEP_WORK * len((steps_of(task) or Steps(0)).by_name)
-            examined += ancestors.ANCESTOR_COST * len(found[-1].ancestors)
+            examined += ancestors.ANCESTOR_COST * len(one.ancestors)
         if examined + BLOCK_WORK * len(relatives.archived) >= EXAMINED_MAX:
             return Candidates(tuple(found), visit.cursor, state.newest_arrival)
     return Candidates(tuple(found), None, state.newest_arrival)
 
 
-class Stranded(NamedTuple):
-    """Tasks that their dependencies have cancelled, oldest first. Children are left out."""
+class FoundRelatives(NamedTuple):
+    """What one query has found."""
 
-    tasks: tuple[tuple[str, str], ...]  # The id of each, and that of the dependency.
-    next: int | None
+    found: tuple[Relative, ...]
+    next: tuple[Relative, ...]
 
 
 @dataclass(frozen=True, slots=True)
-class ListStranded(Query[Stranded]):
-    """The tasks that are younger than the one whose number is *cursor*."""
+class ListRelatives(Query[FoundRelatives]):
+    """These relatives of a `Candidate`, and their own, depth first."""
 
-    skips_lost_bodies: ClassVar[bool] = True
-    cursor: int
-    sees: Sees | None = None
+    pending: tuple[Relative, ...]
+    visible: Patterns = None  # Of a task in another queue, it tells only the status `hidden`.
 
 
-@answers(ListStranded, scope=no_queue, hides=Hides.RECORDS)
-def list_stranded(state: State, query: ListStranded) -> Stranded:
-    """Search oldest first, so that a dependency comes before its dependants."""
-    search = Search(state, TaskFilter(TaskStatus.CANCELLED, skips_children=True), sees=query.sees)
-    found: list[tuple[str, str]] = []
-    examined = 0
-    for visit in search.oldest_first(query.cursor):
-        examined += visit.examined + visit.surcharge
-        if (task := visit.task) and task.run and BY_DEPENDENCY.matches(task.run.error):
-            all_steps = (steps_of(task) or Steps(0)).by_name.values()
-            ended = [step for step in all_steps if step.is_dependency and step.outcome is not None]
-            failed = [step for step in ended if step.status is not _COMPLETED]
-            found += [(task.id, step.task_id or "") for step in failed]
-            examined += len(all_steps)
-        if examined >= EXAMINED_MAX:
-            return Stranded(tuple(found), visit.cursor)
-    return Stranded(tuple(found), None)
+@answers(ListRelatives, scope=no_queue, hides=Hides.NOTHING)
+def list_relatives(state: State, query: ListRelatives) -> FoundRelatives:
+    """Look each one up. A dependant is left out unless it would be resumed."""
+    pending, found, examined = list(reversed(query.pending)), [], 0
+    while pending and examined < EXAMINED_MAX:
+        one = pending.pop()
+        examined += BLOCK_WORK if state.task(one.id) is None else _TASK_WORK
+        task = lookups.read_task(state, one.id)
+        is_visible = task is not None and matches(query.visible, task.spec.queue)
+        if one.step is None and not (
+            task and is_visible and dependencies.is_stranded(task, one.of)
+        ):
+            continue
+        if task is None or (one.step and (task.extras or NO_EXTRAS).parent != one.of):
+            found.append(one._replace(action="rerun") if one.action == "resume" else one)
+        elif not is_visible:
+            found.append(one._replace(status="hidden"))
+        else:
+            examined += len((steps_of(task) or Steps(0)).by_name)
+            found.append(_described(one, task))
+            pending += reversed(list(_below(found[-1], task)))
+    return FoundRelatives(tuple(found), tuple(reversed(pending)))
 
 
 def _candidate(
-    state: State, relatives: Relatives, task: Task, retry: Retry, group: str | None
+    state: State, relatives: Relatives, task: Task, retry: Retry, left_out: resumes.LeftOut | None
 ) -> Candidate:
-    steps = steps_of(task) or Steps(0)
-    path = resumes.plan(state, relatives, task, retry, group)
-    # A string is the reason why the task is left out. A retry's check then gives the refusal.
-    checked = retries.check(state, relatives, task, retry) if isinstance(path, str) else path
-    lineage, forward = list(relatives.lineage(task)), compensations.forward_step(task)
-    has_group = compensations.has_begun(task)
-    goes_on = not _is_undone(task, retry)
+    steps, start = steps_of(task) or Steps(0), retries.start_of(task, retry)
+    lost = step_retries.resumed_steps(task, start, goes_forward=retry.goes_forward)
+    kept = step_retries.kept_keys(steps, start) if start and not retry.goes_forward else None
+    renewed = [step for step in lost if kept is not None and step.name not in kept]
+    checked = retries.check(state, relatives, task, retry, SAFE_RESUME_FROM) if left_out else None
+    if left_out is None and state.machine_version < SAFE_RESUME_FROM:
+        checked = _needed_upgrade(state, relatives, task, retry, kept)
+    has_cancel = step_retries.is_called_off(task) or retries.keeps_cancel(relatives, task, retry)
+    keeps_cancel = CANCEL in steps.by_name and steps.by_name[CANCEL] not in lost
+    forward = compensations.forward_step(task)
+    has_run = task.run is not None and task.run.deliveries > 0
+    used = [step.created_ms for step in lost if step_retries.is_work(step) and step not in renewed]
+    first_ms = min(used, default=state.now.wall_ms) if task.spec.has_steps else task.created.wall_ms
     return Candidate(
         id=task.id,
         queue=task.spec.queue,
         type=task.spec.type,
-        left_out=path if isinstance(path, str) else None,
+        left_out=left_out,
         refused=checked if isinstance(checked, Refused) else None,
-        group=compensations.group_of(task, state.machine_version) if has_group else None,
-        ancestors=tuple([ancestor.id for ancestor in lineage[1:]]),
-        has_children=bool(steps.children or steps.resumable),
+        group=compensations.group_of(task, SAFE_RESUME_FROM)
+        if compensations.has_begun(task)
+        else None,
+        ancestors=tuple([ancestor.id for ancestor in relatives.lineage(task)][1:]),
+        relatives=() if left_out else tuple(_relatives(task, lost, renewed)),
         is_from_backup=steps.dormant_at is not None,
-        is_cancelled=task.status is TaskStatus.CANCELLED,
-        overrides_cancel=compensations.overrides_cancel(task, retry.from_step),
-        steps=_lists(steps, retries.start_of(task, retry), retry, goes_on=goes_on),
+        cancel=("kept" if keeps_cancel or start is None else "overridden") if has_cancel else None,
+        steps=_lists(steps, start, [] if left_out else lost, renewed),
         causes=tuple(compensations.causes_of(task)[: NAMES_MAX + 1]),
         forward_from=forward.name if forward else None,
-        run=None if isinstance(path, str) else resumes.exclusive_run(state, task, path),
+        run=None,
         number=task.number,
-        root_number=lineage[-1].number,
+        age_ms=state.now.wall_ms - first_ms if has_run else 0,
     )
 
 
-def _is_undone(task: Task, retry: Retry) -> bool:
-    return retry.from_step is None and compensations.has_compensated(task)
-
-
-def _lists(steps: Steps, start: Step | None, retry: Retry, *, goes_on: bool) -> StepLists:
-    """Sort the steps by what a resume from *start* does. The *lost* steps are those it discards."""
-    if start is not None and retry.goes_forward:
-        lost = dict.fromkeys(step_retries.unfinished_steps(steps, start))
+def _needed_upgrade(
+    state: State, relatives: Relatives, task: Task, retry: Retry, kept: dict[str, None] | None
+) -> Refused | None:
+    """A refusal if the rules of the last release would do something else than the preview says."""
+    steps, start = steps_of(task) or Steps(0), retries.start_of(task, retry)
+    if start is None:
+        loses_cancel = task.status is not FAILED or step_retries.withdraws_cancel(steps)
+        differs = loses_cancel and retries.keeps_cancel(relatives, task, retry)
+    elif kept is None:
+        differs = start.name.startswith(TIMEOUT_PREFIX)
     else:
-        lost_steps = step_retries.lost_steps(steps, start, is_resume=True) if goes_on else ()
-        lost = dict.fromkeys(lost_steps)
+        cancel = steps.by_name.get(CANCEL)
+        lost = step_retries.resumed_steps(task, start, goes_forward=False)
+        differs = bool(kept) or (cancel in lost) != (
+            cancel in step_retries.lost_steps(steps, start)
+        )
+    if differs or isinstance(retries.check(state, relatives, task, retry), Refused):
+        return too_early(state.machine_version, f"this resume of task {task.id}", SAFE_RESUME_FROM)
+    return None
+
+
+def _lists(steps: Steps, start: Step | None, lost: list[Step], renewed: list[Step]) -> StepLists:
+    """Sort the steps by what a resume from *start* does, which discards the *lost* ones."""
     begun = dict(compensations.list_begun(steps))  # Whether each has completed, by name.
-    # A workflow that starts over does not come to its compensations again.
-    repeats_compensations = start is None or start.compensates is not None
-    again, stay = [], []
-    for step in _of_handler(steps):
-        is_compensation = step.name in begun
-        if step in lost and (repeats_compensations or not is_compensation):
-            again.append(step.name)
-        elif step not in lost and not is_compensation:  # Compensations have their own lists.
-            stay.append(step.name)
-    signals = [] if start is None else later_signals.since(steps, start)
+    # A workflow that goes on from a step does not come to its compensations again.
+    skipped = begun if start is not None and start.compensates is None else {}
+    gone, own = dict.fromkeys(lost), list(filter(_is_of_handler, steps.by_name.values()))
     lists = {
-        "again": again,
-        "stay": stay,
+        "again": [step.name for step in own if step in gone and step.name not in skipped],
+        "stay": [step.name for step in own if step not in gone and step.name not in begun],
+        "new_keys": [
+            step.name for step in filter(step_retries.is_work, renewed) if step.name not in skipped
+        ],
         "compensations": [name for name, is_completed in begun.items() if is_completed],
         "unfinished": [name for name, is_completed in begun.items() if not is_completed],
-        "signals": [step.name for step in signals],
+        "signals": [step.name for step in later_signals.since(steps, start)] if start else [],
     }
     return StepLists(**{field: tuple(names[: NAMES_MAX + 1]) for field, names in lists.items()})
 
 
-def _of_handler(steps: Steps) -> Iterator[Step]:
-    """The steps that a user can name in `from_step`, without signals and Quorate's notes."""
+def _is_of_handler(step: Step) -> bool:
+    """Whether a user can name *step* in `from_step`, and it is no signal."""
+    if step.name.startswith(TIMEOUT_PREFIX):  # It matters only if it has passed.
+        return step.status is _COMPLETED
+    is_wait = step.kind is StepKind.SLEEP and not step.name.startswith(TIMER_PREFIX)
+    return is_wait or step_retries.is_work(step)
+
+
+def _relatives(task: Task, lost: list[Step], renewed: list[Step]) -> Iterator[Relative]:
+    """The children of *task* that have not completed or are replaced, and its dependants."""
+    steps, gone, replaced = steps_of(task) or Steps(0), dict.fromkeys(lost), dict.fromkeys(renewed)
     for step in steps.by_name.values():
-        is_wait = step.kind is StepKind.SLEEP and not step.name.startswith(TIMER_PREFIX)
-        if step.name.startswith(_TIMEOUT_PREFIX):  # It matters only if it has passed.
-            is_wait = step.status is _COMPLETED
-        if is_wait or step_retries.is_work(step):
-            yield step
+        if step.task_id is None or step.is_dependency:
+            continue
+        child = Relative(step.task_id, task.id, step.name, "resume" if step in gone else "stay")
+        if step in replaced or (step in gone and task.spec.plain.replay < THIRD_REPLAY):
+            yield child._replace(action="replace")
+        elif step.stake == ERASED:
+            yield child._replace(action="stay", status="erased")
+        elif step.status is not _COMPLETED:
+            yield child
+    for name, earlier in (steps.resumable or {}).items():  # An earlier resume has discarded these.
+        if name not in steps.by_name and earlier.stake != ERASED:
+            yield Relative(earlier.task_id, task.id, name, "resume")
+    for dependant in steps.stranded or ():
+        yield Relative(dependant, task.id, None, "resume")
+
+
+def _described(one: Relative, task: Task) -> Relative:
+    goes_on = one.step is None or resuming.can_resume(task) or not task.status.is_final
+    return one._replace(
+        action="stay" if one.action == "resume" and not goes_on else one.action,
+        status=task.status,
+        type=task.spec.type,
+        has_compensated=compensations.has_compensated(task),
+    )
+
+
+def _below(above: Relative, task: Task) -> Iterator[Relative]:
+    """The relatives of *task*, which *above* describes. If it is replaced, so are its children."""
+    if above.action == "stay":
+        return
+    renewed = list((steps_of(task) or Steps(0)).by_name.values()) * (above.action == "replace")
+    lost = step_retries.resumed_steps(task, None, goes_forward=False)
+    for one in _relatives(task, lost, renewed):
+        if one.step is not None:
+            yield one._replace(step=f"{above.step}/{one.step}")
+        elif not renewed:
+            yield one

@@ -18,7 +18,12 @@ from quorate.cluster.state_machine.records.steps import NO_ATTEMPTS, Steps
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, TaskRun, key_of, steps_of
 from quorate.cluster.state_machine.scheduling import batches, isolation
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import SECOND_REPLAY, SIGNAL_PREFIX, THIRD_REPLAY
+from quorate.cluster.state_machine.step_values import (
+    FOURTH_REPLAY,
+    SECOND_REPLAY,
+    SIGNAL_PREFIX,
+    THIRD_REPLAY,
+)
 
 
 class Waiting(NamedTuple):
@@ -29,7 +34,11 @@ class Waiting(NamedTuple):
 
 
 _NO_REASON = Waiting()
-_REPLAYS = {SECOND_REPLAY: " as Quorate 0.4 does", THIRD_REPLAY: " as Quorate 0.5 does"}
+_REPLAYS = {
+    SECOND_REPLAY: " as Quorate 0.4 does",
+    THIRD_REPLAY: " as Quorate 0.5 does",
+    FOURTH_REPLAY: " as Quorate 0.10 does",
+}
 BLOCKED_ON_MAX = 10
 _NAMED_MAX = 3  # How many steps the message names.
 

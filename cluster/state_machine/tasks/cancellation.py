@@ -1,15 +1,14 @@
-"""Cancels tasks. A task with steps runs once more, so that its handler can undo what it did."""
+"""Cancels tasks. A task with steps runs once more, so that its handler can undo what it did.
+
+`cancel_requests.py` has what a person's cancel does besides.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from typing import Final
 
-from quorate.cluster.state_machine.archive import lookups
-from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
-from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.model import BLOCKED, LOST, PROCESSING, RETRYING, TaskStatus
-from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.queue_patterns import Patterns
 from quorate.cluster.state_machine.records.steps import (
     ABANDONED,
@@ -19,14 +18,11 @@ from quorate.cluster.state_machine.records.steps import (
     children_of,
 )
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun
-from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import (
     CHILD_RETRIES_FROM,
     OWN_QUEUES_FROM,
     SPARED_FROM,
-    STEPS_FROM,
 )
-from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
     CANCEL,
@@ -35,79 +31,17 @@ from quorate.cluster.state_machine.step_values import (
     WARNING_CHARACTERS_MAX,
     StepKind,
     StepStatus,
-    advice_for_failed,
 )
 from quorate.cluster.state_machine.tasks import (
-    compensations,
-    family,
     leases,
     overruns,
     steps,
     transitions,
     warning_texts,
 )
-from quorate.cluster.state_machine.tasks.commands import Accepted, Cancel
 from quorate.cluster.state_machine.workflows.records import Cancellation, Workflows
 
 _FORCED: Final = "the task was cancelled by force, so its handler has had no chance to compensate"
-
-
-@handles(Cancel, code=10, since=1, traffic=UPKEEP, scope=of_task, describe=all_fields)
-def cancel(state: State, command: Cancel) -> Accepted | Refused:
-    """Cancel a waiting task now. If it is running or has steps, ask its handler to stop."""
-    if command.force and state.machine_version < STEPS_FROM:
-        return too_early(state.machine_version, "force", STEPS_FROM)
-    task = lookups.named_task(state, command.task_id)
-    if task is None:
-        return leases.unknown(command.task_id)
-    if task.status.is_final and task.status is not TaskStatus.CANCELLED:
-        return Refused(
-            Refusal.NOT_CANCELLABLE,
-            f"task {task.id} is {task.status}: it has ended already{_advice(task)}",
-            ("not_cancellable", task.id, task.status),
-        )
-    if task.run and task.run.steps and task.run.steps.dormant_at is not None:
-        return Refused(Refusal.NOT_CANCELLABLE, _of_dormant(state, task))
-
-    is_repeat = task.status.is_final if command.force else not is_cancellable(task)
-    if command.force:
-        force(state, task)
-    elif not is_repeat:
-        request(state, task)
-    return Accepted(task.id, task.status, is_duplicate=is_repeat)
-
-
-def _of_dormant(state: State, task: Task) -> str:
-    """Why a task that waits to be revived from a backup cannot be cancelled."""
-    parent = family.parent_of(state, task)
-    if parent is None or family.step_of(parent, task) is None:
-        return (
-            f"task {task.id} is from a backup, and will not run. If a retry has named it in "
-            "`anew`, a new task runs in its place, even if you delete this one: cancel that task "
-            "once it exists, or the whole workflow now"
-        )
-    return (
-        f"task {task.id} is from a backup, and goes on when its workflow is retried. Do not name "
-        "it in `anew`. Delete it, or pause its queue and cancel it after that retry"
-    )
-
-
-def _advice(task: Task) -> str:
-    if task.status is not TaskStatus.FAILED:
-        return ""
-    parent = (task.extras or NO_EXTRAS).parent
-    if not task.spec.has_steps:
-        return f". {advice_for_failed(parent)}"
-    if compensations.is_unfinished(task):
-        return f". Its compensation has not finished. To finish it: quorate resume {task.id}"
-    if compensations.has_compensated(task):
-        return ". It has compensated, so only a resume from a step would start it over"
-    if parent is not None:
-        return f". {advice_for_failed(parent)}"
-    return (
-        ". A resume would still run it, and deleting it undoes none of its steps. To let it "
-        "compensate, pause its queue, resume it by its id, cancel it, and resume the queue"
-    )
 
 
 def is_cancellable(task: Task) -> bool:

@@ -20,8 +20,8 @@ from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.records.steps import ABANDONED, ERASED, NO_FATE, Step, Steps
 from quorate.cluster.state_machine.records.tasks import Task, key_of, steps_of
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import CANCEL, THIRD_REPLAY, StepStatus, advised
-from quorate.cluster.state_machine.tasks import family
+from quorate.cluster.state_machine.step_values import CANCEL, THIRD_REPLAY, StepStatus
+from quorate.cluster.state_machine.tasks import compensations, family, step_retries
 
 _NO_STEPS: Final = Steps(0)
 
@@ -40,18 +40,15 @@ class Obstacle(NamedTuple):
     instead: str | None = None  # The ancestor whose retry would resume it.
     is_resumed: bool = False  # Whether such a retry is under way.
 
-    def message(self, task_id: str, rules: int) -> str:
-        """The reason, and what the user can do. The dashboard reads this text, so it is frozen."""
+    def message(self, task_id: str) -> str:
+        """The reason, and what the user can do. The dashboard looks for `--alone` in it."""
         text = f"task {task_id} is a child, and {self.reason}"
         if self.instead is not None:
-            text += (
-                ". To resume it with all other uncompleted children, retry that ancestor: "
-                f"{advised(rules, self.instead)}"
-            )
+            text += f". To resume it with its siblings: quorate resume {self.instead}"
         if self.allows_alone:
             text += (
-                ". To run the child without its parent ever learning the outcome, retry it with "
-                f"`alone`: quorate retry {task_id} --keep-keys --alone"
+                ". To run the child without its parent ever learning the outcome: "
+                f"quorate resume {task_id} --alone"
             )
         return text
 
@@ -108,6 +105,17 @@ def is_alone(task: Task) -> bool:
     From then on it is like a root.
     """
     return (steps_of(task) or _NO_STEPS).is_alone
+
+
+def cancelled_ancestor(relatives: Relatives, child: Task) -> Task | None:
+    """The nearest ancestor that a person has cancelled, if that cancel is meant for *child* too."""
+    for below, parent in pairwise(relatives.lineage(child)):
+        step = family.step_of(parent, below)
+        if is_alone(below) or (step is not None and compensations.is_spared(parent, step)):
+            return None
+        if step_retries.is_called_off(parent):
+            return parent
+    return None
 
 
 def plan(

@@ -204,7 +204,7 @@ class Retry(Command[Accepted | Refused]):
     from_step: str | None = field(default=None, metadata={"since": 4})
     # So are the signals that arrived after that step.
     discards_signals: bool = field(default=False, metadata={"since": 5})
-    # The ids of descendants that new tasks replace. Later retries remember them.
+    # The ids of descendants that new tasks replace. Only old logs have them.
     anew: tuple[str, ...] = field(default=(), metadata={"since": 6})
     # Whether the functions that have raised keep their keys, also in the children that resume.
     keeps_keys: bool = field(default=False, metadata={"since": 6})
@@ -212,7 +212,7 @@ class Retry(Command[Accepted | Refused]):
     may_be_alone: bool = field(default=False, metadata={"since": 7})
     # The patterns of the queues whose ancestors and descendants it may change. None means all.
     visible: tuple[str, ...] | None = field(default=None, metadata={"since": 7})
-    # Whether it leaves out a task that has compensated, and children that somebody has cancelled.
+    # Whether it is a resume. Only old logs have other retries.
     is_resume: bool = field(default=False, metadata={"since": 9})
 
     @classmethod
@@ -224,13 +224,15 @@ class Retry(Command[Accepted | Refused]):
         *,
         keeps_keys: bool = False,
         keeps_signals: bool = False,
+        may_be_alone: bool = False,
     ) -> Retry:
-        """A *resume*: a retry with safe options. The two flags matter only with *from_step*."""
+        """A *resume*: a retry with safe options. Keys and signals go only with *from_step*."""
         return cls(
             task_id,
             from_step=from_step,
             discards_signals=from_step is not None and not (keeps_keys or keeps_signals),
             keeps_keys=from_step is None or keeps_keys,
+            may_be_alone=may_be_alone,
             visible=visible,
             is_resume=True,
         )

@@ -11,9 +11,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from itertools import filterfalse
 from typing import Final
 
-from quorate.cluster.state_machine.model import FAILED
+from quorate.cluster.state_machine.model import FAILED, TaskStatus
 from quorate.cluster.state_machine.payloads import digest_of
 from quorate.cluster.state_machine.records.error_groups import step_label
 from quorate.cluster.state_machine.records.steps import Step, Steps
@@ -26,6 +27,7 @@ from quorate.cluster.state_machine.step_values import (
     CLEANUP,
     OPEN,
     THIRD_REPLAY,
+    TIMEOUT_PREFIX,
     TIMER_PREFIX,
     StepKind,
     StepStatus,
@@ -33,7 +35,7 @@ from quorate.cluster.state_machine.step_values import (
 from quorate.cluster.state_machine.tasks import step_retries
 
 GROUP_CHARACTERS: Final = 8
-_TIMEOUTS: Final = (TIMER_PREFIX, "timeout:")
+_TIMEOUTS: Final = (TIMER_PREFIX, TIMEOUT_PREFIX)
 # The name of a class, with which an error begins.
 _EXCEPTION: Final = re.compile(r"(?:[\w.]{1,200}\.)?[A-Z]\w{0,99}(?=:|\n|$)", re.ASCII)
 _OF_TRIGGERS: Final = ("StepFailed", "SignalTimeout")  # The trigger itself says more than these.
@@ -74,31 +76,72 @@ def overrides_cancel(task: Task, from_step: str | None) -> bool:
     return not task.spec.is_child and step_retries.withdraws_cancel(steps)
 
 
-def forward_obstacle(task: Task, start: Step) -> str | None:
-    """Why a resume of *task* cannot go forward from *start*; None if it can."""
+def owes_steps(task: Task) -> bool:
+    """Whether a compensation, a cleanup or a shielded step has ended without completing."""
+    lost = step_retries.lost_steps(steps_of(task) or Steps(0), None, is_resume=True)
+    return any(step.compensates and step.kind is not StepKind.SLEEP for step in lost)
+
+
+def is_spared(task: Task, step: Step) -> bool:
+    """Whether a cancel of *task* spares *step*: it is marked so, or was added after the cancel."""
+    cancel = (steps_of(task) or Steps(0)).by_name.get(CANCEL)
+    return step.compensates is not None or (cancel is not None and cancel.added < step.added)
+
+
+def resume_obstacle(task: Task, start: Step | None, *, goes_forward: bool) -> str | None:
+    """Why a resume of *task* is refused, and what to do instead; None if it is not."""
+    steps, command = steps_of(task) or Steps(0), f"quorate resume {task.id}"
+    start_over = (
+        f"To start over, name the first step that was undone: {command} --from STEP --new-keys"
+    )
+    if start is None:
+        is_over = task.status is TaskStatus.CANCELLED and not owes_steps(task)
+        if not (is_over and step_retries.is_called_off(task)):
+            return None
+        step = forward_step(task)
+        advice = f"To go on after all: {command} --from {step.name}" if step else start_over
+        return f"task {task.id} was cancelled, which only a resume from a step overrides. {advice}"
+    if not goes_forward:
+        if is_compensation(start) or not has_begun(task) or has_compensated(task):
+            return None
+        return (
+            f"task {task.id} cannot go back, because a compensation is unfinished. "
+            f"{_inventory(steps)} Finish that first: {command}"
+        )
+    if (reason := _forward_obstacle(task, start)) is None:
+        return None
+    lost = step_retries.resumed_steps(task, start, goes_forward=False)
+    work = [step for step in lost if step_retries.is_work(step) and not is_compensation(step)]
+    done = [step.name for step in work if step.status is StepStatus.COMPLETED]
+    if has_begun(task) and not has_compensated(task):
+        start_over = f"To finish the compensations: {command}"
+    return (
+        f"task {task.id} cannot go forward from {start.name!r}, because {reason}. "
+        f"{_inventory(steps)} From there, --new-keys would repeat "
+        f"{step_retries.format_names(done) or 'no completed step'}. {start_over}"
+    )
+
+
+def former_forward_obstacle(task: Task, start: Step) -> str | None:
+    """Why a resume before `SAFE_RESUME_FROM` cannot go forward from *start*; None if it can."""
     steps = steps_of(task) or Steps(0)
-    if task.spec.plain.replay < THIRD_REPLAY:
-        return "it was begun by Quorate 0.4 or earlier"
-    for name, is_completed in list_begun(steps):
-        if is_completed or _has_child_run(steps, name):
-            what = "has completed" if is_completed else "is a child that has run"
-            return f"its compensation {name!r} {what}. Resume it without keeping the keys"
-    lost = dict.fromkeys(step_retries.unfinished_steps(steps, start))
+    lost = step_retries.unfinished_steps(steps, start)
     if CANCEL in steps.by_name and steps.by_name[CANCEL] not in lost:
         return f"it was cancelled before {start.name!r}"
-    has_failure = any(step.kind is not StepKind.SLEEP and not step.compensates for step in lost)
-    if not has_failure and any(step.compensates == AFTER_FAILURE for step in lost):
-        return f"no step from {start.name!r} on has failed, so it would compensate again"
-    return None
+    failed = [step for step in lost if step.kind is not StepKind.SLEEP and not step.compensates]
+    return _undone(task) or _compensates_again(start, lost, failed)
 
 
 def forward_step(task: Task) -> Step | None:
-    """The failed step from which a resume can go forward, in place of the compensations."""
-    steps = steps_of(task)
-    if steps is None or not has_begun(task) or CANCEL in steps.by_name:
-        return None
-    failed = [step for step in _triggers(steps) if step.status is StepStatus.FAILED]
-    return failed[0] if failed and forward_obstacle(task, failed[0]) is None else None
+    """The step from which a resume can go forward, if a plain one would not."""
+    steps = steps_of(task) or Steps(0)
+    candidates = [step for step in _triggers(steps) if not step.name.startswith(TIMER_PREFIX)]
+    if not step_retries.is_called_off(task):
+        has_timed_out = bool(candidates) and candidates[-1].name.startswith(TIMEOUT_PREFIX)
+        candidates = candidates if has_begun(task) else candidates[-1:] * has_timed_out
+    elif not candidates:  # Earlier rules have saved no step for a cancel by force.
+        candidates = list(steps.by_name.values())[-1:]
+    return candidates[0] if candidates and _forward_obstacle(task, candidates[0]) is None else None
 
 
 def causes_of(task: Task) -> list[str]:
@@ -154,6 +197,46 @@ def ends_with_compensation(steps: Steps) -> bool:
                 return False
             is_last = False
     return False
+
+
+def _forward_obstacle(task: Task, start: Step) -> str | None:
+    cancel = (steps_of(task) or Steps(0)).by_name.get(CANCEL)
+    has_met_cancel = start.position >= cancel.position if cancel else task.status is not FAILED
+    is_done = start.status is StepStatus.COMPLETED and not has_met_cancel
+    if is_done and not start.name.startswith((TIMEOUT_PREFIX, BEGUN_PREFIX)):
+        return _undone(task) or "that step has completed"
+    lost = step_retries.resumed_steps(task, start, goes_forward=True)
+    failed = [step for step in lost if step.kind is not StepKind.SLEEP or step is start]
+    failed = [step for step in failed if not is_compensation(step)]
+    return _undone(task) or _compensates_again(start, lost, failed)
+
+
+def _undone(task: Task) -> str | None:
+    """Why some work of *task* may have been undone."""
+    steps = steps_of(task) or Steps(0)
+    if task.spec.plain.replay < THIRD_REPLAY:
+        return "it was begun by Quorate 0.4 or earlier"
+    for name, is_completed in list_begun(steps):
+        if is_completed or _has_child_run(steps, name):
+            what = "has completed" if is_completed else "is a child that has run"
+            return f"its compensation {name!r} {what}"
+    return None
+
+
+def _compensates_again(start: Step, lost: list[Step], failed: list[Step]) -> str | None:
+    if not failed and any(step.compensates == AFTER_FAILURE for step in lost):
+        return f"no step from {start.name!r} on has failed, so it would compensate again"
+    return None
+
+
+def _inventory(steps: Steps) -> str:
+    """Two sentences, which list the steps and the compensations."""
+    work = [step for step in steps.by_name.values() if step_retries.is_work(step)]
+    lists = [
+        step_retries.format_names([f"{step.name} ({step.status})" for step in part], str)
+        for part in (filterfalse(is_compensation, work), filter(is_compensation, work))
+    ]
+    return f"Steps: {lists[0] or 'none'}. Compensations: {lists[1] or 'none'}."
 
 
 def _has_child_run(steps: Steps, name: str) -> bool:

@@ -20,7 +20,7 @@ from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.records import disk_use, sizes
 from quorate.cluster.state_machine.records.steps import Step, StepOutcome, outcome_size
 from quorate.cluster.state_machine.records.tasks import Task
-from quorate.cluster.state_machine.rule_versions import STEPS_FROM
+from quorate.cluster.state_machine.rule_versions import KEPT_DEPENDANTS_FROM, STEPS_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
     DEPENDENCY_PREFIX,
@@ -29,7 +29,13 @@ from quorate.cluster.state_machine.step_values import (
     StepStatus,
 )
 from quorate.cluster.state_machine.tasks import cancellation, step_space, steps, transitions
-from quorate.cluster.state_machine.workflows.records import Ending, Workflows
+from quorate.cluster.state_machine.workflows.records import (
+    NOTES_DEPENDANT,
+    Ending,
+    KeptChildren,
+    Release,
+    Workflows,
+)
 
 DELETED: Final = "deleted"
 ERROR_CHARACTERS_MAX: Final = 4_096  # Of the copy. The task itself keeps its whole error.
@@ -117,7 +123,7 @@ def ending_of(state: State, task: Task) -> Ending:
     """How *task* has ended. An unfinished task is being deleted."""
     run = task.run
     if run is None or not task.status.is_final:
-        return _deletion(state, task.id)
+        return deletion(state, task.id)
     if task.status is COMPLETED:
         outcome = StepOutcome(run.result, run.result_content_type)
     elif task.status is FAILED:
@@ -151,7 +157,24 @@ def copy_ending(state: State, task: Task, step: Step, ending: Ending) -> None:
     is_needed = step.is_dependency and not (task.extras or NO_EXTRAS).runs_anyway
     if is_needed and status is not StepStatus.COMPLETED:
         error = BY_DEPENDENCY.message(f"{ending.task_id} {_verb(ending.status)}")
+        may_come_back = ending.status != DELETED and not task.spec.is_child  # A child has a parent.
+        if may_come_back and state.machine_version >= KEPT_DEPENDANTS_FROM:
+            transitions.run_of(state, task).is_kept = True
+            note = Release(ending.task_id, task.id, action=NOTES_DEPENDANT)
+            state.of(KeptChildren).released.append(note)
         transitions.finish(state, task, TaskStatus.CANCELLED, error=error)
+
+
+def is_stranded(task: Task, dependency_id: str | None = None) -> bool:
+    """Whether *task* was cancelled because a dependency, or this one, has not completed."""
+    run = task.run
+    if run is None or run.steps is None or task.status is not TaskStatus.CANCELLED:
+        return False
+    return BY_DEPENDENCY.matches(run.error) and any(
+        step.is_dependency and dependency_id in (None, step.task_id)
+        for step in run.steps.by_name.values()
+        if step.outcome is not None and step.status is not StepStatus.COMPLETED
+    )
 
 
 def _excess(state: State, task: Task, outcome: StepOutcome) -> str | None:
@@ -187,7 +210,7 @@ def _earlier_ending(state: State, task: Task, step: Step) -> Ending | None:
     dependency = lookups.known_task(state, step.task_id or "")
     if dependency is None or dependency.number >= task.number:
         declared_id = step.name.removeprefix(DEPENDENCY_PREFIX)
-        return _deletion(state, step.task_id or declared_id)
+        return deletion(state, step.task_id or declared_id)
     return ending_of(state, dependency) if dependency.status.is_final else None
 
 
@@ -195,7 +218,8 @@ def _is_undecided(state: State, step: Step) -> bool:
     return lookups.is_undecided(state, step.task_id or "")
 
 
-def _deletion(state: State, task_id: str) -> Ending:
+def deletion(state: State, task_id: str) -> Ending:
+    """The ending of a task that is gone."""
     outcome = StepOutcome(error=f"task {task_id} was deleted")
     return Ending(task_id, DELETED, outcome, key=0, order_max=state.of(Workflows).newest)
 

@@ -9,11 +9,12 @@ first run. So its `Step.order` remembers its *place*: how many other steps came 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Final
 
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import Step, Steps
 from quorate.cluster.state_machine.records.tasks import Task
-from quorate.cluster.state_machine.rule_versions import DISCARDED_SIGNALS_FROM
+from quorate.cluster.state_machine.rule_versions import DISCARDED_SIGNALS_FROM, STORED_SIGNALS_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
     REJECTION_PREFIX,
@@ -22,6 +23,8 @@ from quorate.cluster.state_machine.step_values import (
     signal_of,
 )
 from quorate.cluster.state_machine.tasks import step_output, steps, transitions
+
+DISCARDED: Final = ""  # In `Steps.signal_ids`, this stands for the step of a discarded signal.
 
 
 def since(task_steps: Steps, start: Step) -> list[Step]:
@@ -49,12 +52,20 @@ def discard(state: State, task: Task, task_steps: Steps, signals: list[Step]) ->
     saved = [task_steps.by_name[name] for name in rejections if name in task_steps.by_name]
     steps.discard(state, task, signals + saved)
     step_output.retried(transitions.run_of(state, task), signals)
+    rename(state, task_steps, {signal.name: DISCARDED for signal in signals})
     counts, discarded = task_steps.signal_counts or {}, task_steps.discarded or {}
     for signal in signals:
         counts[_name_of(signal)] -= 1
     for name in rejections:  # A worker would take these for rejections of the new signals.
         if discarded.pop(name, None):
             steps.grow(state, task, task_steps, -sizes.name_bytes(name))
+
+
+def rename(state: State, task_steps: Steps, names: dict[str, str]) -> None:
+    """Let the ids of signals follow their new *names*. Only the newest id of a name is current."""
+    ids = (task_steps.signal_ids or {}) if state.machine_version >= STORED_SIGNALS_FROM else {}
+    for signal_id, name in reversed(list(ids.items())):
+        ids[signal_id] = names.pop(name, name)
 
 
 def _places(task_steps: Steps) -> Iterator[tuple[Step, int]]:

@@ -86,7 +86,10 @@ def fail_attempt(
         transitions.finish(state, task, TaskStatus.CANCELLED, worker_id=worker_id, error=error)
         return
     _count_failure(state, task, run, worker_id)
-    if not may_retry or run.attempts >= task.spec.policy.max_attempts:
+    is_last = not may_retry or run.attempts >= task.spec.policy.max_attempts
+    if is_last and run.cancel_requested and step_retries.overtakes_failures(state, task):
+        run.attempts, chosen_ms = run.attempts - 1, 0  # The next run gets the cancel instead.
+    elif is_last:
         transitions.finish(
             state, task, TaskStatus.FAILED, worker_id=worker_id, attempt=run.attempts, error=error
         )
@@ -94,7 +97,7 @@ def fail_attempt(
 
     transitions.set_error(state, run, error)
     _retry_after(state, task, _delay_ms(task, run.attempts, chosen_ms))
-    state.emit_event("retrying", task, worker_id, run.attempts, error)
+    state.emit_event("retrying", task, worker_id, run.attempts + is_last, error)
 
 
 def fail_with_batch(

@@ -1,6 +1,6 @@
 """Retrying ended tasks on request.
 
-A *resume* is a retry with fixed options: see `Retry.resuming`.
+Nodes send only *resumes*: see `Retry.resuming`. Old logs have retries with other options.
 """
 
 from __future__ import annotations
@@ -12,11 +12,10 @@ from quorate.cluster.state_machine.archive.records import NEVER
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.debounce.records import DebounceKeys
 from quorate.cluster.state_machine.descriptions import all_fields
-from quorate.cluster.state_machine.model import BLOCKED, COMPLETED, TaskStatus
-from quorate.cluster.state_machine.new_task import NO_EXTRAS
+from quorate.cluster.state_machine.model import BLOCKED, COMPLETED, FAILED, TaskStatus
 from quorate.cluster.state_machine.queue_patterns import Patterns
 from quorate.cluster.state_machine.records import disk_use, keys, sizes
-from quorate.cluster.state_machine.records.steps import Step
+from quorate.cluster.state_machine.records.steps import Step, Steps
 from quorate.cluster.state_machine.records.tasks import (
     Task,
     TaskRun,
@@ -30,11 +29,12 @@ from quorate.cluster.state_machine.rule_versions import (
     DISCARDED_SIGNALS_FROM,
     FORWARD_RESUME_FROM,
     RESUME_FROM,
+    SAFE_RESUME_FROM,
     THIRD_REPLAY_FROM,
 )
 from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import CANCEL, advised
+from quorate.cluster.state_machine.step_values import CANCEL
 from quorate.cluster.state_machine.tasks import (
     child_retries,
     compensations,
@@ -56,6 +56,7 @@ from quorate.cluster.state_machine.tasks import (
 )
 from quorate.cluster.state_machine.tasks.child_retries import Path, Relatives
 from quorate.cluster.state_machine.tasks.commands import Accepted, Retry
+from quorate.cluster.state_machine.workflows.records import RESUMES_DEPENDANT, KeptChildren, Release
 
 RETRYABLE: tuple[TaskStatus, ...] = (TaskStatus.FAILED, TaskStatus.CANCELLED, TaskStatus.EXPIRED)
 _SUGGESTED_MAX = 5  # How many steps the refusal of an unknown step lists.
@@ -82,32 +83,29 @@ def retry(state: State, command: Retry) -> Accepted | Refused:
     path = check(state, relatives, task, command)
     if isinstance(path, Refused):
         return path
-    return carry_out(state, relatives, task, path, command) or Accepted(task.id, task.status)
+    refused = carry_out(state, relatives, task, path, command, is_by_id=True)
+    return refused or Accepted(task.id, task.status)
 
 
-def check(state: State, relatives: Relatives, task: Task, command: Retry) -> Path | Refused:
-    """Decide whether *task* can be retried, apart from the quotas. This changes nothing."""
+def check(
+    state: State, relatives: Relatives, task: Task, command: Retry, rules: int = 0
+) -> Path | Refused:
+    """Decide whether *task* can be retried, apart from the quotas. This changes nothing.
+
+    A preview asks for newer *rules* than the state has.
+    """
     if task.status not in RETRYABLE:
         task_steps = steps_of(task)
-        advice = ""
-        if task_steps is not None and task_steps.failed and task_steps.children:
-            command_line = advised(state.machine_version, f"--parent {task.id}")
-            advice = f". To retry its failed children: {command_line}"
-        return Refused(
-            Refusal.NOT_RETRYABLE,
-            f"task {task.id} is {task.status}: only a failed, cancelled or expired one is "
-            + ("resumed" if command.is_resume else "retried")
-            + advice,
-            ("not_retryable", task.id, task.status),
+        detail = (
+            f"task {task.id} is {task.status}: only a failed, cancelled or expired one is resumed"
         )
+        if task_steps is not None and task_steps.failed and task_steps.children:
+            detail += f". To resume its failed children: quorate resume --parent {task.id}"
+        return Refused(Refusal.NOT_RETRYABLE, detail, ("not_retryable", task.id, task.status))
     if objection := dormancy.objection(state, task, command.from_step):
         return Refused(Refusal.NOT_RETRYABLE, objection)
     if task.spec.is_child and state.machine_version < CHILD_RETRIES_FROM:
-        return Refused(
-            Refusal.NOT_RETRYABLE,
-            f"task {task.id} is a child: retry its parent {(task.extras or NO_EXTRAS).parent} "
-            "with --keep-keys, or retry the child after `quorate cluster upgrade`",
-        )
+        return Refused(Refusal.NOT_RETRYABLE, f"task {task.id} is a child: retry its parent")
     if state.of(DebounceKeys).may_be_outdated(task):
         return Refused(
             Refusal.NOT_RETRYABLE,
@@ -117,21 +115,44 @@ def check(state: State, relatives: Relatives, task: Task, command: Retry) -> Pat
     start = start_of(task, command)
     if command.from_step is not None and start is None:
         return unknown_step(task, command.from_step)
-    if start and command.goes_forward and (reason := compensations.forward_obstacle(task, start)):
-        detail = f"task {task.id} cannot go forward with its old step keys, because {reason}"
-        return Refused(Refusal.NOT_RETRYABLE, detail)
-    if command.is_resume and command.from_step is None and compensations.has_compensated(task):
-        return Refused(
-            Refusal.NOT_RETRYABLE,
-            f"task {task.id} has compensated, so it cannot go on from its failure. To start over,"
-            f" name the first step that was undone: quorate resume {task.id} --from STEP",
+    is_safe = command.is_resume and (rules or state.machine_version) >= SAFE_RESUME_FROM
+    if is_safe:
+        obstacle = _obstacle(relatives, task, start, command)
+    else:
+        obstacle = _former_obstacle(task, start, command)
+    if obstacle is not None:
+        return Refused(Refusal.NOT_RETRYABLE, obstacle)
+    # A child that only finishes its cancellation needs no parent.
+    may_be_alone = command.may_be_alone or (is_safe and keeps_cancel(relatives, task, command))
+    path = child_retries.plan(state, relatives, task, command.visible, may_be_alone=may_be_alone)
+    return path if isinstance(path, Path) else Refused(Refusal.NOT_RETRYABLE, path.message(task.id))
+
+
+def keeps_cancel(relatives: Relatives, task: Task, command: Retry) -> bool:
+    """Whether a person has cancelled *task* or an ancestor, and the resume leaves it at that."""
+    if command.from_step is not None:
+        return False
+    is_called_off = step_retries.is_called_off(task)
+    return is_called_off or child_retries.cancelled_ancestor(relatives, task) is not None
+
+
+def _obstacle(relatives: Relatives, task: Task, start: Step | None, command: Retry) -> str | None:
+    ancestor = None if start else child_retries.cancelled_ancestor(relatives, task)
+    has_cancel = CANCEL in (steps_of(task) or Steps(0)).by_name
+    if ancestor and not (has_cancel and (task.status is FAILED or compensations.owes_steps(task))):
+        return (
+            f"task {task.id} is a child, and its ancestor {ancestor.id} was cancelled. To see how"
+            f" that can go on: quorate resume {ancestor.id} --dry-run"
         )
-    path = child_retries.plan(
-        state, relatives, task, command.visible, may_be_alone=command.may_be_alone
-    )
-    if isinstance(path, Path):
-        return path
-    return Refused(Refusal.NOT_RETRYABLE, path.message(task.id, state.machine_version))
+    return compensations.resume_obstacle(task, start, goes_forward=command.goes_forward)
+
+
+def _former_obstacle(task: Task, start: Step | None, command: Retry) -> str | None:
+    if start is not None:
+        reason = command.goes_forward and compensations.former_forward_obstacle(task, start)
+        return f"task {task.id} cannot go forward, because {reason}" if reason else None
+    is_undone = command.is_resume and compensations.has_compensated(task)
+    return f"task {task.id} has compensated, so it cannot go on" if is_undone else None
 
 
 def start_of(task: Task, command: Retry) -> Step | None:
@@ -141,22 +162,32 @@ def start_of(task: Task, command: Retry) -> Step | None:
 
 
 def carry_out(
-    state: State, relatives: Relatives, task: Task, path: Path, command: Retry
+    state: State,
+    relatives: Relatives,
+    task: Task,
+    path: Path,
+    command: Retry,
+    *,
+    is_by_id: bool = False,
 ) -> Refused | None:
     """Retry a task that has passed `check`, unless the cluster has no space for it."""
     chain = [*path.ancestors[::-1], task]  # Each parent comes before its child.
     for relative in chain:
         if refused := restoring.refuse_retry(state, relative):
             return refused
+    is_safe = command.is_resume and state.machine_version >= SAFE_RESUME_FROM
+    is_withdrawn = is_safe and task.spec.is_child and keeps_cancel(relatives, task, command)
     for relative in chain:
         restoring.restore(state, relative)
     if task.spec.is_child and not path.ancestors:
         _detach(state, relatives, task)
     for at in range(1, len(chain)):
         _await_again(state, relatives, chain[at - 1], chain[at])
+        _resume_dependants(state, chain[at - 1], command.visible)
     task_steps = steps_of(task)
     if task_steps is not None:
-        task_steps.resumed_at, task_steps.is_withdrawn = None, False
+        task_steps.resumed_at, task_steps.is_withdrawn = None, is_withdrawn
+        task_steps.reruns_gone = is_safe and is_by_id
         step_retries.note_anew(state, task, task_steps, command.anew)
     begin_anew(
         state,
@@ -215,6 +246,7 @@ def begin_anew(
     A task with steps keeps its checkpoint, its output, and the steps that `step_retries` leaves.
     """
     run = transitions.run_of(state, task)
+    _resume_dependants(state, task, visible)
     if run.steps is not None and run.steps.dormant_at is not None:
         _revive(state, task, run)
         return
@@ -244,6 +276,35 @@ def begin_anew(
         steps.block(state, task, [stopping])
 
 
+def block_again(state: State, task: Task) -> None:
+    """Make an ended workflow blocked, with all its steps. The caller must say what it waits for."""
+    steps.of(state, task).resumed_at = None
+    _open(state, task, transitions.run_of(state, task))
+    transitions.move(state, task, BLOCKED)
+    state.emit_event(BLOCKED, task)
+
+
+def end_as_cancelled(state: State, task: Task) -> None:
+    """Let an ended task end once more, as cancelled. It keeps its error and its logs."""
+    if steps_of(task) is not None:
+        steps.count_shared(state, task, users=0, unfinished=1)
+    _count_as_unfinished(state, task)
+    transitions.move(state, task, BLOCKED)
+    state.task_opened(task)
+    transitions.finish(state, task, TaskStatus.CANCELLED)
+
+
+def _resume_dependants(state: State, task: Task, visible: Patterns) -> None:
+    """Let the tasks that the end of *task* has cancelled follow: see `workflows/dependants.py`."""
+    task_steps = steps_of(task)
+    if task_steps is not None and task_steps.stranded:
+        for dependant in task_steps.stranded:
+            release = Release(dependant, task.id, action=RESUMES_DEPENDANT, visible=visible)
+            state.of(KeptChildren).released.append(release)
+        steps.grow(state, task, task_steps, -sizes.names_bytes(task_steps.stranded))
+        task_steps.stranded = None
+
+
 def _await_again(state: State, relatives: Relatives, parent: Task, child: Task) -> None:
     """Let *parent* wait for *child*. If it has failed, it replays only after the child's end."""
     step = family.step_of(parent, child)
@@ -253,11 +314,8 @@ def _await_again(state: State, relatives: Relatives, parent: Task, child: Task) 
         reopening.tell(state, parent, step)
         return
     parent_steps, key = steps.of(state, parent), key_of(parent)
-    parent_steps.resumed_at = None
     reopening.hide_stops(state, parent, parent_steps)
-    _open(state, parent, transitions.run_of(state, parent))
-    transitions.move(state, parent, BLOCKED)
-    state.emit_event(BLOCKED, parent)
+    block_again(state, parent)
     steps.block(state, parent, [[step.name]])
     if key is not None:
         keys.claim(parent.spec.queue_record, parent, key)
@@ -283,6 +341,8 @@ def _open(state: State, task: Task, run: TaskRun) -> None:
         steps.count_shared(state, task, users=0, unfinished=1)
     _count_as_unfinished(state, task)
     _forget_attempts(state, run)
+    if not task.spec.is_child:  # Its dependency may have kept it.
+        run.is_kept, run.kept_until_ms = False, 0
     if not task.spec.has_steps:
         _forget_work(state, task, run)
     state.task_opened(task)

@@ -3,6 +3,7 @@
 A *plain* retry loses the steps that have not completed. But it keeps the failures up to
 `Steps.horizon`, because the handler has added a step after them, and may have compensated. A retry
 from the step *start* also loses that step and all later ones. `_is_lost` has the exceptions.
+Only old logs have retries that are no resumes. `resumed_steps` has the rules in force.
 
 A lost step can leave three things behind:
 
@@ -13,12 +14,14 @@ A lost step can leave three things behind:
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Container, Iterable
 from typing import Final
 
+from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.queue_patterns import Patterns
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import (
+    ABANDONED,
     DETACHED,
     ERASED,
     ID_AT_STAKE,
@@ -34,9 +37,11 @@ from quorate.cluster.state_machine.rule_versions import (
     CHILD_IDS_FROM,
     CHILD_RETRIES_FROM,
     FORWARD_RESUME_FROM,
+    HELD_CANCEL_FROM,
     KEPT_CANCEL_FROM,
     KEPT_KEYS_FROM,
     KEPT_TRACES_FROM,
+    SAFE_RESUME_FROM,
     UNSEEN_ENDS_FROM,
 )
 from quorate.cluster.state_machine.state import State
@@ -47,6 +52,7 @@ from quorate.cluster.state_machine.step_values import (
     CLEANUP,
     DEPENDENCY_PREFIX,
     FIRST_REPLAY,
+    FOURTH_REPLAY,
     NOTE_PREFIX,
     OPEN,
     PATCH_PREFIX,
@@ -54,12 +60,19 @@ from quorate.cluster.state_machine.step_values import (
     RETRIES_FROM,
     STEPS_MAX,
     THIRD_REPLAY,
+    TIMEOUT_PREFIX,
     TIMER_PREFIX,
     WARNING_CHARACTERS_MAX,
     StepKind,
     StepStatus,
 )
-from quorate.cluster.state_machine.tasks import step_output, steps, transitions, warning_texts
+from quorate.cluster.state_machine.tasks import (
+    family,
+    step_output,
+    steps,
+    transitions,
+    warning_texts,
+)
 from quorate.cluster.state_machine.workflows.records import KeptChildren, Release
 
 _DISCARDED_NAMES_MAX: Final = 2 * STEPS_MAX
@@ -77,19 +90,29 @@ def discard(state: State, task: Task, task_steps: Steps, start: Step | None) -> 
 
     Returns the dependencies to wait for again: see `dependencies.begin`.
     """
+    is_safe = is_safe_resume(state, task_steps)
     goes_forward = task_steps.is_resume and task_steps.keeps_keys  # See `Retry.goes_forward`.
-    if start is not None and goes_forward:
-        lost = _give_up_compensations(state, task, task_steps, start)
-        start = None  # The rest is done as in a plain retry.
+    if is_safe:
+        lost = resumed_steps(task, start, goes_forward=goes_forward)
+    elif start is not None and goes_forward:
+        lost = unfinished_steps(task_steps, start)
     else:
         lost = lost_steps(task_steps, start, is_resume=task_steps.is_resume)
         if task_steps.is_resume and start is None and state.machine_version >= KEPT_CANCEL_FROM:
             lost = _spare_cancel(lost)
+    if start is not None and goes_forward:
+        lost = _give_up_compensations(state, task, task_steps, lost)
+        start = None  # The rest is done as in a plain retry.
+    kept: dict[str, None] = {}
+    if start is not None and is_safe:
+        kept = kept_keys(task_steps, start)
+        _renew_keys(state, task, task_steps, lost, kept)
+        task_steps.keeps_keys = True  # No other key changes.
     if task.spec.plain.replay >= THIRD_REPLAY:
         if start is not None:
             _warn_of_undone_steps(state, task, task_steps, start)
-        _review_children(state, task, task_steps, start)
-        _keep_children(state, task, task_steps, lost, start)
+        _review_children(state, task, task_steps, start, kept)
+        _keep_children(state, task, task_steps, lost, start, kept)
         # The open step of a resumable child stays, because the child must end before it resumes.
         resumable = task_steps.resumable or {}
         lost = [step for step in lost if step.status is not OPEN or step.name not in resumable]
@@ -100,6 +123,115 @@ def discard(state: State, task: Task, task_steps: Steps, start: Step | None) -> 
         for step in lost
         if step.is_dependency
     }
+
+
+def is_safe_resume(state: State, options: Steps) -> bool:
+    """Whether the last retry of a task was a resume, and the rules in force apply to it."""
+    return options.is_resume and state.machine_version >= SAFE_RESUME_FROM
+
+
+def resumed_steps(task: Task, start: Step | None, *, goes_forward: bool) -> list[Step]:
+    """The steps that a resume discards. From *start*, it goes forward or else back."""
+    task_steps = steps_of(task) or Steps(0)
+    cancel = task_steps.by_name.get(CANCEL)
+    if start is None:
+        lost = dict.fromkeys(_spare_cancel(lost_steps(task_steps, None, is_resume=True)))
+        drops_cancel = cancel in lost and not is_called_off(task)
+    elif goes_forward:
+        lost = dict.fromkeys(unfinished_steps(task_steps, start))
+        if start.name.startswith(TIMEOUT_PREFIX):
+            lost[start] = None
+        drops_cancel = True
+    else:
+        kept = kept_keys(task_steps, start)
+        later = lost_steps(task_steps, start, is_resume=True)
+        lost = {step: None for step in later if step.name not in kept or _may_run_again(step)}
+        # If the steps that stay have compensated for the cancel, the handler must meet it again.
+        staying = [step for step in task_steps.by_name.values() if step not in lost]
+        drops_cancel = not start.compensates and not any(
+            cancel is not None and _undoes(step) and step.added > cancel.added for step in staying
+        )
+    if cancel is not None and drops_cancel and start is not None:  # With all that it has cancelled.
+        cut_off = [step for step in task_steps.by_name.values() if step.position >= cancel.position]
+        lost |= dict.fromkeys(filter(_may_run_again, cut_off))
+    lost = {step: None for step in lost if drops_cancel or step is not cancel}
+    return [step for step in task_steps.by_name.values() if step in lost]
+
+
+def kept_keys(task_steps: Steps, start: Step) -> dict[str, None]:
+    """The functions and children that keep their keys if a resume goes back to *start*.
+
+    These are the others that have not completed, and may have had an effect. A later one gets a
+    new key if a compensation has completed since, which may have undone that effect.
+    """
+    known = task_steps.by_name
+    undoing = [step for step in known.values() if _undoes(step) and is_work(step)]
+    undone_at = max(
+        [0, *[step.position for step in undoing if step.status is StepStatus.COMPLETED]]
+    )
+    pinned = [name for name in task_steps.discarded or () if name.startswith(RETRIES_FROM)]
+    waiting = [*(task_steps.resumable or ()), *[name.removeprefix(RETRIES_FROM) for name in pinned]]
+    kept = {name: None for name in waiting if name and name not in known and not undone_at}
+    for step in known.values():
+        name = step.name.removeprefix(BEGUN_PREFIX)
+        has_failed = is_work(step) and step.status is not StepStatus.COMPLETED
+        may_be_undone = step.added > start.added and 0 < step.position < undone_at
+        if (has_failed or name not in known) and not may_be_undone:
+            kept[name] = None
+    kept.pop(start.name.removeprefix(BEGUN_PREFIX), None)
+    return {name: None for name in kept if not name.startswith(REJECTION_PREFIX)}
+
+
+def is_called_off(task: Task) -> bool:
+    """Whether *task* is a workflow that a person has cancelled."""
+    task_steps = steps_of(task)
+    if task_steps is None or not task.spec.has_steps:
+        return False
+    if task.spec.is_child:
+        return task_steps.is_withdrawn
+    return CANCEL in task_steps.by_name or task.status is TaskStatus.CANCELLED
+
+
+def overtakes_failures(state: State, task: Task) -> bool:
+    """`cancel_failures` for a run that has failed for good, just as a person has cancelled it."""
+    holds = state.machine_version >= HELD_CANCEL_FROM
+    if not (holds and any(map(is_called_off, family.lineage(state, task)))):
+        return False
+    return cancel_failures(state, task, awaits_children=False)
+
+
+def cancel_failures(state: State, task: Task, *, awaits_children: bool) -> bool:
+    """Turn the failures to which the handler has not reacted into its request to cancel.
+
+    They end again, after the request, so their waits raise that. The steps of failed children stay
+    open if the task *awaits_children*. Returns whether there were any.
+    """
+    task_steps = steps.of(state, task)
+    steps.spend(state, len(task_steps.by_name))
+    known, until = list(task_steps.by_name.values()), task_steps.by_name[CANCEL].position
+    # No step counts as a reaction to a timeout, so the horizon says nothing about it.
+    newest = max(
+        [0, *[step.added for step in known if is_work(step) or step.kind is StepKind.SLEEP]]
+    )
+    failures = [
+        step
+        for step in known
+        if task_steps.horizon < step.position < until
+        and not (step.compensates or step.is_dependency)
+        if step.status is not StepStatus.COMPLETED
+        or (step.name.startswith(TIMEOUT_PREFIX) and step.changed > newest)
+    ]
+    for step in failures:
+        outcome, is_child = step.outcome, step.task_id is not None and step.stake != ERASED
+        steps.reopen(state, task, step)
+        if not (is_child and awaits_children and step.fate != DETACHED):
+            steps.end(state, task, step, StepStatus.CANCELLED, outcome)
+        elif step.fate != WITHDRAWN:
+            step.fate = ABANDONED
+    # A wait finds these by their names, whatever their positions are.
+    if rejections := [step for step in failures if step.name.startswith(REJECTION_PREFIX)]:
+        discard_cancelled(state, task, task_steps, rejections)
+    return bool(failures)
 
 
 def lost_steps(task_steps: Steps, start: Step | None, *, is_resume: bool = False) -> list[Step]:
@@ -117,7 +249,7 @@ def lost_steps(task_steps: Steps, start: Step | None, *, is_resume: bool = False
 
 
 def withdraws_cancel(task_steps: Steps) -> bool:
-    """Whether a plain resume discards the request to cancel, so that the workflow goes on."""
+    """Whether a plain resume before `SAFE_RESUME_FROM` discards the request to cancel."""
     return task_steps.by_name.get(CANCEL) in _spare_cancel(lost_steps(task_steps, None))
 
 
@@ -246,10 +378,10 @@ def kept_before_compensation(task_steps: Steps, start: Step) -> tuple[str, list[
     return (kept[-1], lost) if kept and lost else None
 
 
-def format_names(names: list[str]) -> str:
+def format_names(names: list[str], show: Callable[[str], str] = repr) -> str:
     """List the first `_NAMED_MAX` of these step names, for a message."""
     more = f" and {len(names) - _NAMED_MAX:,} more" if len(names) > _NAMED_MAX else ""
-    return ", ".join([repr(name) for name in names[:_NAMED_MAX]]) + more
+    return ", ".join([show(name) for name in names[:_NAMED_MAX]]) + more
 
 
 def place_of(task_steps: Steps, start: Step | None) -> int:
@@ -311,9 +443,35 @@ def _horizon_of(task_steps: Steps, start: Step | None) -> int:
     return task_steps.horizon
 
 
-def _give_up_compensations(state: State, task: Task, task_steps: Steps, start: Step) -> list[Step]:
-    """Discard the compensations without a trace. Return the other `unfinished_steps`."""
-    lost = unfinished_steps(task_steps, start)
+def _may_run_again(step: Step) -> bool:
+    return step.fate != WITHDRAWN and _is_lost(step, 0, None)
+
+
+def _renew_keys(
+    state: State, task: Task, task_steps: Steps, lost: list[Step], kept: dict[str, None]
+) -> None:
+    """Give a new key to each step but the *kept* ones, whether it is saved or not.
+
+    A backup lacks later resumes, so a count could repeat their keys. No log index repeats.
+    """
+    before = task_steps.discarded or {}
+    counts = {name: count for name, count in before.items() if not name.startswith(RETRIES_FROM)}
+    replay, current = task.spec.plain.replay, before.get(RETRIES_FROM, 0)
+    if replay >= FOURTH_REPLAY or (replay != FIRST_REPLAY and not kept):
+        counts |= {RETRIES_FROM + name: before.get(RETRIES_FROM + name, current) for name in kept}
+        counts[RETRIES_FROM] = max(current + 1, state.now.index)
+    else:  # Its workers make no exception from `RETRIES_FROM`, so only saved steps get new keys.
+        counts = dict(before)
+        for name in [step.name for step in lost if is_work(step) and step.name not in kept]:
+            counts[name] = max(counts.pop(name, 0) + 1, state.now.index)
+    task_steps.discarded = counts or None
+    steps.grow(state, task, task_steps, sizes.names_bytes(counts) - sizes.names_bytes(before))
+
+
+def _give_up_compensations(
+    state: State, task: Task, task_steps: Steps, lost: list[Step]
+) -> list[Step]:
+    """Discard the compensations among the *lost* steps without a trace. Return the others."""
     if lost and task_steps.seen is not None:
         # The handler must not seem to have come past the failure.
         task_steps.seen = min(task_steps.seen, _last_position(task_steps, before=lost[0].added))
@@ -333,17 +491,21 @@ def _stake_in(child: Task, task_steps: Steps, step: Step) -> int:
     return ID_AT_STAKE if needs_new_key(child, step, keeps_keys=False) else STEPS_AT_STAKE
 
 
-def _review_children(state: State, task: Task, task_steps: Steps, start: Step | None) -> None:
+def _review_children(
+    state: State, task: Task, task_steps: Steps, start: Step | None, kept: dict[str, None]
+) -> None:
     """Update the entries of earlier retries in `Steps.resumable`. Drop those after *start*."""
     if not task_steps.resumable:
         return
     last = place_of(task_steps, start)
+    # The step itself may be gone, so that the resume names its trace.
+    named = start.name if start is not None and is_safe_resume(state, task_steps) else ""
     later = []
     for name, child in list(task_steps.resumable.items()):
         step = task_steps.by_name.get(name)
         if step is not None and step.task_id == child.task_id:
             set_resumable(state, task, task_steps, name, None)  # Its step has been added again.
-        elif start is not None and child.place > last:
+        elif start and name not in kept and (child.place > last or named == BEGUN_PREFIX + name):
             later.append(name)
         else:
             set_resumable(state, task, task_steps, name, child._replace(stop=None))
@@ -351,26 +513,30 @@ def _review_children(state: State, task: Task, task_steps: Steps, start: Step | 
 
 
 def _keep_children(
-    state: State, task: Task, task_steps: Steps, lost: list[Step], start: Step | None
+    state: State,
+    task: Task,
+    task_steps: Steps,
+    lost: list[Step],
+    start: Step | None,
+    kept: Container[str] = (),
 ) -> None:
-    """Note the children of the *lost* steps before *start* that may be resumed."""
+    """Note the children of the *lost* steps that may resume. From *start* on, only *kept* ones."""
+    # A retry that may use only some queues must later check the queue of every child.
+    keeps_all = bool(task_steps.visible) or is_safe_resume(state, task_steps)
     names = {step.name: None for step in lost}
     place = 0  # See `Resumable.place`.
     for step in task_steps.by_name.values():
-        if start is not None and step.added >= start.added:
-            return
+        if start is not None and step.added >= start.added and step.name not in kept:
+            continue
         if step.name not in names:
             place += 0 if step.kind is StepKind.SIGNAL else 1
-        elif not (step.stake or task_steps.resumable or task_steps.visible or step.status is OPEN):
+        elif not (step.stake or task_steps.resumable or keeps_all or step.status is OPEN):
             continue  # Its child is not worth keeping, and there is no earlier entry to remove.
         elif step.task_id is not None and not step.is_dependency:
             before = (task_steps.resumable or {}).get(step.name)
             stop = None if before is None else before.stop
             child = Resumable(step.task_id, step.inputs, step.stake, place, stop)
-            # A retry that may use only some queues must later check the queue of every child.
-            is_kept = (
-                step.stake != NO_STAKE or step.status is OPEN or task_steps.visible is not None
-            )
+            is_kept = step.stake != NO_STAKE or step.status is OPEN or keeps_all
             set_resumable(state, task, task_steps, step.name, child if is_kept else None)
 
 
@@ -395,7 +561,8 @@ def _discard(
         step_output.retried(transitions.run_of(state, task), lost)
     names = [step.name for step in lost if _is_counted(state, task, task_steps, step)]
     names += _counted_children(state, task, task_steps, lost)
-    if start is not None and task.spec.plain.replay != FIRST_REPLAY:
+    is_renewed = is_safe_resume(state, task_steps)  # See `_renew_keys`.
+    if start is not None and task.spec.plain.replay != FIRST_REPLAY and not is_renewed:
         names.append(RETRIES_FROM)  # Also a function that was never saved may have been undone.
     _remember(state, task, task_steps, names)
     on_path = _on_a_path(state, task, task_steps, earlier)
@@ -417,6 +584,8 @@ def _counted_children(state: State, task: Task, task_steps: Steps, lost: list[St
     The count is a part of the id that a worker proposes. By it, a worker also finds the former name
     of a step that was renamed.
     """
+    if is_safe_resume(state, task_steps):  # A step that never had a child keeps its proposal.
+        lost = [step for step in lost if step.task_id is not None]
     if state.machine_version >= CHILD_IDS_FROM and task.spec.plain.replay >= THIRD_REPLAY:
         return [step.name for step in lost if step.kind is StepKind.TASK and not step.is_dependency]
     return [step.name for step in lost if step.name in (task_steps.resumable or ())]
@@ -473,6 +642,8 @@ def _warn_of_undone_steps(state: State, task: Task, task_steps: Steps, start: St
             f"the steps up to {last_kept!r}: if one of these was undone, it does not run again"
         )
         warning_texts.keep(state, task, (text[:WARNING_CHARACTERS_MAX],))
+    if is_safe_resume(state, task_steps):
+        return
     later = [step for step in _work_of(task_steps) if step.added >= start.added]
     uncertain = [step for step in later if step.is_uncertain]
     if unknown := [step.name for step in uncertain if step.status is not StepStatus.COMPLETED]:

@@ -43,7 +43,7 @@ from quorate.cluster.state_machine.rule_versions import CHILDREN_KEPT_FROM, TREE
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics import counting, lapses
 from quorate.cluster.state_machine.step_values import StepStatus
-from quorate.cluster.state_machine.workflows.records import KeptChildren, Release
+from quorate.cluster.state_machine.workflows.records import KEEPS_DEPENDANT, KeptChildren, Release
 
 
 def run_of(state: State, task: Task) -> TaskRun:
@@ -310,6 +310,7 @@ def keep_children_until(state: State, task: Task, until_ms: int, *, is_retryable
     for child in steps.resumable_children():
         release = Release(child, task.id, until_ms, is_retryable)
         state.of(KeptChildren).released.append(release)
+    _tell_dependants(state, task, until_ms)
 
 
 def pass_on_retention(state: State, task: Task) -> None:
@@ -341,12 +342,21 @@ def _tell_children(
         state.of(KeptChildren).released.append(release)
 
 
+def _tell_dependants(state: State, task: Task, until_ms: int) -> None:
+    steps = steps_of(task)
+    if steps is not None and steps.stranded:
+        for dependant in steps.stranded:
+            release = Release(dependant, task.id, until_ms, True, KEEPS_DEPENDANT)
+            state.of(KeptChildren).released.append(release)
+
+
 def _let_children_expire(state: State, task: Task) -> None:
     if task.spec.has_steps and keeps_children(task):
         keep_children_until(state, task, until_ms=0, is_retryable=False)
 
 
 def _remove(state: State, task: Task, why: str | None) -> None:
+    _tell_dependants(state, task, until_ms=0)
     _take_out(state, task)
     tables = task.spec.tables
     tables.tally.removed_ever += 1

@@ -30,7 +30,7 @@ from quorate.cluster.state_machine.records.steps import (
 )
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import CHILD_IDS_FROM, STEPS_FROM
+from quorate.cluster.state_machine.rule_versions import CHILD_IDS_FROM, SAFE_RESUME_FROM, STEPS_FROM
 from quorate.cluster.state_machine.scope import Scope, new_tasks, of_task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
@@ -122,7 +122,7 @@ def add_steps(state: State, command: AddSteps) -> Accepted | Refused:
             for new in new_steps
             if new.cancel or new.result or new.error is not None or new.name in siblings
         ]
-    if new_steps and (reply := _save(state, task, command, new_steps, plan.resumed)):
+    if new_steps and (reply := _save(state, task, command, new_steps, plan)):
         return reply
     names = [new.name for new in command.steps if new.cancel]
     cancelled = _cancel(state, task, names) if names else 0
@@ -154,13 +154,15 @@ def _plan_children(
 
 
 def _save(
-    state: State, task: Task, command: AddSteps, new_steps: list[NewStep], resumed: dict[str, Task]
+    state: State, task: Task, command: AddSteps, new_steps: list[NewStep], plan: resuming.Plan
 ) -> Accepted | Refused | None:
     """Add *new_steps*. Return a reply only if they are refused or make the task fail."""
     child_tasks = [command.tasks[new.task] for new in new_steps if new.task is not None]
     added = [new for new in child_tasks if new.spec.type not in state.of(Maintenance).refused_types]
     if refused := _refusal(state, task, command, new_steps, added):
         return refused
+    if child_tasks and state.machine_version >= SAFE_RESUME_FROM:
+        command = _with_kept_ids(state, task, command, new_steps, plan)
     if child_tasks and command.proposed_ids and state.machine_version >= CHILD_IDS_FROM:
         named = children.with_proposed_ids(state, command.tasks, command.proposed_ids)
         command = replace(command, tasks=named)
@@ -169,11 +171,24 @@ def _save(
     if error := _step_limit_error(state, task_steps, new_steps, len(ancestors)):
         cancellation.abort(state, task, FAILED, error)
         return Accepted(task.id, task.status)
-    _add(state, task, command, new_steps, ancestors, resumed)
+    _add(state, task, command, new_steps, ancestors, plan.resumed)
     for new in new_steps:
         if task_steps is not None and BEGUN_PREFIX + new.name in task_steps.by_name:
             step_retries.warn_of_kept_key(state, task, task_steps, task_steps.by_name[new.name])
     return None
+
+
+def _with_kept_ids(
+    state: State, task: Task, command: AddSteps, new_steps: list[NewStep], plan: resuming.Plan
+) -> AddSteps:
+    """*command* with the ids that its new children must get. This makes them free."""
+    ids = [""] * len(command.tasks)
+    for new in new_steps:
+        if new.task is not None and new.name not in plan.resumed:
+            proposed = command.proposed_ids[new.task] if command.proposed_ids else ""
+            ids[new.task] = plan.ids.get(new.name, proposed)
+    children.free_ids(state, task, list(filter(None, ids)))
+    return replace(command, proposed_ids=tuple(ids) if any(ids) else ())
 
 
 def _new_steps(state: State, task_steps: Steps | None, command: AddSteps) -> list[NewStep]:

@@ -6,7 +6,7 @@ If a child cannot be created, for example because it could never start, its step
 from __future__ import annotations
 
 from quorate.cluster.state_machine.archive import lookups
-from quorate.cluster.state_machine.commands import Refusal, Refused
+from quorate.cluster.state_machine.commands import NotLookedUp, Refusal, Refused
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.new_task import (
     LEFT_OUT_BITS,
@@ -19,6 +19,7 @@ from quorate.cluster.state_machine.queue_patterns import Patterns
 from quorate.cluster.state_machine.records.steps import (
     ERASED,
     ERASURE_AT_STAKE,
+    WITHDRAWN,
     Step,
     StepOutcome,
     Steps,
@@ -40,9 +41,12 @@ from quorate.cluster.state_machine.tasks import (
     step_output,
     step_retries,
     steps,
+    transitions,
     uploads,
 )
 from quorate.cluster.state_machine.type_options.records import OptionsByType
+from quorate.cluster.state_machine.workflows import resuming
+from quorate.cluster.state_machine.workflows.records import REPORTS, KeptChildren, Release
 
 
 def check(state: State, new_tasks: list[NewTask], visible: Patterns) -> Refused | None:
@@ -55,6 +59,23 @@ def check(state: State, new_tasks: list[NewTask], visible: Patterns) -> Refused 
         ids[new.id] = None
     are_new = [True] * len(new_tasks)
     return uploads.check(state, new_tasks) or dependencies.check(state, new_tasks, are_new, visible)
+
+
+def free_ids(state: State, parent: Task, ids: list[str]) -> None:
+    """Remove the ended children that have these *ids*, because new tasks take their places.
+
+    Such a child has never run, or it has outlasted an earlier task with the id of *parent*.
+
+    Raises:
+        NotLookedUp: the archive may have some of the ids.
+    """
+    if undecided := [task_id for task_id in ids if lookups.is_undecided(state, task_id)]:
+        raise NotLookedUp(tuple(undecided), needs_whole_rows=True)
+    for task_id in ids:
+        child = lookups.known_task(state, task_id)
+        if child and child.status.is_final and (child.extras or NO_EXTRAS).parent == parent.id:
+            restoring.restore(state, child)
+            transitions.remove(state, child, why="a new task has its id")
 
 
 def with_proposed_ids(
@@ -95,10 +116,8 @@ def add(
         error = _deadlock(state, ancestors, new) or _erasure(state, ancestors, step, new)
         error = error or _too_many_copies(state, parent, new)
         if error is None and step.name in resumed:
-            resumed_children.append(resumed[step.name])
-            step.task_id = resumed_children[-1].id
-            step_retries.set_resumable(state, parent, parent_steps, step.name, None)
-            steps.add_open(state, parent, step)
+            if _attach(state, parent, step, resumed[step.name]):
+                resumed_children.append(resumed[step.name])
         elif error is None:
             step.task_id = new.id
             steps.add_open(state, parent, step)
@@ -116,6 +135,21 @@ def add(
     holds.add_children(state, parent, resumed_children + add_unchecked(state, accepted))
 
 
+def _attach(state: State, parent: Task, step: Step, child: Task) -> bool:
+    """Add the open *step* of an earlier *child*. Return whether that must be resumed now."""
+    parent_steps = steps.of(state, parent)
+    step.task_id = child.id
+    steps.add_open(state, parent, step)
+    if not child.status.is_final:  # It is being cancelled, so it stays in `Steps.resumable`.
+        return False
+    step_retries.set_resumable(state, parent, parent_steps, step.name, None)
+    if resuming.can_resume(child) or not step_retries.is_safe_resume(state, parent_steps):
+        return True
+    step.fate = WITHDRAWN
+    state.of(KeptChildren).released.append(Release(child.id, parent.id, action=REPORTS))
+    return False
+
+
 def _resume(state: State, child: Task, options: Steps) -> None:
     restoring.restore(state, child)
     retries.begin_anew(
@@ -127,7 +161,7 @@ def _resume(state: State, child: Task, options: Steps) -> None:
     )
     if child.spec.has_steps:
         child_steps = steps.of(state, child)
-        child_steps.resumed_at = child_steps.ended
+        child_steps.resumed_at, child_steps.reruns_gone = child_steps.ended, options.reruns_gone
 
 
 def _end_erased(state: State, parent: Task, step: Step) -> bool:

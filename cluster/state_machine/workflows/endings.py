@@ -32,7 +32,8 @@ from quorate.cluster.state_machine.workflows.records import Deletions, Workflows
 def task_ended(state: State, task: Task) -> None:
     """Close the task's steps, tell its parent and its dependants, and submit its notification."""
     spec, workflows = task.spec, state.of(Workflows)
-    if task.run is not None and task.run.steps is not None:
+    task_steps = None if task.run is None else task.run.steps
+    if task_steps is not None:
         steps.stop_waiting(state, task)
         steps.count_shared(state, task, users=0, unfinished=-1)
         cancellation.cancel_open_steps(state, task, is_end=True)
@@ -44,7 +45,7 @@ def task_ended(state: State, task: Task) -> None:
         _tell_parent(state, task)
         if state.of(Deletions).deferred:
             deleting.child_ended(state, task)
-    if spec.has_steps:
+    if spec.has_steps or (task_steps is not None and task_steps.stranded):
         kept_children.parent_ended(state, task)
     if spec.notify is not None and task.status in spec.notify.on:
         notifications.submit(state, task, spec.notify)

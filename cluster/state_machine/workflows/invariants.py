@@ -14,7 +14,12 @@ from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import OPEN
 from quorate.cluster.state_machine.tasks import cancellation, child_retries, family
-from quorate.cluster.state_machine.workflows.records import Workflows
+from quorate.cluster.state_machine.workflows.records import (
+    CANCELS,
+    REPORTS,
+    KeptChildren,
+    Workflows,
+)
 
 
 def check(state: State) -> Iterator[str]:
@@ -69,6 +74,8 @@ def _open_steps(state: State, owners: list[tuple[Task, Steps]]) -> Iterator[str]
     indexed = {step: step.owner for index in indexes for step in index}
     order_max_by_task = {ending.task_id: ending.order_max for ending in workflows.endings}
     revivals = dict.fromkeys(workflows.revivals)
+    released = state.of(KeptChildren).released
+    reporting = {item.child: None for item in released if item.action in (CANCELS, REPORTS)}
     expected = {}
     for task, steps in owners:
         for step in steps.open_steps():
@@ -76,7 +83,7 @@ def _open_steps(state: State, owners: list[tuple[Task, Steps]]) -> Iterator[str]
                 expected[step] = task
             if (task.id, step.name, True) in state.of(Archive).awaited:
                 continue  # The leader must still look up the dependency, which may have failed.
-            if (task.id, step.name) in revivals:
+            if (task.id, step.name) in revivals or step.task_id in reporting:
                 continue
             other_id = step.task_id or task.id
             other = state.task(other_id)

@@ -9,6 +9,8 @@ This extends only the child's retention. It is archived, evicted and deleted lik
 Each child stores for how long it is kept, so that it expires from the archive without its parent.
 When that time changes, the child gets a `Release`, and passes it on to its own children. It changes
 when the parent ends, is retried or is removed, and when the step is discarded.
+
+The same queue has all other changes of tasks that the leader may have to look up: see `Release`.
 """
 
 from __future__ import annotations
@@ -51,9 +53,24 @@ from quorate.cluster.state_machine.rule_versions import CHILDREN_KEPT_FROM, TREE
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import StepStatus
-from quorate.cluster.state_machine.tasks import child_retries, family, restoring, transitions
+from quorate.cluster.state_machine.tasks import (
+    cancel_requests,
+    child_retries,
+    dependencies,
+    family,
+    restoring,
+    transitions,
+)
 from quorate.cluster.state_machine.type_options.records import OptionsByType
-from quorate.cluster.state_machine.workflows.records import KeptChildren, Release
+from quorate.cluster.state_machine.workflows import dependants
+from quorate.cluster.state_machine.workflows.records import (
+    CANCELS,
+    KEEPS_DEPENDANT,
+    NOTES_DEPENDANT,
+    REPORTS,
+    KeptChildren,
+    Release,
+)
 
 # The most children that one `ReleaseChildren` handles, and the size of their rows.
 CHILDREN_MAX: Final = 64
@@ -179,11 +196,28 @@ def _release_next(state: State) -> bool:
         return False
     release = state.of(KeptChildren).released.popleft()
     child = lookups.known_task(state, release.child)
-    if child is None or (child.extras or NO_EXTRAS).parent != release.parent:
-        return True
-    if child.status.is_final or child_retries.is_alone(child):
-        _release(state, child, release)
+    if release.action == NOTES_DEPENDANT:
+        dependants.note(state, child, release.child, release.parent)
+    elif release.action in ("", CANCELS, REPORTS):
+        is_own = child is not None and (child.extras or NO_EXTRAS).parent == release.parent
+        _change_child(state, child if is_own else None, release)
+    elif child is not None and dependencies.is_stranded(child, release.parent):
+        is_kept = release.action == KEEPS_DEPENDANT
+        if is_kept or not dependants.resume(state, child, release.visible):
+            _release(state, child, release)
     return True
+
+
+def _change_child(state: State, child: Task | None, release: Release) -> None:
+    if not release.action:
+        if child is not None and (child.status.is_final or child_retries.is_alone(child)):
+            _release(state, child, release)
+        return
+    parent = state.task(release.parent)
+    if child is not None and release.action == CANCELS:
+        cancel_requests.pass_on(state, parent, child)
+    if parent is not None:
+        cancel_requests.report(state, parent, release.child, child)
 
 
 def _release(state: State, child: Task, release: Release) -> None:
@@ -207,8 +241,8 @@ def _release(state: State, child: Task, release: Release) -> None:
 
 def _dump(state: State) -> Contents:
     released = state.of(KeptChildren).released
-    # A row with `until_ms` 0 leaves out the last two fields, which load as their defaults.
-    rows = (item if item.until_ms else (item.child, item.parent) for item in released)
+    # A row leaves out the fields that load as their defaults.
+    rows = (item if item.action else item[: 4 if item.until_ms else 2] for item in released)
     return batches((DEFAULT_NAMESPACE, *row) for row in rows)
 
 

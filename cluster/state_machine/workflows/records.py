@@ -37,13 +37,27 @@ class Cancellation(NamedTuple):
     queues: Patterns = None  # Descendants in other queues go on alone.
 
 
-class Release(NamedTuple):
-    """A change of the time for which a parent keeps its child: see `kept_children.py`."""
+# What a `Release` does instead of changing the retention of a child.
+CANCELS: Final = "cancel"  # A person has cancelled an ancestor: see `tasks/cancel_requests.py`.
+REPORTS: Final = "report"  # It ends the parent's open step, if the child has ended or is gone.
+# The next three are about a dependency and its dependant: see `dependants.py`.
+NOTES_DEPENDANT: Final = "note"
+KEEPS_DEPENDANT: Final = "keep"
+RESUMES_DEPENDANT: Final = "resume"
 
-    child: str
-    parent: str
+
+class Release(NamedTuple):
+    """A change of an ended task that may be archived, usually of the time for which it is kept.
+
+    See `kept_children.py`.
+    """
+
+    child: str  # The task to change.
+    parent: str  # The task that causes the change.
     until_ms: int = 0  # Wall time. 0 means that the parent no longer keeps the child.
     is_retryable: bool = False  # Whether the parent may still need a child that has not completed.
+    action: str = ""  # One of the constants above.
+    visible: Patterns = None  # For `RESUMES_DEPENDANT`, as in `Retry`.
 
 
 class Deletion(NamedTuple):

@@ -4,10 +4,10 @@ A retry discards the step of a child, and notes the child in `Steps.resumable`. 
 that step again, the child is retried itself, which does the same for its own children.
 
 A handler never sees that a child cannot go on, because it might compensate for that. Its task is
-*stopped* instead, and so is each ancestor in turn. The error names the child that the next retry
-can start *anew*, which means that a new task replaces the child.
+*stopped* instead, and so is each ancestor in turn. Under earlier rules, the error names the child
+that the next retry can start *anew*, which means that a new task replaces the child.
 
-A child's *stake* says what would be lost by such a replacement: see `records/steps.py`.
+A child's *stake* says what would be lost if it ran again from its start: see `records/steps.py`.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import NotLookedUp, Refusal, Refused
 from quorate.cluster.state_machine.memory import quota
-from quorate.cluster.state_machine.model import BLOCKED, COMPLETED, FAILED, PROCESSING
+from quorate.cluster.state_machine.model import BLOCKED, COMPLETED, FAILED, PROCESSING, TaskStatus
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask, spec_as_submitted
 from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.cluster.state_machine.records import disk_use, sizes
@@ -41,6 +41,7 @@ from quorate.cluster.state_machine.rule_versions import (
     BULK_KEYS_FROM,
     CHILD_RETRIES_FROM,
     RESUME_FROM,
+    SAFE_RESUME_FROM,
 )
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
@@ -56,7 +57,6 @@ from quorate.cluster.state_machine.step_values import (
     StepKind,
     StepStatus,
     StopReason,
-    is_stop,
 )
 from quorate.cluster.state_machine.tasks import (
     cancellation,
@@ -74,6 +74,9 @@ from quorate.cluster.state_machine.workflows.commands import NewStep
 RESUMED_MAX: Final = 500  # For one command. That takes about as long as adding 1,000 new children.
 _REPEATS: Final = "; `anew` would repeat "
 _HIDDEN: Final = "is in a queue that the retry's token may not use: retry with another token"
+_GONE: Final = "is gone"
+_COMPENSATED: Final = "has compensated, so it cannot go on"
+_CHANGED: Final = "has saved steps, but its"
 _NAMED_MAX: Final = 10  # The most children that one error names.
 
 
@@ -85,47 +88,16 @@ class Stop(NamedTuple):
     reason: str
 
 
-class AnewAdvice(NamedTuple):
-    """The reason of a stop for which `anew` is advised. It is stored, so its text is frozen."""
-
-    cause: str
-    repeated_work: str
-
-    def to_reason(self) -> str:
-        """The text for `Stop.reason`."""
-        return f"{self.cause}{_REPEATS}{self.repeated_work}"
-
-    @staticmethod
-    def from_reason(reason: str) -> AnewAdvice | None:
-        """The inverse of `to_reason`. None if *reason* does not advise `anew`."""
-        cause, found, repeated_work = reason.partition(_REPEATS)
-        return AnewAdvice(cause, repeated_work) if found else None
-
-
-class AnewOptions(NamedTuple):
-    """How the error of a stopped task ends. The text is frozen, and the dashboard reads it too."""
-
-    task_ids: list[str]  # The children that it tells its reader to start anew.
-
-    def to_text(self) -> str:
-        """The options of `quorate retry`, each after a space."""
-        return "".join([f" --anew {task_id}" for task_id in self.task_ids])
-
-    @staticmethod
-    def from_error(error: str | None) -> AnewOptions:
-        """The options with which *error* ends. Other errors have none."""
-        return AnewOptions((error or "").split(" --anew ")[1:] if is_stop(error) else [])
-
-
 class Plan(NamedTuple):
     """What becomes of the earlier children of new steps. A child that is not listed starts anew."""
 
     resumed: dict[str, Task]  # By the names of their steps.
     stops: list[Stop]
     replaced: list[str]  # Steps that get a new child, although the earlier one may have run.
+    ids: dict[str, str]  # By step: the id that its child had, and has again as a new task.
 
 
-NO_PLAN: Final = Plan(resumed={}, stops=[], replaced=[])
+NO_PLAN: Final = Plan(resumed={}, stops=[], replaced=[], ids={})
 
 
 def plan(
@@ -138,7 +110,8 @@ def plan(
     """
     lineage = family.lineage(state, task)
     resumable, visible = task_steps.resumable or {}, task_steps.visible
-    anew = {id_: None for ancestor in lineage for id_ in steps.of(state, ancestor).anew}
+    is_safe = step_retries.is_safe_resume(state, task_steps)
+    anew = {id_: None for above in lineage for id_ in steps.of(state, above).anew if not is_safe}
     keeps_keys = step_retries.options_of(state, lineage).keeps_keys
     candidates = [
         (new, tasks[new.task], resumable[new.name])
@@ -153,31 +126,82 @@ def plan(
     if undecided := [id_ for id_ in ids if lookups.is_undecided(state, id_)]:
         raise NotLookedUp(tuple(undecided), needs_whole_rows=True)
 
-    result = Plan(resumed={}, stops=[], replaced=[])
+    result = Plan(resumed={}, stops=[], replaced=[], ids={})
     for new, submitted, earlier in candidates:
         child = lookups.known_task(state, earlier.task_id)
         if child is not None and (child.extras or NO_EXTRAS).parent != task.id:
             child = None  # Another task has reused the id.
-        may_be_replaced = earlier.stake < STEPS_AT_STAKE and not keeps_keys
         if visible and not matches(visible, _queue_of(state, child, submitted)):
             result.stops.append(Stop(new, earlier.task_id, _HIDDEN))
-        elif (visible and not earlier.stake) or _starts_anew(earlier, anew):
-            continue  # It starts anew, and was a candidate only for the check of its queue.
-        elif may_be_replaced and (child is None or not _is_alike(child, earlier, new, submitted)):
-            result.replaced.append(new.name)
-        elif child is None:
-            reason = _with_anew_advice(state, None, earlier.stake, "is gone, with its saved steps")
-            result.stops.append(Stop(new, earlier.task_id, reason))
-        elif earlier.stop is not None:
-            result.stops.append(Stop(new, *earlier.stop))
-        elif change := _difference(child, earlier, new, submitted):
-            reason = _with_anew_advice(state, child, earlier.stake, change)
-            result.stops.append(Stop(new, child.id, reason))
-        else:
-            result.resumed[new.name] = child
+        elif is_safe:
+            _plan_safely(result, new, submitted, earlier, child, reruns_gone=task_steps.reruns_gone)
+        elif not ((visible and not earlier.stake) or _starts_anew(earlier, anew)):
+            _plan_formerly(state, result, new, submitted, earlier, child, keeps_keys=keeps_keys)
     if result.stops and state.machine_version < CHILD_RETRIES_FROM:
         return result  # These rules start no sibling beside a stop, so no quota is needed.
     return _refusal(state, list(result.resumed.values())) or result
+
+
+def _plan_safely(
+    result: Plan,
+    new: NewStep,
+    submitted: NewTask,
+    earlier: Resumable,
+    child: Task | None,
+    *,
+    reruns_gone: bool,
+) -> None:
+    """Add the *child* of the step *new* to *result*. Whatever becomes of it, it keeps its id."""
+    has_run = earlier.stake or (child is not None and step_retries.stake_of(child))
+    if child is None and has_run and (earlier.stake == ERASURE_AT_STAKE or not reruns_gone):
+        erased = ", and a descendant of it was erased" * (earlier.stake == ERASURE_AT_STAKE)
+        result.stops.append(Stop(new, earlier.task_id, _GONE + erased))
+    elif child is not None and not can_resume(child):
+        result.resumed[new.name] = child
+    elif child is None or not (has_run or _is_alike(child, earlier, new, submitted)):
+        result.ids[new.name] = earlier.task_id
+    elif earlier.stop is not None:
+        result.stops.append(Stop(new, *earlier.stop))
+    # The digest has the type too. A worker also finds it under the former names of that.
+    elif (new.inputs and new.inputs == earlier.inputs) or not (
+        change := _difference(child, earlier, new, submitted)
+    ):
+        result.resumed[new.name] = child
+    else:
+        result.stops.append(Stop(new, child.id, change))
+
+
+def _plan_formerly(
+    state: State,
+    result: Plan,
+    new: NewStep,
+    submitted: NewTask,
+    earlier: Resumable,
+    child: Task | None,
+    *,
+    keeps_keys: bool,
+) -> None:
+    """Like `_plan_safely`, before `SAFE_RESUME_FROM`."""
+    may_be_replaced = earlier.stake < STEPS_AT_STAKE and not keeps_keys
+    if may_be_replaced and (child is None or not _is_alike(child, earlier, new, submitted)):
+        result.replaced.append(new.name)
+    elif child is None:
+        reason = _with_anew_advice(state, None, earlier.stake, "is gone, with its saved steps")
+        result.stops.append(Stop(new, earlier.task_id, reason))
+    elif earlier.stop is not None:
+        result.stops.append(Stop(new, *earlier.stop))
+    elif change := _difference(child, earlier, new, submitted):
+        reason = _with_anew_advice(state, child, earlier.stake, change)
+        result.stops.append(Stop(new, child.id, reason))
+    else:
+        result.resumed[new.name] = child
+
+
+def can_resume(child: Task) -> bool:
+    """Whether its parent's resume runs *child* again. Otherwise the step only gets its outcome."""
+    if child.status is TaskStatus.CANCELLED:
+        return not (steps_of(child) or Steps(0)).is_withdrawn
+    return child.status.is_final and child.status is not COMPLETED
 
 
 def siblings(state: State, planned: Plan, new_steps: list[NewStep]) -> dict[str, None]:
@@ -261,7 +285,7 @@ def child_ended(state: State, parent: Task, step: Step, child: Task) -> None:
     # A child with an erased descendant cannot start anew, so its failure is final.
     may_stop = step.stake < ERASURE_AT_STAKE and step.name not in (parent_steps.resumable or ())
     if may_stop and _has_compensated(child):
-        reason = _with_anew_advice(state, child, step.stake, "has compensated, so it cannot go on")
+        reason = _with_anew_advice(state, child, step.stake, _COMPENSATED)
         _note_stop(state, parent, step, child.id, reason)
     if step.name in (parent_steps.resumable or ()) and parent.status is PROCESSING:
         cancellation.let_overrun(state, parent)
@@ -296,12 +320,12 @@ def _note_withdrawal(state: State, step: Step, child: Task) -> None:
 
 def _with_anew_advice(state: State, child: Task | None, stake: int, reason: str) -> str:
     """Add to *reason* what `anew` would do. The text outlasts an erasure, so it names no tenant."""
-    if state.machine_version < CHILD_RETRIES_FROM:
+    if not CHILD_RETRIES_FROM <= state.machine_version < SAFE_RESUME_FROM:
         return reason
     if stake == ERASURE_AT_STAKE:
         return f"{reason}; it cannot start anew, because one of its descendants was erased"
     if child is None:
-        return AnewAdvice(reason, "all that it has done").to_reason()
+        return f"{reason}{_REPEATS}all that it has done"
     child_steps = steps_of(child) or Steps(0)
     cause = f"({child.spec.type}, {child.status}) {reason}"
     if child_steps.is_withdrawn:
@@ -313,7 +337,7 @@ def _with_anew_advice(state: State, child: Task | None, stake: int, reason: str)
     count = step_retries.completed_work(child_steps.by_name.values())
     below = ", and those of its children" if child_steps.children else ""
     work = f"{count:,} completed {'step' if count == 1 else 'steps'}{below}"
-    return AnewAdvice(cause, work).to_reason()
+    return cause + _REPEATS + work
 
 
 def _is_alike(child: Task, earlier: Resumable, new: NewStep, submitted: NewTask) -> bool:
@@ -329,12 +353,12 @@ def _difference(child: Task, earlier: Resumable, new: NewStep, submitted: NewTas
     if child.status is COMPLETED:
         return "has completed, but its result did not fit"
     if child.spec.type != submitted.spec.type:
-        return f"has saved steps, but its type has changed to {submitted.spec.type}"
+        return f"{_CHANGED} type has changed to {submitted.spec.type}"
     # Encrypted data have other bytes each time, but the same digest of inputs.
     if new.inputs is not None and new.inputs == earlier.inputs:
         return None
     is_same = payloads.is_same(child.payload, submitted.payload)
-    return None if is_same else "has saved steps, but its data have changed"
+    return None if is_same else f"{_CHANGED} data have changed"
 
 
 def _refusal(state: State, resumed: list[Task]) -> Refused | None:
@@ -388,7 +412,25 @@ def _warning(stops: list[Stop]) -> str:
     return text.replace("\n", " ")[:WARNING_CHARACTERS_MAX]
 
 
+def _advice(root: Task, stopped: Stop) -> str:
+    child = stopped.task_id
+    if stopped.reason == _GONE:
+        return f"To run it again from its start, under its old id: quorate resume {root.id}"
+    if stopped.reason == _COMPENSATED:
+        return f"To see how it can start over: quorate resume {child} --dry-run"
+    if stopped.reason.startswith(_CHANGED):
+        return f"To let it go on with the type and the data that it has: quorate resume {child}"
+    return ""
+
+
+def _anew_options(task_ids: list[str]) -> str:
+    return "".join([f" --anew {task_id}" for task_id in task_ids])
+
+
 def _error(state: State, root: Task, stops: list[Stop]) -> str:
+    if state.machine_version >= SAFE_RESUME_FROM:
+        advice_lines = {_advice(root, stopped): None for stopped in stops[:_NAMED_MAX]}
+        return "\n".join([_format_stops(stops, _NAMED_MAX), *filter(None, advice_lines)])
     keys = " --keep-keys" if state.machine_version >= BULK_KEYS_FROM else ""
     if state.machine_version >= RESUME_FROM:
         advice = (
@@ -403,9 +445,9 @@ def _error(state: State, root: Task, stops: list[Stop]) -> str:
             f"{how if keys else ', and also with'} `--from STEP`, which keeps its earlier steps."
         )
     text = f"{_format_stops(stops, _NAMED_MAX)}\n{advice}"
-    advised = [stop.task_id for stop in stops[:_NAMED_MAX] if AnewAdvice.from_reason(stop.reason)]
+    advised = [stop.task_id for stop in stops[:_NAMED_MAX] if _REPEATS in stop.reason]
     if advised:
-        options = AnewOptions(advised).to_text()
+        options = _anew_options(advised)
         text += f"\nTo repeat those steps in new tasks: quorate retry {root.id}{keys}{options}"
     return text
 
@@ -414,7 +456,7 @@ def _former_error(root: Task, stops: list[Stop]) -> str:
     """Like `_error`, before the version `CHILD_RETRIES_FROM`."""
     first, count = stops[0], len(stops) - 1
     others = f" {count:,} more cannot go on either." if count else ""
-    options = AnewOptions([stop.task_id for stop in stops[:_NAMED_MAX]]).to_text()
+    options = _anew_options([stop.task_id for stop in stops[:_NAMED_MAX]])
     return (
         f"{STOPPED}: the child {first.task_id}, under the step {first.step.name!r}, {first.reason}."
         f"{others} To run it again from its start, and leave the other children alone, retry with"

@@ -24,6 +24,7 @@ from quorate.cluster.state_machine.step_values import CANCEL, SIGNAL_PREFIX, Ste
 from quorate.cluster.state_machine.tasks import (
     cancellation,
     exceptions,
+    later_signals,
     leases,
     outcomes,
     overruns,
@@ -229,11 +230,14 @@ def _start_over(state: State, task: Task, task_steps: Steps, read: dict[str, int
     step_retries.give_up_children(state, task, task_steps, list(task_steps.resumable or ()))
     steps.discard(state, task, lost)
     counts: dict[str, int] = {}
+    renamed: dict[str, str] = {}
     for name, step in unread:
         counts[name] = counts.get(name, 0) + 1
+        renamed[step.name] = signal_step(name, counts[name])
         task_steps.count(step, -1)
-        step.name, step.order = signal_step(name, counts[name]), 0
+        step.name, step.order = renamed[step.name], 0
         task_steps.count(step, 1)
+    later_signals.rename(state, task_steps, renamed)
     # The signals were renamed, so index all steps anew.
     task_steps.by_name = {step.name: step for step in task_steps.by_name.values()}
     task_steps.signal_counts = counts or None

@@ -15,7 +15,7 @@ from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import Step, StepOutcome, Steps
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.registry import SUBMISSION, handles
-from quorate.cluster.state_machine.rule_versions import RESUME_FROM, STEPS_FROM
+from quorate.cluster.state_machine.rule_versions import STEPS_FROM, STORED_SIGNALS_FROM
 from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
@@ -25,7 +25,14 @@ from quorate.cluster.state_machine.step_values import (
     StepKind,
     StepStatus,
 )
-from quorate.cluster.state_machine.tasks import outcomes, step_space, steps, waking
+from quorate.cluster.state_machine.tasks import (
+    later_signals,
+    outcomes,
+    restoring,
+    step_space,
+    steps,
+    waking,
+)
 from quorate.cluster.state_machine.workflows import runs
 from quorate.cluster.state_machine.workflows.commands import Signal, Signalled
 
@@ -37,7 +44,7 @@ SHARE_PERCENT: Final = 90
 def signal(state: State, command: Signal) -> Signalled | Refused:
     """Store the signal, unless the task knows its id.
 
-    Refused: TASK_ENDED, TOO_LARGE, STEPS_FULL, CLUSTER_FULL and IN_MAINTENANCE.
+    Refused: TASK_ENDED, SIGNAL_DISCARDED, TOO_LARGE, STEPS_FULL, CLUSTER_FULL and IN_MAINTENANCE.
     """
     if not command.in_maintenance and (refused := state.of(Maintenance).refuse_work()):
         return refused
@@ -46,10 +53,17 @@ def signal(state: State, command: Signal) -> Signalled | Refused:
         return task
     before = steps_of(task) or Steps(0)
     if before.signal_ids and command.signal_id in before.signal_ids:
-        return Signalled(before.signal_ids[command.signal_id], is_duplicate=True)
+        if (step := before.signal_ids[command.signal_id]) != later_signals.DISCARDED:
+            return Signalled(step, is_duplicate=True)
+        return Refused(
+            Refusal.SIGNAL_DISCARDED,
+            f"a resume of task {task.id} has discarded the signal with the id"
+            f" {command.signal_id!r}: if it still holds, send it with another id",
+        )
     if refused := _refusal(state, task, before, command.payload):
         return refused
 
+    restoring.restore(state, task)
     outcome = StepOutcome(state.store(command.payload), command.content_type)
     step = store(state, task, command.name, outcome)
     if command.signal_id is not None:
@@ -60,7 +74,7 @@ def signal(state: State, command: Signal) -> Signalled | Refused:
 def store(
     state: State, task: Task, name: str, outcome: StepOutcome, *, is_message: bool = False
 ) -> str:
-    """Add a signal to an unfinished task. Return the name of its step."""
+    """Add a signal to an unfinished or failed task. Return the name of its step."""
     task_steps = steps.of(state, task)
     # Ask first: the answer depends on the signals and the wait from before this one.
     is_unexpected = waking.is_unexpected(state, task, task_steps, name)
@@ -104,9 +118,11 @@ def excess(state: State, task_id: str, task_steps: Steps, count: int, size: int)
 
 
 def _refusal(state: State, task: Task, task_steps: Steps, content: bytes) -> Refused | None:
-    if task.status.is_final:
+    # A task from a backup takes signals once all its own are back: see `Steps.source`.
+    is_stored = task.status is FAILED and not task_steps.source
+    if task.status.is_final and not (is_stored and state.machine_version >= STORED_SIGNALS_FROM):
         detail = f"task {task.id} is {task.status}: it reads no signals"
-        if task.status is FAILED and state.machine_version >= RESUME_FROM:
+        if task.status is FAILED:
             detail += ". Send this one again when the task has been resumed"
         return Refused(Refusal.TASK_ENDED, detail)
     return lack_of_space(state, task.id, task_steps, content)

@@ -7,7 +7,7 @@ from quorate.protocol.types.values import Count, Cursor, Id, Keywords, Named, Se
 
 OperationKind = Literal[
     "purge", "retry_dead", "retry", "cancel", "delete", "wake", "erase", "retry_children",
-    "run_now", "resume",
+    "run_now", "resume", "cancel_failed",
 ]  # fmt: skip
 
 
@@ -118,15 +118,15 @@ class Operation(TypedDict):
     total: Count
     finished: bool
     cut_short: NotRequired[
-        Annotated[bool, "Set if a retry ended early because the cluster was full."]
+        Annotated[bool, "Set if a resume ended early because the cluster was full."]
     ]
     cancelled: NotRequired[Annotated[bool, "Set if it ended early because it was cancelled."]]
     skipped: NotRequired[
         Annotated[
             Count,
             "Set if matching tasks are left: a deletion skips those that run or have ended since "
-            "the request, and a purge skips started workflows. Both, and a cancel, skip "
-            "compensations. A resume and a retry of children skip what they would refuse by id.",
+            "the request. It and a purge skip unfinished workflows. Both, and a cancel, skip "
+            "compensations. A resume skips cancelled workflows, and what it would refuse by id.",
         ]
     ]
     compensated: NotRequired[
@@ -215,9 +215,10 @@ class ResumeGroup(TypedDict):
     ]
     causes: Annotated[list[str], "In words, the failures, timeouts and cancellations in them."]
     forward_from: Annotated[
-        str | None, "If nothing is known to be undone: the step for `from` with `keep_keys`."
+        str | None, "If nothing is known to be undone: the step to go forward `from`."
     ]
     again: Annotated[list[str], "The steps that run again."]
+    new_keys: Annotated[list[str], "Those of `again` that get new step keys."]
     stay: Annotated[list[str], "The steps that keep their outcomes, without compensations."]
     compensations: Annotated[list[str], "The compensations that have completed."]
     unfinished_compensations: Annotated[list[str], "Those that have only begun."]
@@ -234,19 +235,32 @@ class WaitingRuns(TypedDict):
     tasks: Annotated[list[Id], "The oldest 100."]
 
 
+class PreviewedChild(TypedDict):
+    id: Id
+    step: Annotated[str, "The path of its step, such as `order#1/charge#1`."]
+    type: str | None
+    status: Annotated[str, "That of the task, or `gone`, `erased` or `hidden`."]
+    action: Annotated[
+        Literal["resume", "rerun", "replace", "stay"],
+        "`rerun`: it is gone, and runs from its start under its old id. `replace`: a task with a "
+        "new id runs instead.",
+    ]
+
+
 class ResumePreview(TypedDict):
-    summary: Annotated[str, "The counts in words, and for one task what becomes of its children."]
+    summary: Annotated[str, "The counts in words, also those of children and dependants."]
     matching: Annotated[Count, "How many tasks would be resumed."]
     compensated: Annotated[Count, "How many are left out, because they have compensated."]
     skipped: Annotated[Count, "How many others are left out, because a resume by id is refused."]
     reason: Annotated[str | None, "That refusal, for the first of `skipped`."]
     warning: Annotated[str | None, "What to check first."]
-    signals_advice: Annotated[str | None, "For workflows: which signals must be sent again."]
+    signals_advice: Annotated[str | None, "What to do about discarded signals."]
     groups: Annotated[list[ResumeGroup], "The 20 largest groups."]
     other_groups: Annotated[Count, "How many more there are."]
     waiting_runs: list[WaitingRuns]
+    children: Annotated[list[PreviewedChild], "Up to 1,000 uncompleted or replaced descendants."]
     dependants: Annotated[
-        list[Id], "The tasks that these failures have cancelled. Resume them next, in this order."
+        list[Id], "The tasks that these failures have cancelled, and that are resumed with them."
     ]
 
 

@@ -182,6 +182,9 @@ class _Receipt(TypedDict):
     success: Literal[True]
     task_id: Id
     duplicate: NotRequired[Annotated[Literal[True], "The task had already been submitted."]]
+    resumed: NotRequired[
+        Annotated[Literal[True], "For a schedule: this is its failed last run, not a new task."]
+    ]
 
 
 class TaskWithReceipt(Task, _Receipt):
@@ -209,11 +212,6 @@ class TaskIds(TypedDict):
 class RetriedSignals(TypedDict):
     reused_signals: NotRequired[Annotated[list[str], "With `from`: the later signals, if kept."]]
     discarded_signals: NotRequired[Annotated[list[str], "The later signals, if discarded."]]
-    new_keys: NotRequired[
-        Annotated[
-            list[str], "Without `from`: up to 100 failed local steps that get a new step key."
-        ]
-    ]
 
 
 class RetriedWholeTask(Task, RetriedSignals):
@@ -225,29 +223,6 @@ class RetriedBriefTask(BriefTask, RetriedSignals):
 
 
 RetriedTask = Annotated[RetriedWholeTask | RetriedBriefTask, Named("RetriedTask")]
-
-
-class PreviewedChild(TypedDict):
-    id: Id
-    step: Annotated[str, "The path of its step, such as `order#1/charge#1`."]
-    type: str | None
-    tenant: str | None
-    status: Annotated[str, "That of the task, or `gone`, `erased` or `hidden`."]
-    action: Literal["resume", "anew", "stop", "stay"]
-    completed_steps: Annotated[Count, "Its own, which run again if it starts anew."]
-    error: Annotated[str | None, "The first line of its step's error."]
-
-
-class RetryPreview(TypedDict):
-    summary: Annotated[str, "All of this in words."]
-    children: Annotated[list[PreviewedChild], "Up to 1,000 uncompleted or erased descendants."]
-    others: Annotated[Count, "How many more there are."]
-    discarded_steps: Annotated[Count, "The completed steps that run again, also of descendants."]
-    new_keys: Annotated[list[str], "Without `from`: the local steps that would get a new step key."]
-    undone: Annotated[str | None, "Without `from`: the task's last step, if it compensates."]
-    ancestors: Annotated[list[Id], "For a child: the failed ancestors that resume with it."]
-    needs_alone: Annotated[str | None, "For a child: why the retry is refused without `alone`."]
-    complete: Annotated[bool, "False if there was no time to examine all descendants."]
 
 
 class LaterSignals(TypedDict):

@@ -26,6 +26,7 @@ class Description:
     is_round_robin: bool = False  # Whether its queues take turns.
     lease_ahead: bool = True  # Whether to prefetch tasks. This is not sent with the registration.
     batches: Mapping[str, Object] | None = None  # By task type. It is sent with each offer.
+    replay: int = NEWEST_REPLAY
 
     def registration(self, worker_id: str) -> Object:
         """The body of the `register` call."""
@@ -37,7 +38,7 @@ class Description:
             "types": self.types,
             "tags": self.tags,
             "steps": True,
-            "replay": NEWEST_REPLAY,
+            "replay": self.replay,
         }
         if self.code_version is not None:
             body["code_version"] = self.code_version

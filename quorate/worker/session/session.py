@@ -21,6 +21,7 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
 from typing import Any
 
 from quorate.cluster.state_machine.step_values import NEWEST_REPLAY
@@ -146,6 +147,7 @@ class Session:
         self.calls.is_connected = True
         self._is_leaving = self._may_name_arriving = False
         self._arrived_token, self._arrived_at = 0, -math.inf
+        self._description = replace(self._description, replay=NEWEST_REPLAY)
         if self.heartbeat_seconds is None:
             self._register()
         else:
@@ -192,6 +194,12 @@ class Session:
             self.calls.actions.append(MoveOn(value.get("detail", f"HTTP status {status}")))
         elif status == _FULL and ask.name != "progress":
             self._ask_again(ask)
+        elif status == _INVALID and _refuses_newest_replay(ask, value):
+            self._description = replace(self._description, replay=NEWEST_REPLAY - 1)
+            if ask.name == "register":
+                self._register()
+            elif self._is_newest(ask):
+                self._offer()
         elif ask.name == "register":
             self._registered(ask, status, value)
         elif ask.name == "leave":
@@ -362,7 +370,7 @@ class Session:
                 body["arriving_after"] = self._arrived_token
             # The rules at the registration may have lacked the newest version of replays.
             body["steps"] = True
-            body["replay"] = NEWEST_REPLAY
+            body["replay"] = self._description.replay
             if self._description.takes_large:
                 body["large"] = True
         if self._prefetch.counts:
@@ -423,3 +431,9 @@ class Session:
 
 def _is_about_options(problem: Object) -> bool:
     return all(error["field"].startswith("options") for error in problem["errors"])
+
+
+def _refuses_newest_replay(ask: Ask, problem: Object) -> bool:
+    """Whether a node of the last release has refused a registration or an offer for that."""
+    is_newest = ask.name in ("register", "offer") and ask.body.get("replay") == NEWEST_REPLAY
+    return is_newest and any(error["field"] == "replay" for error in problem.get("errors", ()))

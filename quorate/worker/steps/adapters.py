@@ -30,13 +30,13 @@ from quorate.worker.steps.errors import SavedError
 from quorate.worker.steps.interpreter import blocks
 from quorate.worker.steps.kinds import Loading, Note, Single, StepsChanged
 from quorate.worker.steps.matching import inputs, matching
-from quorate.worker.steps.running import functions, uncertainty
+from quorate.worker.steps.running import functions
 from quorate.worker.steps.shells.event_loop import AsyncioShell
 from quorate.worker.steps.step import Step
 
 checked_options, sleep_fields = workflow.checked_options, workflow.sleep_fields
 base_of, on_nested_step = matching.base_of, functions.on_nested_step
-mark_uncertain, working_at_exit = uncertainty.mark_uncertain, blocks.working_at_exit
+working_at_exit = blocks.working_at_exit
 Objection = conditions.Objection
 
 

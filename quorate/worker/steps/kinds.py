@@ -9,6 +9,7 @@ from __future__ import annotations
 import itertools
 from abc import abstractmethod
 from collections.abc import Callable, Generator, Iterator, Sequence
+from operator import itemgetter
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
@@ -69,7 +70,7 @@ class Part(Step[Any]):
     has_lost = False  # Whether another step has won a race against it.
     compensates: str | None = None  # What it reacts to, if it is part of a compensation or cleanup.
     is_alert = False  # Whether it reacts to an exception inside `compensating(False)`.
-    is_protected = False  # Whether it does the work of a compensation, which no cancel may cut.
+    is_protected = False  # Whether no cancel may cut it, as the work of a compensation.
     value: Any = None
     error: Exception | None = None
 
@@ -116,6 +117,10 @@ class Part(Step[Any]):
 
     def mark(self, compensates: str) -> None:
         """Make a step that was prepared earlier a part of the compensation that waits for it."""
+
+    def has_outlasted_cancel(self, replay: Replay) -> bool:
+        """Whether it has ended well, and no sleep or signal in it came after the cancel."""
+        return self.position is not None and replay.may_show(self.position)
 
     def final_name(self) -> str:
         """The name, now that `Matching` has renamed the steps that match by their inputs."""
@@ -166,7 +171,13 @@ class Single(Part):
         # A step keeps the role with which it has started, in this run or in an earlier one.
         may_mark = not self.is_started if saved is None else saved.compensates
         if may_mark and self.compensates in (None, CLEANUP):
-            self.compensates, self.is_protected = compensates, self.kind != "sleep"
+            self.compensates = compensates
+            self.is_protected |= self.kind != "sleep" or self.workflow.shields(self)
+
+    def has_outlasted_cancel(self, replay: Replay) -> bool:
+        if self.kind == "sleep" or not self.position:
+            return super().has_outlasted_cancel(replay)
+        return replay.saved[self.name].status == "completed"
 
     def _was_rejected(self, saved: Saved) -> bool:
         """Whether the cluster refused this step, which was then saved as a bare failure."""
@@ -255,6 +266,12 @@ class Signal(Part):
         replay.read[self.signal] = replay.read.get(self.signal, 0) + 1 + self._skipped
         if self._timeout is not None:
             replay.cancel(self._timeout)
+
+    def mark(self, compensates: str) -> None:
+        if self.workflow.shields(self):
+            self.compensates, self.is_protected = compensates, True
+            for timeout in self.singles():
+                timeout.mark(compensates)
 
     @property
     def _rejection(self) -> str:
@@ -388,6 +405,9 @@ class All(Group):
         self.position = max([self._latest, *positions]) if has_ended else None
         return self.position
 
+    def has_outlasted_cancel(self, replay: Replay) -> bool:
+        return all(member.has_outlasted_cancel(replay) for member in self._members)
+
     def settle(self, replay: Replay) -> None:
         for member in self._members:
             if not member.is_settled:
@@ -414,14 +434,16 @@ class First(Group):
     def find_end(self, replay: Replay, claims: Claims) -> int | None:
         if self.is_settled:
             return self.position
-        self.position, winner, winner_claims = None, None, claims
+        ends = []
         for member in self._open:
             member_claims = dict(claims)  # A copy, because only the winner reads its signals.
-            position = member.find_end(replay, member_claims)
-            if position is not None and (self.position is None or position < self.position):
-                self.position, winner, winner_claims = position, member, member_claims
-        if winner is None or self.position is None or not replay.may_show(self.position):
+            if (position := member.find_end(replay, member_claims)) is not None:
+                ends.append((position, member, member_claims))
+        shown = [end for end in ends if replay.may_have(end[1], end[0])]
+        self.position = min((position for position, _, _ in shown or ends), default=None)
+        if not shown or self.position is None:
             return self.position
+        _, winner, winner_claims = min(shown, key=itemgetter(0))
         claims.update(winner_claims)
         if len(self._open) > 1 and replay.may_decide(self.position):
             runners, self._open = self._open, [winner]
@@ -430,6 +452,12 @@ class First(Group):
                     member.has_lost = True
                     member.lose(replay)
         return self.position
+
+    def has_outlasted_cancel(self, replay: Replay) -> bool:
+        winners = (member for member in self._open if member.position == self.position)
+        return self.position is not None and any(
+            one.has_outlasted_cancel(replay) for one in winners
+        )
 
     def settle(self, replay: Replay) -> None:
         (self.value,) = self._open  # `find_end` has left only the winner.

@@ -14,7 +14,7 @@ class Rules:
 
     def __init__(self, version: int) -> None:
         self.version = version
-        second, third = version >= 2, version >= 3
+        second, third, fourth = version >= 2, version >= 3, version >= 4
         self.orders_branches = second  # Otherwise each wait ends as soon as it can.
         self.sorts_sets = second  # Sets in the task's data and in results get a fixed order.
         self.compares_inputs = second  # Otherwise steps match only by their numbers.
@@ -33,8 +33,11 @@ class Rules:
         self.saves_past_timeouts = third  # Also one that is over when its block begins.
         self.passes_alerts = third  # A step in `compensating(False)` makes no retry keep a failure.
         self.keeps_one_path = third  # Of a patch, whichever code gets the workflow.
-        self.marks_uncertain = third  # A function that may have had its effect keeps its key.
+        # A node of 0.9.0 gives a failed function a new key in a retry, unless it has this mark.
+        self.marks_uncertain = third and not fourth
         self.saves_large_results = third  # Only then is the cluster sure to take the upload.
+        self.shows_late_results = fourth  # Of steps that complete in spite of a cancel.
+        self.ends_cancelled = fourth  # If it has compensated for a failure, and was cancelled too.
 
 
 _RULES = {version: Rules(version) for version in range(FIRST_REPLAY, NEWEST_REPLAY + 1)}
@@ -42,5 +45,5 @@ NEWEST = _RULES[NEWEST_REPLAY]
 
 
 def rules_of(lease: Object) -> Rules:
-    """The rules for the run of this *lease*. Older nodes send no version."""
-    return _RULES.get(lease.get("replay", FIRST_REPLAY), NEWEST)
+    """The rules for the run of this *lease*."""
+    return _RULES.get(lease["replay"], NEWEST)

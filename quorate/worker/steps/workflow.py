@@ -64,6 +64,9 @@ _OPTIONS_WARNING = (
     "this workflow began before the upgrade to Quorate 0.4, so its functions have the task's"
     " backoff, at most the task's attempts and timeout, and no limits of their own"
 )
+_SHIELD_WARNING = (
+    "this workflow began before the upgrade to Quorate 0.5, so context.shielded has no effect"
+)
 
 # What the innermost `scope` puts before names. A child that a test calls inline has other steps.
 _scope: ContextVar[tuple[Workflow | None, str]] = ContextVar("quorate.scope", default=(None, ""))
@@ -150,7 +153,7 @@ class Workflow:
         timeout_name = self._number(name, "timeout:")
         sleep = None if timeout is None else self._sleep(timeout_name, timeout)
         step = Signal(self, name, results.of_hint(annotation), sleep)
-        step.compensates = self.compensation_for(step)
+        step.compensates, step.is_protected = self.compensation_for(step), self.shields(step)
         self.replay.unawaited[step] = None
         return step
 
@@ -247,7 +250,8 @@ class Workflow:
     def _add(self, step: Single) -> None:
         """Note a new function, child or sleep."""
         if compensates := self.compensation_for(step):
-            step.compensates, step.is_protected = compensates, step.kind != "sleep"
+            step.compensates = compensates
+            step.is_protected = step.kind != "sleep" or self.shields(step)
         elif self.is_harmless():
             step.is_alert = True
         with self.lock:
@@ -273,11 +277,22 @@ class Workflow:
         may_clean = replay.rules.protects_cleanup and (saved is None or bool(saved.compensates))
         scope = compensation.current(with_cleanup=may_clean)
         if not (scope.compensates and replay.rules.protects_compensations):
-            return None if scope.cleanup_frame_id is None else CLEANUP
+            is_shielded = scope.is_shielded and self.shields(step)
+            return CLEANUP if is_shielded or scope.cleanup_frame_id is not None else None
         if isinstance(scope.error, asyncio.CancelledError) and replay.phases.has_shown_cancel:
             return AFTER_EXCEPTION if replay.phases.cancellation == "failed" else AFTER_FAILURE
         is_repeatable = scope.error is not None and is_saved(scope.error)
         return AFTER_FAILURE if is_repeatable else AFTER_EXCEPTION
+
+    def shields(self, step: Part) -> bool:
+        """Whether the caller is inside `context.shielded`, and *step* has not begun outside it."""
+        if not compensation.current().is_shielded:
+            return False
+        if not self.replay.rules.protects_cleanup:
+            self.replay.backlog.warn(_SHIELD_WARNING)
+            return False
+        saved = self.replay.saved.get(step.name)
+        return saved is None or bool(saved.compensates)
 
     def is_harmless(self) -> bool:
         """Whether the caller handles an exception inside `compensating(False)`."""

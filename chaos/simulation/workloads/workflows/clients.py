@@ -30,7 +30,6 @@ from quorate.cluster.state_machine.step_values import THIRD_REPLAY
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Retry, Submit, Wake
 from quorate.cluster.state_machine.workflows.commands import Restart, Signal
 from quorate.cluster.state_machine.workflows.queries import GetSteps
-from quorate.cluster.state_machine.workflows.resuming import AnewOptions
 
 REPEATED = 0.3  # The share of signals that repeat an earlier one.
 _UNFINISHED = (TaskStatus.BLOCKED, TaskStatus.BLOCKED, TaskStatus.PROCESSING, None)
@@ -141,7 +140,7 @@ class WorkflowUser(Client):
         """Add random options: restart the children that the task's error names, or keep keys."""
         task = (await self.read(GetTask(retry.task_id), kind=RequestKind.STALE)).value
         error = task.error if task is not None and self.rng.random() < 0.7 else None
-        anew = AnewOptions.from_error(error).task_ids
+        anew = (error or "").split(" --anew ")[1:]
         keeps_keys = retry.from_step is None and self.rng.random() < 0.4
         if self.plan.knobs["has_mending"]:
             retry = replace(retry, visible=self.rng.choice((None, None, QUEUES[:1])))

@@ -128,7 +128,13 @@ class Replay:
         except EncryptionError as error:
             self.refuse(step, error)
             return None
-        return position if position is not None and self.may_show(position) else None
+        return position if position is not None and self.may_have(step, position) else None
+
+    def may_have(self, step: Part, position: int) -> bool:
+        """Like `may_show`. A step that has completed in spite of the request shows that too."""
+        if self.may_show(position):
+            return True
+        return self.rules.shows_late_results and step.has_outlasted_cancel(self)
 
     def may_show(self, position: int) -> bool:
         """Whether the handler may get an outcome at *position* despite a request to cancel."""
@@ -142,8 +148,6 @@ class Replay:
 
     def may_decide(self, position: int) -> bool:
         """Whether a race that has ended at *position* may cancel its losers now."""
-        if not self.may_show(position):
-            return False
         # 1. A replay knows the winner of a race, but another branch has an earlier outcome.
         # 2. In the first run, that branch went on while the race was still open.
         # 3. So the losers stay until the order of the waits has come to the winner's position.
@@ -504,6 +508,12 @@ class Replay:
             return False
         self.shown_position = max(self.shown_position, self.saved[CANCEL].position or 0)
         self._cancel_waits("show cancel", "a request to cancel")
+        # 1. A wait raises before its step has started. The handler waits for that step again.
+        # 2. If it ran now, a replay would get its result at the first wait. So it is cancelled.
+        if self.rules.shows_late_results:
+            for step in [single for wait in self.waits for single in wait.step.singles()]:
+                if step.kind != "sleep" and not step.compensates:
+                    self.cancel(step)
         return True
 
     def show_handler_failure(self) -> None:

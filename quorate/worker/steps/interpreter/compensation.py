@@ -28,11 +28,12 @@ class Scope(NamedTuple):
     error: BaseException | None  # The exception that was being handled when the block began.
     task: asyncio.Task[Any] | None  # The asyncio task that runs the block.
     cleanup_frame_id: int | None = None  # The `id` of the innermost frame that cleans up, if any.
+    is_shielded: bool = False  # Whether it is inside `context.shielded()`.
 
     @property
     def is_protected(self) -> bool:
         """Whether its functions and children finish despite a cancel."""
-        return self.compensates or self.cleanup_frame_id is not None
+        return self.compensates or self.is_shielded or self.cleanup_frame_id is not None
 
 
 OUTSIDE = Scope(compensates=False, error=None, task=None)  # The scope of all ordinary code.
@@ -66,6 +67,18 @@ def declared(compensates: bool) -> Iterator[None]:
         yield
     finally:
         _scope.set(before)  # `reset` would fail if another asyncio task closes a generator.
+
+
+@contextlib.contextmanager
+def shielded() -> Iterator[None]:
+    """Keep a cancel from the waits of a block. Inside an `except` block, they still compensate."""
+    before, scope = _scope.get(), current()
+    task = scope.task if scope.compensates else _current_task()
+    _scope.set(scope._replace(task=task, is_shielded=True))
+    try:
+        yield
+    finally:
+        _scope.set(before)
 
 
 def pass_on(variables: contextvars.Context, *, with_cleanup: bool) -> None:

@@ -136,8 +136,8 @@ class Matching:
         return GiveUp(
             f"an earlier run began to compensate with the step {first!r}, and this run would go on"
             f" as if it had not. Check that the compensation is whole: its last step, {last!r}, has"
-            f" {how}. Then use `quorate resume ID --from STEP` with the first step that was undone."
-            f" If nothing was undone, resume from {first!r}, and make that step inside"
+            f" {how}. Then use `quorate resume ID --from STEP --new-keys` with the first step that"
+            f" was undone. If nothing was undone, name {first!r} there, and make that step inside"
             " `with context.compensating(False):`"
         )
 
@@ -205,7 +205,8 @@ class Matching:
         journal = self._journal
         first_name = next(iter(self._former_names(name)), name)
         text = f"{task_id}\n{journal.restarts}\n{first_name}\n{journal.discarded.get(name, 0)}"
-        if retries := journal.discarded.get(RETRIES_FROM):
+        newest = journal.discarded.get(RETRIES_FROM)
+        if retries := journal.discarded.get(RETRIES_FROM + name, newest):
             text += f"\n{retries}"
         return hashlib.sha256(text.encode()).hexdigest()[:32]
 

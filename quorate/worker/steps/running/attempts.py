@@ -29,7 +29,6 @@ from quorate.worker.steps.interpreter import blocks
 from quorate.worker.steps.kinds import Part, Single
 from quorate.worker.steps.matching.matching import base_of
 from quorate.worker.steps.running.functions import Ended, FunctionRun, call_on, failure_fields
-from quorate.worker.steps.running.uncertainty import is_uncertain
 from quorate.worker.steps.running.waiters import Waiter
 
 if TYPE_CHECKING:
@@ -308,9 +307,9 @@ class Attempts:
         choice = error.choice if isinstance(error, Retry) else {}
         is_last = function.view.attempt >= function.view.max_attempts and "counts" not in choice
         fields = function.variables.copy().run(failure_fields, error)
-        mark = {"uncertain": True} if replay.rules.marks_uncertain and is_uncertain(error) else {}
+        mark = {"uncertain": True} if replay.rules.marks_uncertain else {}
         if (isinstance(error, GiveUp) or is_last) and not replay.ends_at_errors:
-            if function.has_timed_out:  # Without an exception, it keeps its `step_key`.
+            if function.has_timed_out:  # Its `TimeoutError` is not the function's own.
                 fields = {"error": fields["error"]}
             replay.gave_up(step, {**fields, **mark}, len(str(fields)))
             self._log(function, error, is_final=True)

@@ -8,8 +8,10 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING
 
+from quorate.cluster.state_machine.step_values import CANCEL
 from quorate.worker.context import GiveUp
 from quorate.worker.outcomes import Suspended
+from quorate.worker.steps.errors import is_saved
 from quorate.worker.steps.patches import OtherPath
 
 if TYPE_CHECKING:
@@ -36,6 +38,9 @@ def of_handler(engine: Engine, error: BaseException | None) -> Suspended | BaseE
     is_final = replay.has_shown_failure and replay.rules.keeps_one_path
     if other is not None and (is_final or isinstance(other, OtherPath)):
         return other
+    if error is not None and _has_undone_all(engine, error):
+        engine.cancelled.set()
+        return asyncio.CancelledError()
     if replay.phases.cancellation == "cancelled":
         return _after_cancel(engine, error)
     # 1. The handler raises halfway, before it awaits a step or comes to a saved one.
@@ -85,6 +90,17 @@ def conflict(engine: Engine) -> GiveUp | None:
     matching, is_running = engine.replay.matching, engine.phases.handler == "running"
     is_strict = engine.shared.replays and not (matching.mode == "inputs" and is_running)
     return matching.conflict() or (matching.missed_step() if is_strict else None)
+
+
+def _has_undone_all(engine: Engine, error: BaseException) -> bool:
+    """Whether a cancelled task has compensated for the failure *error*, so that nothing is left."""
+    replay = engine.replay
+    if not (replay.rules.ends_cancelled and CANCEL in replay.saved and is_saved(error)):
+        return False
+    last = replay.saved.get(replay.journal.newest or "")
+    if last is None or not last.compensates or replay.unhandled or replay.matching.conflict():
+        return False
+    return not any(step.compensates and step.status == "failed" for step in replay.saved.values())
 
 
 def _after_cancel(engine: Engine, error: BaseException | None) -> BaseException | None:

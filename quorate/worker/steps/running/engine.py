@@ -36,7 +36,6 @@ from quorate.worker.steps.running.staying import Stay
 from quorate.worker.steps.running.timeouts import Timeouts
 from quorate.worker.steps.running.waiters import TaskWaiter, ThreadWaiter, Waiter
 from quorate.worker.steps.step import Step
-from quorate.worker.steps.versions import rules_of
 
 # If a branch waits for something else than a step, such as `gather`, it gets this long to go on.
 QUIET_SECONDS = 0.05
@@ -86,8 +85,8 @@ class Engine:
     ) -> None:
         if (page := lease.get("steps")) is not None:
             journal, is_loaded = shared.cache.take(context.task_id, page)
-        else:  # No function may run before it is certain that the cluster can save it.
-            journal, is_loaded = Journal(), shared.is_upgraded or rules_of(lease).is_versioned
+        else:
+            journal, is_loaded = Journal(), True
         self.replay = shared.new_replay(journal, lease, is_loaded=is_loaded)
         self.phases = self.replay.phases
         self.context, self.link, self.shared, self.loop = context, link, shared, shared.loop

@@ -26,7 +26,7 @@ class WorkerSteps(NamedTuple):
     shared: Shared
 
     async def warn(self, lease: Object, texts: Iterable[str]) -> None:
-        """Give a task warnings, without making it a workflow. Older clusters refuse them."""
+        """Give a task warnings, without making it a workflow."""
         texts = [text[:WARNING_CHARACTERS_MAX] for text in texts]
         page = lease.get("steps") or {}
         if not set(texts).issubset(page.get("warnings", ())):

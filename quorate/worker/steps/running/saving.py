@@ -30,7 +30,6 @@ POLL_SECONDS = 20
 RETRY_SECONDS = 0.5  # The pause after the cluster has refused a request with a 429.
 GIVE_BACK_SECONDS = 2.0  # That pause if the task gives up its slot meanwhile.
 _FULL = 429
-_PROPOSED_ID = "task_id"
 
 Reply = tuple[int, Object]
 # What a run reports to its worker:
@@ -88,7 +87,6 @@ class Shared:
     replays: bool = False  # Whether to replay after each step, as tests may ask.
     refusal: str | None = None  # Why no workflow may run here: see `self_check.py`.
     cache: JournalCache = field(default_factory=JournalCache)
-    is_upgraded: bool = False  # Whether the cluster is known to store steps.
     branching_types: set[str] = field(default_factory=set)  # Their branches may appear late.
     # Whether a handler has used steps. Until its first run has ended, it may.
     uses_steps: dict[str, bool] = field(default_factory=dict)
@@ -142,27 +140,16 @@ class _Exchange:
                 self._send()
             else:
                 self._on_end(self._pages)
-        elif self._drop_refused_ids(value):
-            self._send()
         # Parents that waited for memory in their slots would keep children from freeing it.
         elif status != _FULL or (self._has_children and value.get("code") == "cluster_full"):
             self._on_end(_failure(status, value))
         else:
             self._pending = asyncio.get_running_loop().call_later(RETRY_SECONDS, self._send)
 
-    def _drop_refused_ids(self, problem: Object) -> bool:
-        """Nodes up to Quorate 0.8 refuse a proposed id. Remove the ids, and return True then."""
-        fields = [error["field"] for error in problem.get("errors", ())]
-        if not any(field.endswith(f"].{_PROPOSED_ID}") for field in fields):
-            return False
-        for step in self._call[1]["steps"]:
-            step.pop(_PROPOSED_ID, None)
-        return True
-
 
 def _failure(status: int, problem: Object) -> Exception:
     detail = problem.get("detail", f"HTTP status {status}")
-    if status == _FULL or problem.get("code") == "upgrade_pending":
+    if status == _FULL:
         return Retry(detail, after=GIVE_BACK_SECONDS, counts=False)
     return GiveUp(REJECTED.message(detail))
 
@@ -239,13 +226,13 @@ class Saver:
             if step.inputs is not None:
                 sent["inputs"] = step.inputs
             if step.compensates is not None:
-                # A worker of 0.5.0 restarts at once, and would stop at a compensation after that.
+                # The handler goes on after a restart, so these steps undo nothing.
                 sent["compensates"] = CLEANUP if self._replay.restart else step.compensates
             if "task" in fields:
                 has_children = True
                 if self._replay.rules.proposes_ids:
                     matching = self._replay.matching
-                    sent[_PROPOSED_ID] = matching.id_of_child(self._context.task_id, step.name)
+                    sent["task_id"] = matching.id_of_child(self._context.task_id, step.name)
         if has_children and self._replay.rules.is_versioned:
             self._stay.begin()
         body = {"steps": steps, "continues": continues, "cursor": cursor}
@@ -278,7 +265,6 @@ class Saver:
             if isinstance(pages, Exception):
                 self._replay.refused(batch, pages, continues=continues)
             else:
-                self._shared.is_upgraded = True
                 self._replay.load(pages)
                 if self._has_said_more:
                     batch = self._replay.put_off_unsaved(batch, continues=continues)
