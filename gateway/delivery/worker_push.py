@@ -231,6 +231,7 @@ class Session:
         self.worker_id = worker_id
         self.buffer = buffer
         self.epoch = epoch
+        self.abilities = NO_ABILITIES  # Those that its offers have named.
         self.pusher: Pusher | None = None  # Set once an offer is accepted.
         self.task: asyncio.Task[None] | None = None  # Runs `pusher`.
 
@@ -264,6 +265,8 @@ class Sessions:
         """
         former = self._by_worker.get(worker_id)  # Read it first: `_session` may replace it.
         session = self._session(worker_id, offering.epoch, buffer)
+        if offering.abilities != NO_ABILITIES:
+            session.abilities = offering.abilities
         tokens = offering.lease_tokens
         if tokens is None and session.pusher is None:
             tokens = ()  # The worker did not list its leases, so send it all of them.
@@ -287,6 +290,11 @@ class Sessions:
             raise _superseded(worker_id)
         self._pusher(session).restate(tokens, offering.arriving_after)
         return index
+
+    def abilities_of(self, worker_id: str) -> Abilities:
+        """What a worker has offered through this node, which the rules may have lacked."""
+        session = self._by_worker.get(worker_id)
+        return NO_ABILITIES if session is None else session.abilities
 
     def end(self, buffer: SendBuffer) -> None:
         """Withdraw the offers of a connection that has ended."""

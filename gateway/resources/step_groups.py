@@ -17,7 +17,13 @@ import msgspec
 from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.bodies import BodiesMissing
 from quorate.cluster.state_machine.commands import Refused
-from quorate.cluster.state_machine.step_values import FIRST_REPLAY, OPEN, StepCursor, StepPage
+from quorate.cluster.state_machine.step_values import (
+    FIRST_REPLAY,
+    OPEN,
+    StepCursor,
+    StepPage,
+    newest_replay,
+)
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewAttempt, NewStep
 from quorate.cluster.state_machine.workflows.queries import GetSteps
 from quorate.gateway.access.permits import renewed_caller
@@ -79,7 +85,9 @@ async def save(service: Service, calls: Sequence[CallFrame], roles: Roles) -> li
             caller.check_roles(roles)
         if caller is not None and caller.is_limited:
             return [None] * len(calls)
-        commands = {call.number: valid for call in calls if (valid := _command(call)) is not None}
+        newest = newest_replay(service.rules)
+        valid = {call.number: _command(call) for call in calls}
+        commands = {number: one for number, one in valid.items() if one and one.replay <= newest}
         results = await service.propose_each(commands.values())
         for (number, command), result in zip(commands.items(), results, strict=True):
             outcomes[number] = _outcome(service, number, command, result)

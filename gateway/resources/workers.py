@@ -540,6 +540,8 @@ async def heartbeat(call: Call, worker_id: str, body: FieldValues) -> Reply[type
     held_tokens = with_arriving(service.replica, worker_id, tokens, body.get(ARRIVING_AFTER, None))
     command = Heartbeat(worker_id, held_tokens, service.node_id, blocked_slots=blocked_slots)
     committed = await service.propose(await service.replica.idle_heartbeats.wait_for_round(command))
+    offered = service.sessions.abilities_of(worker_id)  # An idle worker makes no further offer.
+    await enable(service.replica, worker_id, offered, service.timeout_seconds)
     renewed = committed.reply
     return Reply(
         {"cancel": list(renewed.cancel), "lost": list(renewed.lost), "drain": renewed.drain},

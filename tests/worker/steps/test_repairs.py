@@ -126,9 +126,9 @@ def test_new_keys_need_a_step(shop):
 
 
 def test_running_a_schedule_by_hand_resumes_its_failed_run(shop):
-    shop.cluster.serve(charging(shop))
+    shop.cluster.serve(pay := charging(shop))
     shop.broken = {"charge"}
-    shop.client.put_schedule("monthly", "pay", cron="0 0 1 1 *")
+    shop.client.put_schedule("monthly", pay.submission(), cron="0 0 1 1 *")
     first = shop.client.handle(shop.client.run_schedule("monthly")["id"])
     assert shop.status(first) == "failed"
     shop.broken = set()

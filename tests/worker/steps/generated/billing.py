@@ -1,13 +1,13 @@
 """Generated billing runs, and the books of a bank that honours the keys.
 
 Each function and each child without steps charges one customer, which is its label. The last step
-of a compensation refunds all charges of its saga. It imports nothing from Quorate.
+of a compensation refunds all charges of its saga. The whole run is a saga too, which only a
+cancel undoes. Its *pivot* is the end of that saga. This module imports nothing from Quorate.
 """
 
 from __future__ import annotations
 
 import random
-from collections import Counter
 
 from tests.worker.steps.generated.programs import Program
 from tests.worker.steps.generated.statements import Scope, under
@@ -35,8 +35,20 @@ class BillingWriter(TreeWriter):
         saga = f'"{name}"'
         inner = scope.in_block(saga)
         body = [self._wait(self._function(inner, word=f"do_{name}_")), *self._risky(inner)]
+        body.append(f"run.commits({saga})")
         undo = [*self._undoing(scope, f"undo_{name}_", saga), "raise"]
         return [*under("try:", body), *under("except (Exception, asyncio.CancelledError):", undo)]
+
+    def whole_run(self):
+        def step(name, options=""):
+            return self._wait(
+                (f'"{name}"', f'context.step("{name}", run.plain_work, "{name}"{options})')
+            )
+
+        body = [*self.block(Scope()), 'run.commits("run")']
+        undo = under("except asyncio.CancelledError:", [step("refund", ', undoes="run"'), "raise"])
+        settle = [self._wait(('"sleep"', 'context.sleep("settle", 0.001)')), step("payout")]
+        return [*under("try:", body), *undo, *under("with context.shielded():", settle)]
 
     def gather(self, scope):
         if scope.blocks:  # Its other branches would go on during the refund.
@@ -55,25 +67,44 @@ def generate(seed, kinds):
     dice = random.Random(f"billing {seed}")
     is_async = dice.random() > 0.15
     writer = BillingWriter(dice, KINDS & kinds, "patched", is_async=is_async)
-    body = under(f"{'async ' * is_async}def handler(context, run, items):", writer.block(Scope()))
+    body = under(f"{'async ' * is_async}def handler(context, run, items):", writer.whole_run())
     sources = {"patched": "\n".join([*writer.pieces, *body])}
     return Program(seed, "async" if is_async else "plain", sources, frozenset(writer.used))
 
 
 def violations(ledger):
-    """The run has completed, and each customer has exactly one charge, net of refunds."""
-    keys, charges = set(), []
+    """Each customer has exactly one charge, net of refunds, or none after a cancel in time."""
+    keys, charges = set(), {}
     for call in ledger.calls:
         if not call.has_effect or call.key in keys:
             continue
         keys.add(call.key)
-        if call.work.undoes is None:
-            charges.append(call.work)
-        elif not call.work.left:
-            charges = [each for each in charges if call.work.undoes not in each.inside]
-    counts = Counter(each.label for each in charges)
+        work = call.work
+        if work.undoes is None:
+            if work.label in charges:
+                yield "charged twice", work.label
+            charges[work.label] = work
+        elif not work.left:
+            charges = {n: e for n, e in charges.items() if work.undoes not in ("run", *e.inside)}
+    ending = ledger.endings[-1]
+    last_runs = {run.task_id: run for run in ledger.runs}
+    root = last_runs[ledger.runs[0].task_id]
+    if ledger.cancelled_after is not None and "run" not in root.committed:
+        yield from _after_cancel(ending, charges, root, last_runs.values())
+        return
     for customer in {each.work.label for each in ledger.calls if not each.work.undoes}:
-        if counts[customer] != 1:
-            yield "charged twice" if counts[customer] else "not charged", customer
-    if ledger.endings[-1].status != "completed":
-        yield "no advice helps", ledger.endings[-1].error
+        if customer not in charges:
+            yield "not charged", customer
+    if ending.status != "completed":
+        yield "no advice helps", ending.error
+
+
+def _after_cancel(ending, charges, root, last_runs):
+    """A handler that has compensated for a failure raises that failure, and never the cancel."""
+    committed = {saga for run in last_runs for saga in run.committed}
+    has_raised_failure = root.ending == "failed" and any("undo_" in each for each in root.awaited)
+    for customer, work in charges.items():
+        if not (has_raised_failure and committed.issuperset(work.inside)):
+            yield "charged after a cancel", customer
+    if ending.status != "cancelled":
+        yield "the cancel is lost", f"{ending.status}: {ending.error}"

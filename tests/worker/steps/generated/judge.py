@@ -34,7 +34,7 @@ def violations(ledger, style):
 
 
 def violations_of_mending(ledger):
-    """Like `violations`, if children were cancelled, erased, retried or made anew by themselves."""
+    """Like `violations`, if children were cancelled, erased or retried by themselves."""
     found = [("stopped", each) for each in ledger.mix_ups]
     endings = {each.ending for each in ledger.runs} - {None, "returned", "failed", "cancelled"}
     found += [("stopped", each) for each in endings]

@@ -108,7 +108,6 @@ class Ending:
 class Mend:
     """A retry by an operator."""
 
-    anew: tuple[str, ...] = ()  # The children whose steps it has asked to repeat.
     child: str | None = None  # Set if it has retried only this one.
     others: frozenset[str] = frozenset()  # Then, all descendants that had a step.
 
@@ -127,6 +126,7 @@ class Ledger:
     mends: list[Mend] = field(default_factory=list)  # One for each ending after the first.
     erased: dict[str, int] = field(default_factory=dict)  # By piece: the retries before that.
     bad_advice: list[str] = field(default_factory=list)  # The refusals of what was advised.
+    verdicts: list[tuple[str, str]] = field(default_factory=list)  # Of a billing run's audits.
     lines: list[str] = field(default_factory=list)  # All events in their order, for people.
 
 

@@ -18,7 +18,7 @@ from tests.worker.steps.generated.mending_rules import lineage
 from tests.worker.steps.generated.user import Plan, User
 
 MENDS = ("child", "child", "parent", "erase", "restore", "field")
-_ADVICE = re.compile(r": quorate retry ([-\w]+) --keep-keys((?: --anew [-\w]+| --alone)*)")
+_ADVICE = re.compile(r": quorate resume ([-\w]+)( --alone)?(?=\. |$)")
 
 
 def mending_plans(program, alone, settings):
@@ -58,7 +58,7 @@ class Operator(User):
                 continue
             else:
                 await self._prepare(action, patience_seconds)
-                mend = await self._retry_parent(self.ledger.endings[-1].error, self.task_id)
+                mend = await self._retry_parent(self.task_id)
             if mend is not None:
                 self.ledger.mends.append(mend)
                 status = await self._await_end(patience_seconds)
@@ -72,7 +72,7 @@ class Operator(User):
             self.has_new_field = True
             self._note("deploys a field")
         elif action == "restore":
-            await self._delete_and_restore(patience_seconds)
+            await self._delete_and_resubmit(await self._back_up(), patience_seconds)
         elif action == "erase":
             tenants = [e["tenant"] for e in await self._tree() if e["tenant"] in self._pieces]
             if tenants:
@@ -108,26 +108,23 @@ class Operator(User):
             self._note("is refused", error.detail)
             if (advice := _ADVICE.search(error.detail)) is None:
                 return None
-            if "--alone" not in advice[2]:
-                return await self._retry_parent("", advice[1])
+            if not advice[2]:
+                return await self._retry_parent(advice[1])
             await self._client.retry(mend.child, alone=True)
             self._note("retries a child alone", mend.child)
         else:
             self._note("retries a child", mend.child)
         return mend
 
-    async def _retry_parent(self, error, task_id):
-        advice = _ADVICE.search(error)
-        anew = advice[2].split(" --anew ")[1:] if advice and advice[1] == task_id else []
+    async def _retry_parent(self, task_id):
         try:
-            await self._client.retry(task_id, anew=anew)
+            await self._client.retry(task_id)
         except RequestRefused as refusal:
-            if not (anew and "erased" in str(refusal)):  # The erasure is newer than the advice.
+            if "was cancelled" not in refusal.detail:
                 self.ledger.bad_advice.append(str(refusal))
-                return None
-            return await self._retry_parent("", task_id)
-        self._note("retries with anew" if anew else "retries a parent", task_id, anew)
-        return Mend(anew=tuple(anew))
+            return None
+        self._note("retries a parent", task_id)
+        return Mend()
 
     async def _erase(self, tenant, retries):
         self._note("erases a tenant", self._pieces[tenant])
@@ -136,7 +133,7 @@ class Operator(User):
             await asyncio.sleep(0.005)
         self.ledger.erased[self._pieces[tenant]] = retries
 
-    async def _delete_and_restore(self, patience_seconds):
+    async def _back_up(self):
         """A backup of all workflows for each one would be slow, so this reads the node's state."""
         from quorate.node.commands import whole_workflows  # noqa: PLC0415 - Transcripts run 0.5.0.
 
@@ -145,7 +142,9 @@ class Operator(User):
             root = state.task(self.task_id)
             return [codec.pack_command(each) for each in whole_workflows.parts(state, root)]
 
-        parts = await asyncio.to_thread(self._cluster._node_portal.run, back_up())
+        return await asyncio.to_thread(self._cluster._node_portal.run, back_up())
+
+    async def _delete_and_resubmit(self, parts, patience_seconds):
         await self._operate(self._client.delete_tasks)
         descendants = self.ledger.endings[-1].descendants
         for each, ending in descendants.items():

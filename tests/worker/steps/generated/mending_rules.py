@@ -24,15 +24,13 @@ def lineage(ledger, task_id):
 
 
 def _second_effects(ledger):
-    """A completed step has no effect under another key, unless the operator has named its child."""
+    """A completed step has no effect under another key."""
     seen = (each for run in ledger.runs for each in run.seen.values())
     completed = {str(each.value) for each in seen if each.kind == "result"}
     effects = (each for each in ledger.calls if each.has_effect)
     for label, calls in grouped(effects, lambda call: call.work.label).items():
         for earlier, later in combinations(calls, 2):
-            named = {id_ for each in ledger.mends[: later.run.retries] for id_ in each.anew}
-            is_wanted = named & lineage(ledger, earlier.run.task_id)
-            if earlier.result in completed and earlier.key != later.key and not is_wanted:
+            if earlier.result in completed and earlier.key != later.key:
                 yield "second effect", f"{label} in {earlier.run.number} and {later.run.number}"
 
 

@@ -7,7 +7,6 @@ import pytest
 from quorate.cluster.state_machine.operations import ancestors
 from quorate.cluster.state_machine.tasks import erased_children, reopening, step_pages, step_retries
 from quorate.cluster.state_machine.workflows import resuming
-from quorate.node.commands import retry_notices, tasks
 from quorate.worker import handler
 from quorate.worker.steps import versions
 from quorate.worker.steps.core import replay
@@ -216,14 +215,22 @@ def test_the_judge_notices_a_missing_rule(monkeypatch, rule):
     assert expected in report.violations, report.text()
 
 
-@pytest.mark.parametrize("module", [tasks, retry_notices], ids=["failures", "preview"])
-def test_the_bank_notices_advice_that_renews_the_keys(monkeypatch, module):
-    def as_retry(real, *arguments):
-        return real(*arguments).replace("quorate resume", "quorate retry")
+def test_the_bank_notices_a_resume_that_renews_the_keys(monkeypatch):
+    def renewing(real, task, step, *, keeps_keys):
+        return real(task, step, keeps_keys=False) or keeps_keys
 
-    plant(monkeypatch, module, "advised_resume", as_retry)
+    plant(monkeypatch, step_retries, "needs_new_key", renewing)
     settings = Settings(seed=SEED, workflows=300, at_once=3, until="charged twice")
 
     report = run_trials(settings, kind=BillingTrials)
 
     assert "charged twice" in report.violations, report.text()
+
+
+def test_the_bank_notices_a_failure_that_hides_a_cancel(monkeypatch):
+    plant(monkeypatch, step_retries, "cancel_failures", lambda *_given, **_options: False)
+    settings = Settings(seed=SEED, workflows=300, at_once=3, until="charged after a cancel")
+
+    report = run_trials(settings, kind=BillingTrials)
+
+    assert "charged after a cancel" in report.violations, report.text()

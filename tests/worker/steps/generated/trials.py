@@ -19,7 +19,7 @@ from dataclasses import dataclass, field, replace
 
 from quorate import Client, Context, StepFailed, middleware, task
 from quorate.testing import MemoryCluster
-from tests.worker.steps.generated import billing, probe
+from tests.worker.steps.generated import probe
 from tests.worker.steps.generated.judge import (
     has_unfinished_compensation,
     violations,
@@ -103,7 +103,7 @@ class Report:
 
 def _judged(program, user):
     if user.plan.follows_advice:
-        return billing.violations(user.ledger)
+        return user.ledger.verdicts
     if user.plan.mends:
         return violations_of_mending(user.ledger)
     return violations(user.ledger, program.style)

@@ -72,7 +72,7 @@ class User:
         if self.plan.by_filter and first is None:
             return await self._operate(self._client.retry_tasks, status=status) > 0
         with _unless_too_late():
-            await self._handle.retry(from_step=first)
+            await self._handle.retry(from_step=first, keep_keys=not first, signals="keep")
             return True
         return False
 
