@@ -221,7 +221,7 @@ class Known:
                     max_attempts=spec.policy.max_attempts,
                     tenant=spec.tenant,
                     key=extras.key,
-                    replay=2 if self.version >= 5 else 1,
+                    replay=2,
                     other_code_was_cut_off=task.was_cut_off,
                     holds_units=bool(spec.limits),
                     first_attempt=self.first_attempt_of(task, worker),

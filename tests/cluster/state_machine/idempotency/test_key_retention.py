@@ -72,6 +72,12 @@ def test_version_3_refuses_in_the_words_of_its_release():
     assert fill(FlowDriver(3), keyed).detail.endswith("): try again when some have ended")
 
 
+def test_version_3_advises_no_shorter_retention(monkeypatch):
+    monkeypatch.setattr(idempotency_keys, "KEYS_MAX", 0)
+
+    assert FlowDriver(3).do(Submit((keyed("a"),))).detail.endswith("or without one")
+
+
 def test_a_cluster_that_is_full_of_unique_periods_names_them():
     driver = FlowDriver()
     driver.do(BeginTerm("n1", memory_bytes_max=16_000))

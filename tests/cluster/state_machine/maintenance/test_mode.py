@@ -16,7 +16,7 @@ from quorate.cluster.state_machine.new_task import Notify
 from quorate.cluster.state_machine.operations.commands import CancelOperation, PurgeQueue
 from quorate.cluster.state_machine.operations.queries import GetOperation, ListOperations
 from quorate.cluster.state_machine.operations.records import Operations
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION, OLDEST_SERVED_VERSION
 from quorate.cluster.state_machine.schedules.commands import RunSchedule
 from quorate.cluster.state_machine.scheduling.commands import Offer
 from quorate.cluster.state_machine.tasks.commands import Cancel, SubmitEach
@@ -225,10 +225,11 @@ def test_the_state_of_a_backup_is_held_whatever_its_version(version):
     driver.submit("a", delay_ms=100)
     driver.worker()
 
+    driver.machine.leave_old_rules()
     new_cluster.hold(driver.machine, "restored", date_ms=7)
-    driver.machine, driver.index = copy_of(driver.machine), driver.index + 1
+    driver.machine, driver.index = copy_of(driver.machine), driver.machine.applied_index
 
-    assert driver.machine.version == max(version, 5)
+    assert driver.machine.version == max(version, OLDEST_SERVED_VERSION)
     assert driver.machine.answer(GetMaintenance()).mode == Restriction(7, "restored", None)
     assert driver.after(60_000).events == ()
 

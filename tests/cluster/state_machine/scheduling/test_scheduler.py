@@ -240,8 +240,11 @@ def test_more_expired_tasks_of_two_types_than_fit_are_left_to_the_next(driver):
         driver.submit(*(f"{kind}-{n}" for n in range(1_000)), type=kind, ttl_ms=100)
         driver.submit(f"{kind}-fresh", type=kind)
 
+    driver.after(1)
+    for worker_id, kind in ("v", "t0"), ("w", "t1"):  # A silent worker would get no more tasks.
+        driver.heartbeat(worker_id, driver.token(f"{kind}-runs"))
     # Both workers have free slots again, and all tasks before `fresh` have expired.
-    driver.after(100)
+    driver.after(99)
     first = driver.held("v") + driver.held("w")
     driver.after(0)
     driver.after(0)

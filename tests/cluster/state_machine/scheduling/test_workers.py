@@ -19,6 +19,7 @@ from quorate.cluster.state_machine.scheduling.commands import (
 from quorate.cluster.state_machine.scheduling.queries import CountWorkers
 from quorate.cluster.state_machine.tasks.commands import Cancel
 from quorate.cluster.state_machine.tasks.queries import GetCounts
+from tests.cluster.state_machine.conftest import Driver
 
 LEASE_MS = 15_000
 HEARTBEAT_MS = 5_000
@@ -476,6 +477,38 @@ def test_a_task_that_took_three_workers_with_it_is_a_dead_letter(driver):
     task = driver.task("a")
     assert (task.status, task.attempts) == ("failed", 0)
     assert task.error == "the worker was lost 3 times while it ran only this task"
+
+
+def test_in_version_2_every_loss_of_a_worker_counts_against_all_its_tasks():
+    driver = Driver(2)
+    driver.submit("a", "b")
+    for worker_id in ("u", "v", "w"):
+        driver.worker(worker_id, slots=2)
+        driver.after(LEASE_MS)
+
+    ends = {(driver.status(each), driver.task(each).error) for each in "ab"}
+    assert ends == {("failed", "its worker was lost 3 times in a row")}
+
+
+def test_in_version_2_the_loss_of_its_worker_ends_a_task_that_is_being_cancelled():
+    driver = Driver(2)
+    driver.worker()
+    driver.submit("a")
+    driver.do(Cancel("a"))
+
+    driver.after(LEASE_MS)
+
+    assert driver.status("a") == "cancelled"
+
+
+def test_in_version_2_a_timeout_neither_counts_for_a_silent_worker_nor_stops_its_leases():
+    driver = Driver(2)
+    driver.worker()
+    driver.submit("a", "b", timeout_ms=100)
+
+    driver.after(100)
+
+    assert (driver.held(), driver.session().tasks_processed) == (["b"], 0)
 
 
 def test_losses_count_only_in_a_row(driver):

@@ -13,7 +13,7 @@ from quorate.cluster.state_machine.scope import UsesQueue
 from quorate.cluster.state_machine.searches import reach
 from quorate.cluster.state_machine.tasks.commands import Cancel
 from tests.cluster.state_machine.archive.archiving import TINY
-from tests.cluster.state_machine.workflows.conftest import Leader, new
+from tests.cluster.state_machine.workflows.conftest import Leader, new, sleep
 
 
 @pytest.fixture(params=["at once", "in steps, with an archive"])
@@ -96,3 +96,10 @@ def test_a_token_must_be_valid_for_the_queue_of_a_filter():
     query = reach.CountReach(OperationKind.DELETE, TaskFilter(queue="shop"))
 
     assert QUERIES[reach.CountReach].scope(query) == (UsesQueue("shop"),)
+
+
+def test_a_cancel_reaches_nothing_else_in_a_cluster_without_children():
+    driver = Leader()
+    driver.block("a", sleep("s"))
+
+    assert counted(driver, "cancel", ANY_TASK) == {}
