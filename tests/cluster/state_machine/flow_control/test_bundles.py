@@ -18,7 +18,8 @@ from tests.cluster.state_machine.flow_control.test_random_histories import STEPS
 
 HOSTS = tuple(f"host{number}" for number in range(10))
 SEEDS = [
-    pytest.param(range(3), id="some"),
+    pytest.param(range(1), id="some"),
+    pytest.param(range(1, 3), id="more", marks=pytest.mark.integration),
     pytest.param(range(3, 100), id="all", marks=pytest.mark.search),
 ]
 

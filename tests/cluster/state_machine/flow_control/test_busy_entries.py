@@ -16,6 +16,7 @@ from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.flow_control.busy_entries import CrowdedWork, Work
 
 SEED = int(os.environ.get("QUORATE_TEST_SEED", "0"))
+NEW_SEEDS = range(SEED, SEED + 200)
 
 
 def compare_with_copies(seed, version, monkeypatch):
@@ -34,13 +35,16 @@ def compare_with_copies(seed, version, monkeypatch):
 
 
 @pytest.mark.parametrize(
-    "seeds",
+    ("version", "seeds"),
     [
-        pytest.param(range(12), id="some", marks=pytest.mark.slow),
-        pytest.param(range(SEED, SEED + 200), id="new", marks=pytest.mark.search),
+        # The former scheduler has branches that only these seeds reach.
+        pytest.param(4, range(12), id="4-some", marks=pytest.mark.slow),
+        pytest.param(4, NEW_SEEDS, id="4-new", marks=pytest.mark.search),
+        pytest.param(NEWEST_VERSION, range(4), id="some", marks=pytest.mark.slow),
+        pytest.param(NEWEST_VERSION, range(4, 12), id="more", marks=pytest.mark.integration),
+        pytest.param(NEWEST_VERSION, NEW_SEEDS, id="new", marks=pytest.mark.search),
     ],
 )
-@pytest.mark.parametrize("version", [4, NEWEST_VERSION])
 def test_copies_agree(seeds, version, monkeypatch):
     for seed in seeds:
         compare_with_copies(seed, version, monkeypatch)

@@ -137,8 +137,8 @@ def test_batches_agree_with_the_rule(seeds):
 @pytest.mark.parametrize(
     "seeds",
     [
-        pytest.param(range(4), id="some", marks=pytest.mark.slow),
-        pytest.param(range(4, 12), id="more", marks=pytest.mark.integration),
+        pytest.param(range(2), id="some", marks=pytest.mark.slow),
+        pytest.param(range(2, 12), id="more", marks=pytest.mark.integration),
         pytest.param(range(SEED, SEED + WORKLOADS), id="new", marks=pytest.mark.search),
     ],
 )

@@ -27,7 +27,9 @@ from tests.cluster.state_machine.workflows.conftest import (
 )
 
 MIB = bytes(1 << 20)
-COUNTS = pytest.mark.parametrize("count", [2_000, pytest.param(10_000, marks=pytest.mark.slow)])
+COUNTS = pytest.mark.parametrize(
+    "count", [2_000, pytest.param(10_000, marks=pytest.mark.integration)]
+)
 
 
 def fill(driver, count, result):

@@ -257,7 +257,7 @@ class History:
     "seeds",
     [
         pytest.param(range(2), id="few"),
-        pytest.param(range(2, 6), id="some", marks=pytest.mark.slow),
+        pytest.param(range(2, 6), id="some", marks=pytest.mark.integration),
         pytest.param(range(6, 200), id="many", marks=pytest.mark.search),
     ],
 )
