@@ -4,7 +4,7 @@ Nothing is refused here. Each function returns exactly what the general code in 
 or raises `Unusual` to leave the body to that code. Python code runs only for each float in JSON.
 
 Payloads are not stored as they arrive: a syntax check finds no duplicate members, and size limits,
-searches and older nodes rely on the one form that `encode` writes.
+searches and the last release rely on the one form that `encode` writes.
 """
 
 from __future__ import annotations
