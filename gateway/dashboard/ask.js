@@ -77,16 +77,16 @@ function show() {
  * Ask for confirmation. Resolves to the values of the `fields` if the user agrees, and otherwise to
  * null. Each field is `{ name, label, example, required, value, mistakeIn, rows }`.
  * `mistakeIn(text)` returns an error message, or "" if the text is valid.
- * A `choice` is `{ name, legend, options, chosen }`, with a label for each value. Only `chosen` is
- * preselected.
- * The button's label is `verb`, by default the first word of the question.
+ * A `choice` is `{ name, legend, options }`, with a label for each value. None is preselected.
+ * The button's label is `verb`, by default the first word of the question. If `verb` is null, the
+ * dialog can only be closed.
  */
 export function confirmDialog({
 	question,
 	detail,
 	fields = [],
 	choice,
-	verb,
+	verb = question.split(" ")[0],
 	isDangerous = false,
 }) {
 	return new Promise((resolve) => {
@@ -98,16 +98,19 @@ export function confirmDialog({
 				{ method: "dialog" },
 				fields.map(inputField),
 				choice && radios(choice),
-				button("Cancel", () => box.close("no"), { autofocus: isDangerous }),
-				h(
-					"button",
-					{
-						value: "yes",
-						class: isDangerous ? "main danger" : "main",
-						autofocus: !isDangerous && !fields.length,
-					},
-					verb ?? question.split(" ")[0],
-				),
+				button(verb ? "Cancel" : "Close", () => box.close("no"), {
+					autofocus: isDangerous || !verb,
+				}),
+				verb &&
+					h(
+						"button",
+						{
+							value: "yes",
+							class: isDangerous ? "main danger" : "main",
+							autofocus: !isDangerous && !fields.length,
+						},
+						verb,
+					),
 			),
 		]);
 		box.onclose = () => {
@@ -134,16 +137,12 @@ function inputField(field, at) {
 	return h("label", label, input);
 }
 
-const radios = ({ name, legend, options, chosen }) =>
+const radios = ({ name, legend, options }) =>
 	h(
 		"fieldset",
 		h("legend", legend),
 		Object.entries(options).map(([value, label]) =>
-			h(
-				"label",
-				h("input", { type: "radio", name, value, required: true, checked: value === chosen }),
-				label,
-			),
+			h("label", h("input", { type: "radio", name, value, required: true }), label),
 		),
 	);
 
@@ -168,13 +167,14 @@ export async function ask({ run, done, undo, ...question }) {
 	if (values) await act(() => run(values), done, undo);
 }
 
-/** Run an action, and show its outcome. */
+/** Run an action, and show its outcome. `done` is a text, or a function of the action's result. */
 export async function act(run, done, undo) {
+	let result;
 	try {
-		await run();
+		result = await run();
 	} catch (problem) {
 		return notifyFailure(problem);
 	}
-	notify(done, { undo });
+	notify(typeof done === "function" ? done(result) : done, { undo });
 	document.dispatchEvent(new Event("changed"));
 }

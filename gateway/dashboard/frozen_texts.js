@@ -1,15 +1,7 @@
 // Reads the facts that a node sends only within a message. The texts of these messages are frozen.
 
-/** The children that the error of a stopped retry names. `AnewOptions` writes them. */
-export const stoppedBy = ({ status, error }) =>
-	status === "failed" && error?.startsWith("retry_stopped") ? error.split(" --anew ").slice(1) : [];
-
-/** Why a child can only run alone, from a preview's `needs_alone`. `Obstacle` writes that. */
-export const obstacleIn = (refusal) => ({
-	reason: refusal.replace(/^.*?, and |\. To .*$| [0-9a-f-]{36}/g, ""),
-	canResumeAncestor: refusal.includes("retry that ancestor"),
-	mayHaveCompensated: refusal.includes("must start over"),
-});
+/** Whether the refusal of a child's resume allows it to run alone. `Obstacle` writes that. */
+export const mayRunAlone = (refusal) => refusal.endsWith(" --alone");
 
 /** A task's `waiting_detail` without its subject. `searches/waiting.py` writes it. */
 export const withoutSubject = (detail) => detail.replace("the task ", "");

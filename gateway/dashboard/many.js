@@ -6,43 +6,20 @@ import { h } from "./dom.js";
 import { brief, counted } from "./format.js";
 import { may } from "./grants.js";
 import { PACE, paceIn } from "./pace.js";
-import { confirmResume } from "./resumes.js";
+import { confirmResume, previewOf } from "./resumes.js";
 
 const POLL_MS = 500;
 const WERE = ["task was", "tasks were"];
 
-/** The choice of step keys. An old key can at worst repeat an error, a new one a payment. */
-export const KEYS = {
-	name: "keys",
-	legend: "Failed steps of workflows run again with",
-	options: {
-		keep: "Their old step keys. Try this first.",
-		new: "New step keys, if the same error came back. This can repeat a payment.",
-	},
-	chosen: "keep",
-};
-
-/** Convert the user's choice in `KEYS` to the field of a retry request. */
-export const keysIn = ({ keys }) => (keys === "keep" ? { keep_keys: true } : {});
-
 // `request` gives the arguments of `change` for one task, and `past` ends the message afterwards.
-// The dialog shows `detail`, and also `more` if the action has a reach (see `withReach`).
+// The dialog shows `detail`. A resume has its own dialog.
 const ACTIONS = {
-	retry: {
-		verb: "Retry",
-		request: (id, values) => ["POST", `tasks/${id}/retry`, keysIn(values)],
-		choice: KEYS,
-		isPaced: true,
-		past: "put back into the queue",
-		detail: "Each runs again, and its attempts count from 0. Completed steps are kept.",
-		more: " Cancelled and deleted children run again too.",
-	},
+	resume: { verb: "Resume", request: (id) => ["POST", `tasks/${id}/resume`], past: "resumed" },
 	cancel: {
 		verb: "Cancel",
 		request: (id) => ["DELETE", `tasks/${id}`],
 		past: "cancelled",
 		detail: "Workers are asked to stop the running tasks. Workflows may first undo their work.",
-		more: " Compensations continue.",
 	},
 	"run-now": {
 		verb: "Run",
@@ -62,29 +39,23 @@ const ACTIONS = {
 		request: (id) => ["POST", `tasks/${id}/delete`],
 		past: "deleted",
 		detail: "Their data, results and errors are removed. This cannot be undone.",
-		more: " Unfinished children are cancelled first, even those that are compensations.",
 	},
 };
 
-/** Show how many tasks match `filter`, and ask before `action`. A retry of workflows is a resume. */
+/** Show how many tasks match `filter`, and ask before `action`. */
 export async function changeAll(action, userFilter) {
 	try {
 		const needsQueue = !userFilter.queue && !may("operate");
 		const queue = needsQueue && (await chooseQueue(action, userFilter));
 		if (needsQueue && !queue) return;
 		const filter = queue ? { ...userFilter, queue } : userFilter;
-		const plan = action === "retry" && (await previewOfResume(filter));
-		if (plan && hasWorkflows(plan, filter)) return await resumeAll(filter, plan, queue);
-		const { matching, reach } = await dryRun(action, filter);
-		if (!matching)
-			return notify(reach ? `This reaches ${reach.summary}.` : "No task matches any more.");
-		const values = await confirmAction(action, matching, reach, {
+		if (action === "resume") return await resumeAll(filter, queue);
+		const values = await confirmAction(action, await dryRun(action, filter), {
 			queue,
 			filter: userFilter,
-			isPlain: Boolean(plan), // The plan has shown that no task is a workflow.
 		});
 		if (!values) return;
-		const body = { ...filter, ...keysIn(values), ...paceIn(values), id: newId() };
+		const body = { ...filter, ...paceIn(values), id: newId() };
 		const { operation } = await change("POST", `tasks/${action}`, body);
 		follow(operation, ACTIONS[action].past);
 	} catch (problem) {
@@ -97,26 +68,12 @@ const dryRun = (action, filter) =>
 		change("POST", `tasks/${action}`, { ...filter, dry_run: true }, SEARCH_MS),
 	);
 
-/** The filter for a resume, which always covers both root tasks and children. */
-const resumeFilter = ({ children, ...filter }) => filter;
-
-/** Resolves to undefined if the filter excludes failed tasks. */
-async function previewOfResume(filter) {
-	if ((filter.status ?? "failed") !== "failed") return;
-	return dryRun("resume", resumeFilter(filter));
-}
-
-const hasWorkflows = ({ groups, other_groups }, { children, parent }) =>
-	children ||
-	parent ||
-	other_groups > 0 ||
-	groups.some((entry) => entry.group || entry.again.length + entry.stay.length > 0);
-
-async function resumeAll(filter, first, queue) {
-	const planOf = (options) => dryRun("resume", { ...resumeFilter(filter), ...options });
-	const options = await confirmResume(planOf, { about: describeFilter(filter), first, queue });
+async function resumeAll(filter, queue) {
+	const planOf = (options) => dryRun("resume", { ...filter, ...options });
+	const scope = { about: describeFilter(filter), isMany: true, isPaced: true, queue };
+	const options = await confirmResume(planOf, scope);
 	if (!options) return;
-	const body = { ...resumeFilter(filter), ...options, id: newId() };
+	const body = { ...filter, ...options, id: newId() };
 	follow((await change("POST", "tasks/resume", body, SEARCH_MS)).operation, "resumed");
 }
 
@@ -126,8 +83,8 @@ async function chooseQueue(action, filter) {
 	for (const { name, depth } of (await readAll("queues")).queues) {
 		if (!may("operate", name) || depth[filter.status] === 0) continue;
 		try {
-			const { matching, reach } = await dryRun(action, { ...filter, queue: name });
-			if (matching || reach) options[name] = `${name}: ${counted(matching, "task")}`;
+			const { matching, reach, compensated } = await dryRun(action, { ...filter, queue: name });
+			if (matching || reach || compensated) options[name] = `${name}: ${counted(matching, "task")}`;
 		} catch (problem) {
 			if (problem.status !== 403) throw problem;
 			options[name] = `${name}: refused`; // Choosing it shows the reason.
@@ -142,13 +99,16 @@ async function chooseQueue(action, filter) {
 }
 
 /** If the user confirms, run `action` on the tasks with these ids. Resolves to whether it ran. */
-export async function changeEach(action, ids, { isPlain } = {}) {
-	const { matching, reach } = await preview(action, ids);
-	const count = reach ? matching : ids.length;
-	const values = await confirmAction(action, count, reach, { isPlain });
+export async function changeEach(action, ids) {
+	const isResume = action === "resume";
+	const plan = await (isResume ? previewOfResumes(ids) : preview(action, ids));
+	const { reach, matching: count } = plan.reach || isResume ? plan : { matching: ids.length };
+	const values = await (isResume
+		? confirmResume(() => plan, { isMany: true })
+		: confirmAction(action, { matching: count, reach }));
 	if (!values) return false;
 	const { request, past } = ACTIONS[action];
-	const outcomes = await Promise.allSettled(ids.map((id) => change(...request(id, values))));
+	const outcomes = await Promise.allSettled(ids.map((id) => change(...request(id))));
 	// A selected child may have gone with its selected parent.
 	const isGone = (problem) => reach && action === "delete" && problem.code === "task_unknown";
 	const problems = outcomes.flatMap(({ reason }) => (reason && !isGone(reason) ? reason : []));
@@ -163,6 +123,21 @@ export async function changeEach(action, ids, { isPlain } = {}) {
 	const done = counted(problems.length ? ids.length - problems.length : count, ...WERE);
 	notify(`${done} ${past}.${rest}`, { isError: problems.length > 0 });
 	return true;
+}
+
+/** One plan for the plain resumes of these tasks. The other ways are on each task's page. */
+async function previewOfResumes(ids) {
+	const outcomes = await Promise.allSettled(ids.map((id) => previewOf(id)));
+	const plans = outcomes.flatMap(({ value }) => value ?? []);
+	const all = (field) => [...new Set(plans.flatMap((plan) => plan[field] ?? []))];
+	return {
+		summary: `${counted(plans.length, "task")} would be resumed`,
+		matching: plans.length,
+		reason: outcomes.find(({ reason }) => reason)?.reason.message,
+		warning: all("warning").join(" "),
+		dependants: all("dependants"),
+		groups: [],
+	};
 }
 
 /** Ask which tasks `action` on these ids would affect. A failed preview does not stop the action. */
@@ -180,15 +155,19 @@ const describeFilter = ({ children, all, ...filter }) =>
 			value && h("span.reach", `${name.replaceAll("_", " ")}: ${brief(value, 120)}`),
 	);
 
-/** Only an action by a `filter` can have a pace. If it `isPlain`, no task has steps. */
-function confirmAction(action, count, reach, { queue, filter, isPlain } = {}) {
-	const { verb: bareVerb, detail, more = "", isPaced, choice } = ACTIONS[action];
-	const verb = `${bareVerb} ${counted(count, "task")}`;
+/** Only an action by a `filter` can have a pace. If nothing matches, `reach` says why. */
+function confirmAction(action, { matching, reach }, { queue, filter } = {}) {
+	if (!matching) {
+		const text = reach ? `This reaches ${reach.summary}.` : "No task matches any more.";
+		notify(text, { stays: Boolean(reach) });
+		return null;
+	}
+	const { verb: bareVerb, detail, isPaced } = ACTIONS[action];
+	const verb = `${bareVerb} ${counted(matching, "task")}`;
 	return confirmDialog({
 		question: queue ? `${verb} in ${queue}?` : `${verb}?`,
-		detail: [describeFilter(filter ?? {}), withReach(reach, reach ? detail + more : detail)],
-		fields: filter && count > 1 && isPaced ? [PACE] : [],
-		choice: !isPlain && choice,
+		detail: [describeFilter(filter ?? {}), withReach(reach, detail)],
+		fields: filter && matching > 1 && isPaced ? [PACE] : [],
 		verb,
 		isDangerous: ["cancel", "delete"].includes(action),
 	});
@@ -223,11 +202,8 @@ const combine = (all) => ({
 
 function remarks({ kind, cut_short, skipped, compensated, unfinished, hidden }) {
 	const left =
-		kind === "retry_children" || kind === "resume"
-			? [
-					"child whose parent cannot wait for it is",
-					"children whose parents cannot wait for them are",
-				]
+		kind === "resume"
+			? ["task that cannot go on is", "tasks that cannot go on are"]
 			: ["started or compensating task is", "started or compensating tasks are"];
 	return [
 		cut_short && " The cluster is too full for the others.",

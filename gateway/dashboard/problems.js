@@ -8,6 +8,7 @@ import { may, SOME } from "./grants.js";
 import { follow } from "./many.js";
 import { PACE, paceIn } from "./pace.js";
 import { actionButton, button, gauge, link, mark, p, rowLink } from "./parts.js";
+import { dependantsLine } from "./resumes.js";
 
 export const COLOURS = { error: "bad", warning: "warn", notice: "accent" };
 const UNPACED_MAX = 100; // By default, a repair of more tasks is spread over a minute.
@@ -133,7 +134,7 @@ function targetOf({ kind, filters: [filter], task_id: id }) {
 	return status === "failed" ? [["failures"], others] : [["tasks"], filter];
 }
 
-/** The requests that repair an incident. A resume also retries tasks that are not workflows. */
+/** The requests that repair an incident. */
 function requestsOf({ filters, queues }) {
 	return filters.flatMap((filter) => {
 		const path = filter.status === "failed" ? "tasks/resume" : "tasks/run-now";
@@ -160,23 +161,26 @@ async function repair(problem) {
 	const resumed = total("matching", "tasks/resume");
 	const undone = total("compensated", "tasks/resume");
 	const skipped = total("skipped", "tasks/resume");
-	const notes = new Set(
-		previews.flatMap((request) => [request.warning, request.signals_advice]).filter(Boolean),
-	);
+	const dependants = new Set(previews.flatMap((request) => request.dependants ?? []));
+	const notes = new Set(previews.map(({ warning }) => warning));
 	const lines = [
 		due &&
 			`${counted(due, "task ends its backoff, and tries", "tasks end their backoff, and try")} again.`,
 		resumed &&
 			`${counted(resumed, "failed task runs", "failed tasks run")} again. Workflows keep their completed steps and their step keys.`,
 		undone &&
-			`${counted(undone, "workflow has compensated, and is", "workflows have compensated, and are")} left out. Use Retry under Failures to start them over.`,
+			`${counted(undone, "workflow has compensated, and is", "workflows have compensated, and are")} left out. To start them over, use Resume under Failures.`,
 		skipped && `${counted(skipped, "task")} cannot go on.`,
 		...notes,
 	].filter(Boolean);
 	if (!due && !resumed) return notify(lines.join(" ") || "No task matches any more.");
 	const values = await confirmDialog({
 		question: "Is the cause mended?",
-		detail: [h("b.reach", brief(problem.error, 200)), lines.map((line) => h("span.reach", line))],
+		detail: [
+			h("b.reach", brief(problem.error, 200)),
+			lines.map((line) => h("span.reach", line)),
+			dependantsLine([...dependants]),
+		],
 		fields: [{ ...PACE, value: due + resumed > UNPACED_MAX ? "1m" : null }],
 		verb: `Repair ${counted(due + resumed, "task")}`,
 	});

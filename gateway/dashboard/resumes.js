@@ -1,96 +1,125 @@
-// The dialogs that resume workflows. Each lists the steps that run again, those that stay, and the
-// compensations. Only the user knows which step was undone, so none is preselected.
+// The dialog that resumes tasks. It shows the node's preview, and offers to go forward or to start
+// over where that applies. A step gets a new key only after the user has chosen where to start over.
 
-import { confirmDialog, notify } from "./ask.js";
+import { change, get, part } from "./api.js";
+import { act, confirmDialog, notify, notifyFailure } from "./ask.js";
 import { h } from "./dom.js";
-import { brief, counted, sentence } from "./format.js";
+import { brief, counted, number, sentence } from "./format.js";
+import { mayRunAlone } from "./frozen_texts.js";
 import { PACE, paceIn } from "./pace.js";
 import { button } from "./parts.js";
+
+const LISTED_MAX = 8;
+const OUTCOMES = {
+	resume: "is resumed",
+	rerun: "runs from its start, under its old id",
+	replace: "starts over with new keys",
+	stay: "stays",
+};
+
+export const previewOf = (id, options) => get(`tasks/${part(id)}/resume-preview`, options);
+
+/** Confirm and resume one task. The dialog begins with `about`. */
+export async function resume({ id }, about) {
+	const preview = (options) => previewOf(id, options).catch((problem) => refused(id, problem));
+	const options = await confirmResume(preview, { about }).catch(notifyFailure);
+	if (options)
+		await act(() => change("POST", `tasks/${part(id)}/resume`, options), "The task was resumed.");
+}
+
+/** A plan that resumes nothing. If the workflow was cancelled, its group has the other ways. */
+async function refused(id, problem) {
+	if (problem.code !== "not_retryable") throw problem;
+	const plan = await previewOf(id, { from: "cancel", keep_keys: false }).catch(() => null);
+	const groups = (plan?.groups ?? []).map((group) => ({
+		...group,
+		resumed: false,
+		stay: [...group.stay, ...group.again],
+	}));
+	return { summary: problem.message, groups, isAlone: mayRunAlone(problem.message) };
+}
 
 /**
  * Show dialogs until the user confirms a resume, and resolve to its options. If the user cancels
  * or nothing can be resumed, the result is null. `preview(options)` resolves to a `ResumePreview`.
  *
- * A resume by filters also has `about` (a description of the filters), and may have `first` (a
- * preview that is already loaded) and `queue` (the queue to which the user's rights limit it).
+ * A resume of many tasks has `isMany`, and may have `isPaced` and `queue` (the queue to which the
+ * user's rights limit it).
  */
-export async function confirmResume(preview, { about, queue, options = {}, first } = {}) {
-	const plan = first ?? (await preview(options));
-	const leftOut = plan.groups.filter((group) => !group.resumed);
-	if (!plan.matching && !leftOut.length) {
+export async function confirmResume(preview, scope, options = {}) {
+	const plan = await preview(options);
+	if (scope.isMany && !plan.matching && !plan.groups.length && !plan.reason) {
 		notify(sentence(plan.summary));
 		return null;
 	}
-	const askAgain = (newOptions) => confirmResume(preview, { about, queue, options: newOptions });
-	const mustStartOver = !plan.matching && leftOut.length === 1 && !leftOut[0].forward_from;
-	const reply = mustStartOver
-		? { group: leftOut[0] }
-		: await confirmPlan(plan, options, about, queue);
-	if (!reply) return null;
-	if (reply.options) return askAgain(reply.options);
-	if (reply.group) {
-		const from = await chooseStep(reply.group);
-		return from ? askAgain({ from, ...(about && { group: reply.group.group }) }) : null;
-	}
-	return plan.matching ? { ...options, ...paceIn(reply) } : null;
-}
-
-/**
- * Show the plan. Resolves to `{ group }` if the user wants to start that group over, to
- * `{ options }` if the user wants another plan, and otherwise to the result of `confirmDialog`.
- */
-async function confirmPlan(plan, options, about, queue) {
-	const { from } = options;
-	const isMany = Boolean(about);
-	let chosen = null; // A `choice` button sets this, and then closes the dialog as Cancel does.
-	const what = isMany ? counted(plan.matching, "task") : "the workflow";
-	const choice = (label, outcome) =>
+	let chosen = null; // A button of `offer` sets this, and then closes the dialog as Cancel does.
+	const offer = (label, choose) =>
 		paragraph(
 			button(label, ({ target }) => {
-				chosen = outcome;
+				chosen = choose;
 				target.closest("dialog").close("no");
 			}),
 		);
-	const these = ({ count }) => (count > 1 ? `these ${count}` : "this one");
-	const forward = ({ forward_from: step, group }) => ({
-		options: { from: step, keep_keys: true, ...(isMany && { group }) },
-	});
-	const discards = plan.groups.some((entry) => entry.resumed && entry.discarded_signals.length > 0);
-	const inQueue = queue ? ` in ${queue}` : "";
-	const fromStep = from ? ` from ${from}` : "";
+	const what = scope.isMany ? counted(plan.matching, "task") : "the task";
+	const action = `${options.keep_keys === false ? "Start over" : "Resume"} ${what}`;
+	const where = [scope.queue && ` in ${scope.queue}`, options.from && ` from ${options.from}`];
 	const values = await confirmDialog({
-		question: plan.matching ? `Resume ${what}${inQueue}${fromStep}?` : "All have compensated",
-		detail: [
-			about,
-			h("b.reach", sentence(plan.summary)),
-			plan.groups.map((entry) => [
-				listsOf(entry, isMany),
-				!entry.resumed && choice(`Start ${these(entry)} over…`, { group: entry }),
-				!from && entry.forward_from && choice("Go forward instead…", forward(entry)),
-			]),
-			plan.other_groups > 0 && paragraph(`and ${counted(plan.other_groups, "more group")}`),
-			plan.reason && paragraph(`Left out, for example: ${plan.reason}`),
-			paragraph(plan.warning ?? "Failed steps run again with their old step keys."),
-			plan.signals_advice && paragraph(plan.signals_advice),
-			discards && choice("Keep the signals…", { options: { ...options, signals: "keep" } }),
-			plan.waiting_runs?.map(({ schedule, count }) =>
-				paragraph(
-					`The schedule ${schedule} allows no overlap. For its ${counted(count, "other failed run")}, resume again each time that a run has ended.`,
-				),
-			),
-			plan.dependants?.length > 0 &&
-				paragraph(
-					`These failures have cancelled ${counted(plan.dependants.length, "dependent task")}. Afterwards, bring them back: `,
-					h("code", `quorate resume ${plan.dependants.join(" ")}`),
-				),
-		],
-		fields: isMany && plan.matching > 1 ? [PACE] : [],
-		verb: plan.matching ? `Resume ${what}` : "Close",
-		isDangerous: Boolean(from),
+		question: plan.matching ? [action, where, "?"] : "Nothing can simply be resumed",
+		detail: [scope.about, describe(plan, options, scope.isMany, offer)],
+		fields: scope.isPaced && plan.matching > 1 ? [PACE] : [],
+		verb: plan.matching ? action : null,
+		isDangerous: Boolean(options.from || options.alone),
 	});
-	return chosen ?? values;
+	if (!chosen) return values && { ...options, ...paceIn(values) };
+	const more = await chosen();
+	return more && confirmResume(preview, scope, { ...options, ...more });
 }
 
+const describe = (plan, options, isMany, offer) => [
+	h("b.reach", sentence(plan.summary)),
+	plan.groups.map((group) => [
+		listsOf(group, isMany),
+		!options.from && otherWays(group, isMany, offer),
+	]),
+	plan.other_groups > 0 && paragraph(`and ${counted(plan.other_groups, "more group")}`),
+	!isMany && line("Children", plan.children?.map(describeChild), LISTED_MAX),
+	dependantsLine(plan.dependants),
+	plan.reason && paragraph(`Left out, for example: ${plan.reason}`),
+	plan.warning && paragraph(plan.warning),
+	plan.signals_advice && [
+		paragraph(plan.signals_advice),
+		offer("Keep the signals…", () => ({ signals: "keep" })),
+	],
+	plan.waiting_runs?.map(({ schedule, count }) =>
+		paragraph(
+			`The schedule ${schedule} allows no overlap. For its ${counted(count, "other failed run")}, resume again each time that a run has ended.`,
+		),
+	),
+	plan.isAlone && offer("Run it alone…", () => ({ alone: true })),
+	options.alone && paragraph("It runs alone: its parent never learns the outcome."),
+];
+
+/** With filters, `from` takes only workflows that have begun to compensate, and never a cancel. */
+function otherWays(entry, isMany, offer) {
+	const { group, forward_from: step, unfinished_compensations: unfinished } = entry;
+	const selection = isMany && { group };
+	const goBack = async () => {
+		const from = await chooseStep(entry);
+		return from && { from, keep_keys: false, ...selection };
+	};
+	return [
+		step &&
+			(!isMany || (group && step !== "cancel")) &&
+			offer(`Go forward from ${brief(step, 40)}…`, () => ({
+				from: step,
+				keep_keys: true,
+				...selection,
+			})),
+		group && !unfinished.length && offer("Start over with new keys…", goBack),
+	];
+}
+
+/** Only the user knows which step was undone, so none is preselected. */
 async function chooseStep(group) {
 	// The node ends a shortened list with "…", which is no step.
 	const options = Object.fromEntries(
@@ -99,8 +128,8 @@ async function chooseStep(group) {
 	const values = await confirmDialog({
 		question: "Start over from which step?",
 		detail: [
-			h("b.reach", `${counted(group.count, "workflow has", "workflows have")} compensated.`),
-			line("Compensations", compensationsOf(group)),
+			paragraph("That step and all later ones get new keys, so they can repeat a payment."),
+			line("Compensations", group.compensations),
 		],
 		choice: { name: "from", legend: "The first step that was undone", options },
 		verb: "Continue",
@@ -110,22 +139,42 @@ async function chooseStep(group) {
 
 const paragraph = (...content) => h("span.reach", ...content);
 
-const line = (title, names) =>
-	h("span.listed", h("b", `${title}: `), names.map((name) => brief(name, 60)).join(", ") || "none");
+/** A line that lists up to `max` of the `names`. There is none for an empty list. */
+const line = (title, names = [], max = names.length) =>
+	names.length > 0 &&
+	h(
+		"span.listed",
+		h("b", `${title}: `),
+		names
+			.slice(0, max)
+			.map((name) => brief(name, 100))
+			.join(", "),
+		names.length > max && `, and ${number(names.length - max)} more`,
+	);
 
-const compensationsOf = (group) => [
-	...group.compensations,
-	...group.unfinished_compensations.map((name) => `${name} (unfinished)`),
-];
+export const dependantsLine = (ids = []) =>
+	ids.length > 0 &&
+	paragraph(
+		`${counted(ids.length, "task that a failure has cancelled comes", "tasks that a failure has cancelled come")} back too.`,
+	);
+
+const describeChild = ({ step, status, action }) =>
+	`${brief(step, 40)} (${status}) ${OUTCOMES[action]}`;
 
 const listsOf = (group, isMany) =>
 	paragraph(
 		isMany && line(brief(group.type, 60), [counted(group.count, "task")]),
-		group.causes?.length > 0 && line("Cause", group.causes),
-		group.resumed && line("Run again", group.again),
-		line(group.resumed ? "Stay" : "Left out, with the steps", group.stay),
-		line("Compensations", compensationsOf(group)),
-		group.discarded_signals.length > 0 && line("Discarded signals", group.discarded_signals),
-		group.reused_signals?.length > 0 && line("Reused signals", group.reused_signals),
-		isMany && group.signalled.length > 0 && line("Of the tasks", group.signalled),
+		line("Cause", group.causes),
+		group.resumed
+			? [
+					line("Run again", group.again),
+					line("With new keys", group.new_keys),
+					line("Stay", group.stay),
+					line("Discarded signals", group.discarded_signals),
+					line("Reused signals", group.reused_signals),
+					isMany && line("Of the tasks", group.signalled),
+				]
+			: line(isMany ? "Left out, with the steps" : "Steps", group.stay),
+		line("Compensations", group.compensations),
+		line("Unfinished compensations", group.unfinished_compensations),
 	);

@@ -5,9 +5,10 @@ import { brief, number } from "../format.js";
 import { may } from "../grants.js";
 import { changeAll } from "../many.js";
 import { button, card, link, progressBar, rowButton, status, table } from "../parts.js";
+import { resume } from "../resumes.js";
 import { waitOf } from "./phases.js";
 import { isDependency, loadTask } from "./steps.js";
-import { canRetry, resume } from "./task_actions.js";
+import { canResume } from "./task_actions.js";
 
 const FAILED_ROWS = 10;
 const OPEN_ROWS = 5; // Each refresh reads these again.
@@ -18,7 +19,7 @@ const withStatus = ({ steps }, state) =>
 		(step) => step.task_id && step.status === state && !isDependency(step),
 	);
 
-/** The first failed children and the last open ones, such as those just retried, each with its step. */
+/** The first failed children and the last open ones, such as those just resumed, each with its step. */
 export function loadChildren(tree) {
 	const steps = [
 		...withStatus(tree, "failed").slice(0, FAILED_ROWS),
@@ -39,7 +40,7 @@ export function childrenPart(tree, children) {
 	);
 	if (!visible.length) return null;
 	const [failed, open] = ["failed", "open"].map((entry) => withStatus(tree, entry).length);
-	const mayRetry = (task) => may("operate", tree.task.queue) && may("operate", task.queue);
+	const mayResume = (task) => may("operate", tree.task.queue) && may("operate", task.queue);
 	const all = { parent: tree.task.id };
 	const filter = { ...all, status: "failed" };
 	return card(
@@ -48,19 +49,19 @@ export function childrenPart(tree, children) {
 			failed > 0 && link(["tasks"], `${number(failed)} failed`, filter),
 			open > 0 && link(["tasks"], `${number(open)} unfinished`, all),
 			failed > 1 &&
-				visible.some(({ task }) => mayRetry(task)) &&
-				button("Resume all failed children", () => changeAll("retry", filter)),
+				visible.some(({ task }) => mayResume(task)) &&
+				button("Resume all failed children", () => changeAll("resume", filter)),
 		],
 		table(
 			"Children",
 			COLUMNS,
-			visible.map((entry) => rowOf(entry, mayRetry(entry.task))),
+			visible.map((entry) => rowOf(entry, mayResume(entry.task))),
 		),
 	);
 }
 
-/** A child that is gone or hidden has only its id. One retried alone is newer than its step. */
-function rowOf({ step, task }, mayRetry) {
+/** A child that is gone or hidden has only its id. One resumed alone is newer than its step. */
+function rowOf({ step, task }, mayResume) {
 	const name = brief(step.name, 40);
 	const error =
 		task.status !== "completed" && h("span.bad", brief(task.error ?? step.error ?? "", 200));
@@ -72,9 +73,9 @@ function rowOf({ step, task }, mayRetry) {
 				task.tenant && h("span.quiet", ` ${brief(task.tenant, 30)}`),
 			],
 			status(task.status ?? step.status),
-			task.waiting_detail ? waitOf(task) : error || "It was retried alone.",
-			mayRetry &&
-				canRetry(task) &&
+			task.waiting_detail ? waitOf(task) : error || "It was resumed alone.",
+			mayResume &&
+				canResume(task) &&
 				rowButton("Resume", `the child ${name}`, () => resume(task), { queue: task.queue }),
 		],
 	};

@@ -102,12 +102,12 @@ function actions(variant, variantFilter, ofChildren) {
 	const types =
 		variant.type_count > 1 ? counted(variant.type_count, "type") : variant.types[0].name;
 	const name = `${types}: ${brief(variant.last_error, 60)}`;
-	const run = (action) => () =>
-		changeAll(action, { ...variantFilter, status: "failed", children: ofChildren });
+	const filter = { ...variantFilter, status: "failed" };
+	const remove = () => changeAll("delete", { ...filter, children: false });
 	return (
 		mayInGroup("operate", variant) && [
-			rowButton("Retry", name, run("retry"), { queue: SOME }),
-			!ofChildren && rowButton("Delete", name, run("delete"), { queue: SOME }),
+			rowButton("Resume", name, () => changeAll("resume", filter), { queue: SOME }),
+			!ofChildren && rowButton("Delete", name, remove, { queue: SOME }),
 		]
 	);
 }

@@ -91,7 +91,8 @@ function title(dead, filter) {
 			{ href: to(["tasks"], { ...all, children: "false", sort: "last_failed" }) },
 			"List the tasks",
 		),
-		actionButton("Retry all", () => changeAll("retry", all), { queue }),
+		actionButton("Resume all", () => changeAll("resume", all), { queue }),
+		actionButton("Cancel all", () => changeAll("cancel", all), { queue }),
 		actionButton("Delete all", remove, { ...DANGER, queue }),
 	);
 }

@@ -22,9 +22,11 @@ const VERBS = {
 	purge: "Purge waiting tasks",
 	retry_dead: "Retry dead letters",
 	retry: "Retry tasks",
-	resume: "Resume workflows",
+	resume: "Resume tasks",
+	retry_children: "Resume children",
 	erase: "Erase a tenant",
 	cancel: "Cancel tasks",
+	cancel_failed: "Cancel failed tasks",
 	delete: "Delete tasks",
 	wake: "Wake workflows",
 };

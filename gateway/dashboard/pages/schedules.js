@@ -20,6 +20,7 @@ import {
 	table,
 	titled,
 } from "../parts.js";
+import { resume as resumeTask } from "../resumes.js";
 import { go } from "../route.js";
 
 const ROWS = 100;
@@ -107,7 +108,11 @@ export function when({ cron, every, timezone }) {
 export function lastTask({ last }) {
 	if (!last) return "–";
 	const badge = status(last.status);
-	return last.status === "gone" ? badge : link(["tasks", last.task_id], badge);
+	if (last.status === "gone") return badge;
+	return [
+		link(["tasks", last.task_id], badge),
+		last.status === "failed" && h("div.detail", "Run resumes it"),
+	];
 }
 
 /** The buttons that run, pause, resume and delete a schedule. */
@@ -122,13 +127,21 @@ export const buttons = (schedule) =>
 
 const path = (name, ending) => `schedules/${part(name)}/${ending}`;
 
-const run = ({ name, task }) =>
-	ask({
+const RESUMES_RUN =
+	"The last run has failed, so Run resumes it. To get a new run, cancel the failed one first.";
+
+/** The node resumes a failed run by itself too, in case this page is out of date. */
+function run({ name, task, last }) {
+	if (last?.status === "failed")
+		return resumeTask({ id: last.task_id }, h("span.reach", RESUMES_RUN));
+	return ask({
 		question: `Run ${name} now?`,
 		detail: `A task of type ${brief(task.type)} is submitted, even if the last one has not ended.`,
 		run: () => change("POST", path(name, "run"), { id: newId() }),
-		done: `A task of ${name} was submitted.`,
+		done: ({ resumed }) =>
+			resumed ? `The failed run of ${name} was resumed.` : `A task of ${name} was submitted.`,
 	});
+}
 
 const resume = ({ name }) => act(() => change("POST", path(name, "resume")), `${name} runs again.`);
 

@@ -4,7 +4,7 @@ import { part, read } from "../api.js";
 import { h, json } from "../dom.js";
 import { ago, brief, bytes, counted, duration, number, time } from "../format.js";
 import { icon } from "../icons.js";
-import { button, card, exception, fact, link, none, rowButton, status, table } from "../parts.js";
+import { button, card, exception, fact, link, none, status, table } from "../parts.js";
 import { multiples, roundSeconds, share } from "../scales.js";
 import { download } from "./values.js";
 
@@ -40,7 +40,7 @@ export async function loadSteps(task, before) {
 	Object.assign(tree, { steps: new Map(before?.steps), next: before?.next });
 	for (let pages = 0; pages < PAGES_MAX; pages++) {
 		const page = await read(`tasks/${task.id}/steps`, { cursor: tree.next });
-		if (page.after === null) tree.steps.clear(); // A retry or a restart has discarded steps.
+		if (page.after === null) tree.steps.clear(); // A resume or a restart has discarded steps.
 		for (const step of page.steps) tree.steps.set(step.name, step);
 		Object.assign(tree, { next: page.next, restarts: page.restarts });
 		if (!page.more) break;
@@ -81,8 +81,7 @@ function unlessGone(problem) {
 	return null;
 }
 
-/** `resumeFrom` takes a step's name; leave it out if the task cannot be retried. */
-export function stepsPart(tree, { phases, draw, resumeFrom }) {
+export function stepsPart(tree, { phases, draw }) {
 	const { task, restarts } = tree;
 	const steps = inOrder(tree);
 	const began = restarts && steps.length ? steps[0].created_at : task.created_at;
@@ -95,7 +94,7 @@ export function stepsPart(tree, { phases, draw, resumeFrom }) {
 	const hasChildren = steps.some((step) => step.task_id && !isDependency(step));
 	const starts = startsOf(steps, phases.runs);
 	// What all rows share. `key` prefixes their keys, and `start` and `end` bound the time axis.
-	const layout = { tree, key: "", depth: 0, start, end, draw, resumeFrom, starts };
+	const layout = { tree, key: "", depth: 0, start, end, draw, starts };
 	const about = [
 		h(
 			"span",
@@ -205,13 +204,6 @@ function mentions(error, name) {
 	return textsAfterName.some((text) => !/^\d/.test(text));
 }
 
-/** The first compensation that a retry from the step of this name would discard. */
-export const undoingFrom = (tree, name) =>
-	inOrder(tree).find(
-		(step) => undoes(step) && step.kind !== "sleep" && step.added >= tree.steps.get(name).added,
-	);
-
-const undoes = ({ compensates }) => compensates && compensates !== "cleanup";
 const keyOf = ({ name }) => `step ${name}`;
 const inOrder = ({ steps }) => [...steps.values()].sort((a, b) => a.added - b.added);
 export const isDependency = ({ name }) => name.startsWith("dependency:");
@@ -289,7 +281,7 @@ function stepRows(step, layout) {
 	return [
 		first,
 		row("details", inner, details(step, tree, layout)),
-		...(tree ? rowsOf({ ...inner, tree, resumeFrom: null }) : []),
+		...(tree ? rowsOf({ ...inner, tree }) : []),
 	];
 }
 
@@ -321,7 +313,7 @@ function toggle(key, label, { tree: { opened }, draw }) {
 }
 
 const outcome = ({ kind, until, error, result, result_bytes: size, compensates, limits }) => [
-	compensates && [h("span.tag", undoes({ compensates }) ? "compensation" : "cleanup"), " "],
+	compensates && [h("span.tag", compensates === "cleanup" ? "cleanup" : "compensation"), " "],
 	limits && `waits for the limit ${Object.keys(limits).join(" and ")} `,
 	until && [deadlineLabel(kind, limits), time(until), " "],
 	kind === "cancel" && "the request to cancel the task",
@@ -402,7 +394,7 @@ function bars(spans, { start, end }) {
 }
 
 /** `subtree` is the tree of the step's task: null if that is gone, undefined until it is loaded. */
-function details(step, subtree, { tree, resumeFrom }) {
+function details(step, subtree, { tree }) {
 	const { name, error, result } = step;
 	const task = subtree?.task;
 	const text = error ?? (result === null ? "" : json(result));
@@ -423,7 +415,5 @@ function details(step, subtree, { tree, resumeFrom }) {
 			!tree.task.content_hidden &&
 			download(tree.task.id, "result", step.result_bytes, name),
 		step.exception && exception(step.exception),
-		resumeFrom &&
-			rowButton("Resume from this step", name, () => resumeFrom(name), { queue: tree.task.queue }),
 	];
 }

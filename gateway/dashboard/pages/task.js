@@ -4,11 +4,10 @@ import { get, part, read, readAll } from "../api.js";
 import { h } from "../dom.js";
 import { rounded } from "../exact.js";
 import { brief, counted, duration, since, time } from "../format.js";
-import { celeryEnding, stoppedBy } from "../frozen_texts.js";
+import { celeryEnding } from "../frozen_texts.js";
 import { may, metaFilters } from "../grants.js";
 import {
 	block,
-	button,
 	callout,
 	card,
 	crumbs,
@@ -28,8 +27,8 @@ import { childrenBar, childrenPart, loadChildren } from "./children.js";
 import { graphPart } from "./graph.js";
 import { loadLogs, loadOutput, logsPart, outputPart } from "./output.js";
 import { phasesOf, reasonOf, timeOf, took, waitOf } from "./phases.js";
-import { failedStep, loadRelatives, loadSteps, stepsPart, undoingFrom } from "./steps.js";
-import { actions, canRetry, resume, retryAnew } from "./task_actions.js";
+import { failedStep, loadRelatives, loadSteps, stepsPart } from "./steps.js";
+import { actions, canResume } from "./task_actions.js";
 import { dataOf, valueBlock } from "./values.js";
 
 const COLUMNS = { When: "n state", After: "n wide", What: "grow lead", Attempt: "n wide" };
@@ -82,20 +81,17 @@ export const taskPage = {
 		_route,
 		draw,
 	) {
-		// The retry of a child changes its parent too.
+		// The resume of a child changes its parent too.
 		const parentQueue = relatives.ancestors.at(-1)?.queue ?? task.queue;
-		const mayRetry = canRetry(task) && may("operate", task.queue) && may("operate", parentQueue);
-		const resumeFrom = mayRetry && ((name) => resume(task, name));
-		const anew = stoppedBy(task); // The ids of the children that have stopped a retry.
-		const step = task.status === "failed" && anew.length === 0 && failedStep(tree);
-		const undoing = step && undoingFrom(tree, step.name);
+		const mayResume = canResume(task) && may("operate", task.queue) && may("operate", parentQueue);
+		const step = task.status === "failed" && failedStep(tree);
 		// A step that has failed, and waits for its next attempt.
 		const failing = [...tree.steps.values()].find((entry) => entry.until && entry.failed_attempts);
 		const approvals = approvalsOf(task, output, tree);
 		const isLive = task.status === "processing";
 		return [
 			crumbs(link(["tasks"], "Tasks"), link(["types", task.type], brief(task.type, 40))),
-			titled([task.type, status(task.status)], actions(task, { mayRetry, approvals, failing })),
+			titled([task.type, status(task.status)], actions(task, { mayResume, approvals, failing })),
 			step
 				? callout("bad", [
 						"It failed at the step ",
@@ -103,34 +99,14 @@ export const taskPage = {
 						`: ${brief(step.error, 200)}`,
 					])
 				: h("p.why", isUndoing(task) && "It is being cancelled. ", why(task, queue, workers)),
-			anew.length > 0 &&
-				callout(
-					"bad",
-					[
-						"The retry has stopped at ",
-						link(["tasks", anew[0]], "a child"),
-						" that cannot continue.",
-					],
-					mayRetry && button("Start it anew", () => retryAnew(task, anew)),
-				),
-			undoing &&
-				mayRetry &&
-				h(
-					"p.hint",
-					"It has begun to compensate with ",
-					h("b", undoing.name),
-					". ",
-					h("b", "Resume"),
-					" finishes that if it must. Then it lets you start over from the first step that was undone.",
-				),
-			step &&
-				!undoing &&
-				!step.task_id &&
-				mayRetry &&
+			mayResume &&
+				step &&
 				h(
 					"p.hint",
 					h("b", "Resume"),
-					" keeps all completed steps, and runs the failed ones again.",
+					task.cancel_requested
+						? " finishes its cancellation."
+						: " keeps all completed steps and all step keys. It first shows what would run.",
 				),
 			approvals.map((entry) => approvalPart(task, entry)),
 			task.warnings.map((text) => callout("warn", [h("b", "Warning: "), text])),
@@ -138,7 +114,7 @@ export const taskPage = {
 			task.status !== "completed" && progressBar(task.last_progress),
 			childrenBar(task),
 			childrenPart(tree, children),
-			stepsPart(tree, { phases: phasesOf(task, events), draw, resumeFrom }),
+			stepsPart(tree, { phases: phasesOf(task, events), draw }),
 			graphPart(tree, relatives, draw),
 			h(
 				"div.split",
@@ -343,8 +319,8 @@ function why(task, queue, workers) {
 	}
 }
 
-/** Whether the event is a manual retry: nothing else reopens a task that has ended. */
-const isRetry = (event, before) => before && canRetry(before) && OPEN.includes(event.status);
+/** Whether the event reopens a task that has ended, as a resume or the cancel of a workflow does. */
+const isReopening = (event, before) => before && canResume(before) && OPEN.includes(event.status);
 
 function timeline(task, { events, dropped }, { path, workers }) {
 	const at = (event) => event.date ?? new Date(timeOf(event, task, events)).toISOString();
@@ -357,16 +333,16 @@ function timeline(task, { events, dropped }, { path, workers }) {
 	const secondsBetween = (a, b) => Math.max(0, Date.parse(at(b)) - Date.parse(at(a))) / 1000;
 	const rows = events.map((event, number) => {
 		const previous = events[number - 1];
-		const wasRetried = isRetry(event, previous);
+		const wasReopened = isReopening(event, previous);
 		return {
 			key: `${event.index}-${event.kind}-${number}`,
 			cells: [
 				time(at(event)),
 				previous ? `+${duration(secondsBetween(previous, event))}` : "",
 				[
-					wasRetried && h("b", `retried ${event.by ? `by ${event.by}` : "on request"}: `),
+					wasReopened && h("b", `reopened ${event.by ? `by ${event.by}` : "on request"}: `),
 					describeEvent(event, workers, versionOf(event), exceptionOf(event)),
-					event.by && !wasRetried && ` (by ${event.by})`,
+					event.by && !wasReopened && ` (by ${event.by})`,
 				],
 				event.attempt ?? "",
 			],

@@ -1,42 +1,48 @@
-// The buttons of a task's page: resume, retry, run now, run again, signal, wake and cancel.
+// The buttons of a task's page: resume, run now, run again, signal, wake and cancel.
 
-import { change, get, newId, part } from "../api.js";
-import { act, ask, confirmDialog, notify, notifyFailure } from "../ask.js";
+import { change, newId, part } from "../api.js";
+import { act, ask, confirmDialog, notify } from "../ask.js";
 import { dataText, submitLike } from "../copies.js";
 import { h } from "../dom.js";
 import { indented } from "../exact.js";
-import { brief, counted, number, sentence } from "../format.js";
-import { obstacleIn } from "../frozen_texts.js";
-import { KEYS, keysIn, preview, withReach } from "../many.js";
+import { brief } from "../format.js";
+import { preview, withReach } from "../many.js";
 import { actionButton, DANGER, OPEN, rowButton } from "../parts.js";
-import { confirmResume } from "../resumes.js";
+import { resume } from "../resumes.js";
 import { go, to } from "../route.js";
 import { toolOf } from "./approvals.js";
 
-export const canRetry = (task) => ["failed", "cancelled", "expired"].includes(task.status);
+export const canResume = (task) => ["failed", "cancelled", "expired"].includes(task.status);
+export const canCancel = (task) => OPEN.includes(task.status) || task.status === "failed";
 
-/** Retry is last, so that no button that cancels appears under the pointer after a click on it. */
-export const actions = (task, { mayRetry, approvals, failing }) => [
+/** Resume is last, so that no button that cancels appears under the pointer after a click on it. */
+export const actions = (task, { mayResume, approvals, failing }) => [
 	(task.status === "retrying" || (task.status === "blocked" && failing)) &&
 		actionButton("Run now", () => runNow(task), { queue: task.queue, title: "End its backoff" }),
 	changes(task, approvals.length > 0 ? undefined : awaited(task)),
-	// The data of a Celery task is only a description of its message.
-	!task.data_bytes &&
-		!task.data?.celery?.envelope &&
+	canCancel(task) && cancels(task),
+	canCopy(task) &&
 		actionButton("Run again with other data", () => runAgain(task), {
 			role: "submit",
 			queue: task.queue,
 		}),
-	mayRetry &&
-		(hasSteps(task) ? repairs(task) : actionButton("Retry", () => retry(task), main(task))),
+	mayResume &&
+		actionButton("Resume", () => resume(task), { queue: task.queue, key: "resume", class: "main" }),
 ];
 
-const main = ({ queue }) => ({ queue, key: "retry", class: "main" });
-const hasSteps = (task) => Boolean(task.step_counts || task.parent);
+/**
+ * A copy of a workflow or a child would repeat its unfinished work with new keys. The data of a
+ * Celery task is only a description of its message.
+ */
+const canCopy = (task) =>
+	(task.status === "completed" || !(task.replay || task.parent)) &&
+	!task.data_bytes &&
+	!task.data?.celery?.envelope;
 
-const repairs = (task) => [
-	actionButton("Retry…", () => retry(task), { queue: task.queue, title: "For new step keys" }),
-	actionButton("Resume", () => resume(task), main(task)),
+const cancels = (task) => [
+	!task.cancel_requested && actionButton("Cancel", () => cancel(task), { queue: task.queue }),
+	(task.cancel_requested || (isWorkflow(task) && task.status !== "failed")) &&
+		actionButton("Cancel by force", () => force(task), { ...DANGER, queue: task.queue }),
 ];
 
 /** The buttons of an unfinished task. `name` is the signal to offer, if there is one. */
@@ -56,74 +62,9 @@ function changes(task, name) {
 					queue,
 					title: "Replay it, for example with new code",
 				}),
-			!task.cancel_requested && actionButton("Cancel", () => cancel(task), { queue }),
-			(task.cancel_requested || isWorkflow(task)) &&
-				actionButton("Cancel by force", () => force(task), { ...DANGER, queue }),
 		]
 	);
 }
-
-/** Confirm and resume a workflow. With `from`, it starts over from the step of that name. */
-export async function resume(task, from) {
-	const preview = (options) => get(`${path(task)}/resume-preview`, options);
-	const options = await confirmResume(preview, { options: from && { from } }).catch(notifyFailure);
-	if (options) await act(() => change("POST", `${path(task)}/resume`, options), RETRIED);
-}
-
-export async function retryAnew(task, anew) {
-	const plan = await previewOf(task, { anew: anew.join(",") });
-	if (!plan) return;
-	await ask({
-		question: `Start ${anew.length > 1 ? `${anew.length} children` : "that child"} anew?`,
-		detail: withPreview(
-			plan,
-			"A new task runs all the steps again, even those that have completed.",
-		),
-		verb: "Retry",
-		isDangerous: true,
-		choice: { ...KEYS, legend: "All other failed steps run again with" },
-		run: (values) =>
-			change("POST", `${path(task)}/retry`, { anew, ...keysIn(values), ...aloneIf(plan) }),
-		done: RETRIED,
-	});
-}
-
-/** Read a retry's preview. If the node refuses, show the reason and resolve to undefined. */
-const previewOf = (task, query) => get(`${path(task)}/retry-preview`, query).catch(notifyFailure);
-
-const aloneIf = (plan) => (plan.needs_alone ? { alone: true } : {});
-
-const LISTED_MAX = 8;
-const OUTCOMES = {
-	resume: "is resumed",
-	anew: "starts anew",
-	stop: "stops the retry",
-	stay: "stays",
-};
-
-function withPreview({ summary, children, others, needs_alone: refusal }, detail) {
-	const more = children.length + others - LISTED_MAX;
-	const { reason, canResumeAncestor, mayHaveCompensated } = obstacleIn(refusal ?? "");
-	const remedy = [
-		canResumeAncestor && " Resuming that ancestor would resume it too.",
-		mayHaveCompensated && " If it has, resume that ancestor from a step instead.",
-	];
-	return [
-		refusal && h("b.reach", `This child can only run alone, because ${reason}.`, remedy),
-		h("b.reach", sentence(summary)),
-		children.slice(0, LISTED_MAX).map((child) => h("span.reach", describeChild(child))),
-		more > 0 && h("span.reach", `and ${number(more)} more`),
-		detail,
-	];
-}
-
-function describeChild({ step, type, tenant, status, action, completed_steps: count }) {
-	const about = [type, tenant, status].filter(Boolean).map((label) => brief(label, 30));
-	const repeats = action === "anew" && count ? `, and repeats ${counted(count, "step")}` : "";
-	return `${brief(step, 40)} (${about.join(", ")}) ${OUTCOMES[action]}${repeats}`;
-}
-
-const RETRIED = "The task was put back into its queue.";
 
 const path = (task) => `tasks/${part(task.id)}`;
 
@@ -134,42 +75,20 @@ const isWorkflow = (task) => task.deliveries > 0 && Boolean(task.step_counts);
 export const awaited = (task) =>
 	task.blocked_on.map((name) => /^signal:([^#]+)/.exec(name)?.[1]).find(Boolean);
 
-/** Workflows get no undo button: a cancellation runs compensations, which a retry cannot undo. */
-const undo = (task, label, run) =>
-	!isWorkflow(task) && !task.parent && { label, run: () => run(task) };
-
 const reachOf = async (action, task) =>
 	task.children || task.parent ? (await preview(action, [task.id])).reach : undefined;
 
-export async function retry(task) {
-	const plan = hasSteps(task) ? await previewOf(task) : {};
-	const values = plan && (await confirmedRetry(plan));
-	if (!values) return;
-	const run = () => change("POST", `${path(task)}/retry`, { ...keysIn(values), ...aloneIf(plan) });
-	await act(run, RETRIED, undo(task, "Cancel it", stop));
-}
+const AFTER_CANCEL = {
+	cancelled: "The task is cancelled.",
+	failed: "The task remembers the cancel, but it owes a step that has failed. Resume it to finish.",
+};
 
-/**
- * Ask if there is something to decide. Gives the chosen values, or null if the user cancels.
- * `new_keys` covers only the first children, so any child may need the choice of keys.
- */
-function confirmedRetry(plan) {
-	const hasKeys = plan.new_keys?.length > 0 || plan.children?.length > 0;
-	if (!hasKeys && !plan.needs_alone) return {};
-	const verb = plan.needs_alone ? "Retry it alone" : "Retry the workflow";
-	return confirmDialog({
-		question: `${verb}?`,
-		detail: withPreview(plan),
-		choice: hasKeys && KEYS,
-		verb,
-	});
-}
-
+/** Workflows get no undo button: a cancellation runs compensations, which a resume cannot undo. */
 const stop = (task) =>
 	act(
 		() => change("DELETE", path(task)),
-		isWorkflow(task) ? "The task is being cancelled." : "The task is cancelled.",
-		undo(task, "Retry it", retry),
+		({ status }) => AFTER_CANCEL[status] ?? "The task is being cancelled.",
+		!isWorkflow(task) && !task.parent && { label: "Resume it", run: () => resume(task) },
 	);
 
 function effectOfCancel(task) {
@@ -177,7 +96,7 @@ function effectOfCancel(task) {
 		return "Its sleeps and children are cancelled, except compensations. Then its handler may undo what it has done.";
 	if (task.status === "processing")
 		return "Its worker is asked to stop it. What it has done so far stays done.";
-	return `It will not run unless you ${task.parent ? "resume" : "retry"} it.`;
+	return "It will not run unless you resume it.";
 }
 
 async function cancel(task) {
@@ -253,7 +172,7 @@ async function runAgain(task) {
 	await ask({
 		question: "Run again with other data",
 		detail:
-			"This submits a new task with the same type and options, but without a delay, dependencies or deduplication.",
+			"This submits a new task, which repeats all effects. It has the same type and options, but no delay, dependencies or deduplication.",
 		fields: [{ ...JSON_FIELD, value: text, rows: 8 }],
 		verb: "Submit",
 		async run({ data }) {

@@ -12,7 +12,6 @@ import {
 	empty,
 	link,
 	nextPage,
-	OPEN,
 	p,
 	previousPage,
 	request,
@@ -22,7 +21,7 @@ import {
 	wordFor,
 } from "../parts.js";
 import { to, withoutEmpty } from "../route.js";
-import { canRetry } from "./task_actions.js";
+import { canCancel, canResume } from "./task_actions.js";
 import { filters, form } from "./task_filters.js";
 import { taskTable } from "./task_table.js";
 
@@ -201,9 +200,8 @@ function selectionBar(matches, chosen, draw) {
 	const action = (verb, isEligible, options) => {
 		const targets = matches.filter((task) => chosen.has(task.id) && isEligible(task));
 		const ids = targets.map(({ id }) => id);
-		const isPlain = !targets.some((task) => task.step_counts);
 		const run = async () => {
-			if (await changeEach(verb.toLowerCase(), ids, { isPlain })) clear();
+			if (await changeEach(verb.toLowerCase(), ids)) clear();
 		};
 		return ids.length > 0 && button(`${verb} ${ids.length}`, run, options);
 	};
@@ -212,8 +210,8 @@ function selectionBar(matches, chosen, draw) {
 		{ role: "group", "aria-label": "Selected tasks" },
 		h("b", `${chosen.size} selected`),
 		h("span.quiet.wide", "The list is not updated meanwhile."),
-		action("Retry", canRetry),
-		action("Cancel", (task) => OPEN.includes(task.status)),
+		action("Resume", canResume),
+		action("Cancel", canCancel),
 		action("Delete", (task) => task.status !== "processing", DANGER),
 		button("Clear", clear, { class: "plain" }),
 	);
@@ -237,13 +235,13 @@ function all(query) {
 		"div.actions",
 		{ role: "group", "aria-label": "All tasks that match" },
 		h("span.hint", "All that match:"),
-		(!state || (isOver && state !== "completed")) && button("Retry", run("retry")),
+		(!state || (isOver && state !== "completed")) && button("Resume", run("resume")),
 		state === "completed" &&
 			may("submit", query.queue || SOME) &&
 			button("Copy", () => copyAll(filters(query))),
 		state === "retrying" && button("Run now", run("run-now")),
 		state === "blocked" && button("Wake", run("wake")),
-		!isOver && button("Cancel", run("cancel")),
+		(!isOver || state === "failed") && button("Cancel", run("cancel")),
 		state !== "processing" && button("Delete", run("delete"), DANGER),
 	);
 }
