@@ -123,7 +123,7 @@ function otherWays(entry, isMany, offer) {
 async function chooseStep(group) {
 	// The node ends a shortened list with "…", which is no step.
 	const options = Object.fromEntries(
-		group.stay.filter((name) => name !== "…").map((name) => [name, brief(name, 60)]),
+		group.stay.filter((name) => name !== "…").map((name) => [name, name]),
 	);
 	const values = await confirmDialog({
 		question: "Start over from which step?",

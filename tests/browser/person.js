@@ -68,7 +68,7 @@
 				for (const field of all("dialog input:not([name=over])")) field.value ||= field.placeholder;
 				box.querySelector("[type=radio]")?.click();
 				if (!box.querySelector("form").checkValidity()) throw new Error(`${question} needs more`);
-				box.querySelector("[value=yes]").click();
+				box.querySelector("form button:last-child").click();
 				await settled(() => box.isConnected);
 			}
 			return question;

@@ -218,7 +218,7 @@ def test_the_overview_leads_to_the_command_for_a_queue_without_a_worker(visit: O
         assert opened.errors == []
 
 
-def test_failures_that_differ_only_in_names_are_one_group_and_are_retried_together(
+def test_failures_that_differ_only_in_names_are_one_group_and_are_resumed_together(
     visit: OpenTab,
 ) -> None:
     with MemoryCluster() as cluster, BlockingClient(cluster.url) as client:
@@ -230,10 +230,10 @@ def test_failures_that_differ_only_in_names_are_one_group_and_are_retried_togeth
         tab = visit(cluster.url).open("failures")
         expect(tab.locator("tbody tr")).to_have_count(2)
 
-        tab.get_by_role("button", name="Retry refuse: ValueError: no file").click()
-        tab.get_by_role("dialog").get_by_role("button", name="Retry 2 tasks").click()
+        tab.get_by_role("button", name="Resume refuse: ValueError: no file").click()
+        tab.get_by_role("dialog").get_by_role("button", name="Resume 2 tasks").click()
 
-        expect(tab.get_by_role("status")).to_contain_text("2 tasks were put back")
+        expect(tab.get_by_role("status")).to_contain_text("2 tasks were resumed")
         assert len(client.task_events(failed[2].id)) == 3  # Submitted, leased, failed.
 
 

@@ -128,7 +128,7 @@ def test_a_slower_type_is_no_problem_but_is_mentioned(opened, quorate_cluster, c
     )
 
 
-def test_a_workflow_is_retried_from_the_step_that_failed(opened, quorate_cluster, client):
+def test_a_workflow_is_resumed_from_the_step_that_failed(opened, quorate_cluster, client):
     calls = []
 
     def call(name):
@@ -155,11 +155,11 @@ def test_a_workflow_is_retried_from_the_step_that_failed(opened, quorate_cluster
     tab.get_by_role("dialog").get_by_role("button", name="Resume").click()
 
     expect(tab.get_by_role("heading", level=1)).to_contain_text("completed")
-    expect(tab.locator(".events")).to_contain_text("retried on request")
+    expect(tab.locator(".events")).to_contain_text("reopened on request")
     assert calls == ["reserve", "charge", "charge"]
 
 
-def test_a_child_that_has_compensated_is_started_anew(opened, quorate_cluster, client):
+def test_a_child_that_has_compensated_is_started_over(opened, quorate_cluster, client):
     divisors = [0, 1]
 
     @task("saga", max_attempts=1)
@@ -177,39 +177,18 @@ def test_a_child_that_has_compensated_is_started_anew(opened, quorate_cluster, c
     quorate_cluster.serve(order, saga)
     handle = client.submit(order)
     handle.ended(timeout=30)
-    handle.retry()
+    handle.resume()
     handle.ended(timeout=30)
     tab = opened.open(f"tasks/{handle.id}")
 
-    tab.get_by_role("button", name="Start it anew").click()
-    take_picture(tab, "retry-anew")
-    tab.get_by_role("dialog").get_by_role("button", name="Retry").click()
+    tab.get_by_role("button", name="Resume the child pay#1").click()
+    take_picture(tab, "resume-stopped")
+    tab.get_by_role("button", name="Start over").click()
+    tab.get_by_role("radio", name="charge#1").check()
+    tab.get_by_role("button", name="Continue").click()
+    tab.get_by_role("button", name="Start over the task").click()
 
     expect(tab.get_by_role("heading", level=1)).to_contain_text("completed")
-
-
-def test_a_resume_from_a_step_discards_an_approval(opened, quorate_cluster, client):
-    @task("article")
-    async def article(context: Context) -> None:
-        await context.step("draft", str)
-        await context.signal("approved")
-        raise GiveUp("too long")
-
-    quorate_cluster.serve(article)
-    handle = client.submit(article)
-    quorate_cluster.run_until_idle()
-    handle.signal("approved")
-    handle.ended(timeout=30)
-    tab = opened.open(f"tasks/{handle.id}")
-    tab.locator(".steps .toggle", has_text="draft").click()
-    tab.get_by_role("button", name="Resume from this step").click()
-    dialog = tab.get_by_role("dialog")
-
-    expect(dialog).to_contain_text("Discarded signals: signal:approved#1")
-    take_picture(tab, "resume-with-signals")
-    dialog.get_by_role("button", name="Resume").click()
-
-    expect(tab.get_by_role("heading", level=1)).to_contain_text("blocked")
 
 
 def test_a_failed_step_is_named_despite_quotes_and_leads_its_group(opened, quorate_cluster, client):

@@ -9,11 +9,7 @@ import pytest
 from celery.exceptions import Ignore, Retry
 
 from quorate.celery.requests import _outcome_of
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
-from quorate.cluster.state_machine.step_values import STOPPED
 from quorate.cluster.state_machine.tasks.child_retries import Obstacle
-from quorate.cluster.state_machine.workflows.resuming import AnewOptions
-from tests.runs_by_hand import child, run_next
 
 pytestmark = pytest.mark.skipif(
     not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
@@ -31,33 +27,11 @@ def read(browser):
         yield lambda name, value: tab.evaluate(call, [url, name, value])
 
 
-def test_the_children_to_start_anew_are_read_as_they_were_written(read):
-    options = AnewOptions(["b", "c"]).to_text()
+@pytest.mark.parametrize("allows_alone", [True, False])
+def test_whether_a_child_may_run_alone_is_read_as_it_was_written(read, allows_alone):
+    obstacle = Obstacle("its ancestor has not come to it", allows_alone, instead=str(uuid4()))
 
-    assert read("stoppedBy", {"status": "failed", "error": f"{STOPPED}: a{options}"}) == ["b", "c"]
-    assert read("stoppedBy", {"status": "failed", "error": f"OSError: a{options}"}) == []
-
-
-def test_the_obstacle_to_the_retry_of_a_child_is_read_as_it_was_written(read):
-    obstacle = Obstacle(f"its ancestor {uuid4()} has not come to it", True, instead="a")
-
-    assert read("obstacleIn", obstacle.message(str(uuid4()), NEWEST_VERSION)) == {
-        "reason": "its ancestor has not come to it",
-        "canResumeAncestor": True,
-        "mayHaveCompensated": False,
-    }
-
-
-def test_a_parent_that_may_have_compensated_is_recognised(read, client):
-    parent = client.submit("order").id
-    run_next(client, "order", child("pay#1", "pay"), until=["pay#1"])
-    child_id = run_next(client, "pay", error="declined")
-    run_next(client, "order", {"name": "release#1", "result": None}, error="declined")
-
-    refusal = client.retry_preview(child_id)["needs_alone"]
-
-    assert parent in refusal
-    assert read("obstacleIn", refusal)["mayHaveCompensated"]
+    assert read("mayRunAlone", obstacle.message(str(uuid4()))) is allows_alone
 
 
 def test_the_tasks_that_a_task_waits_for_are_read_as_they_were_written(read, client):

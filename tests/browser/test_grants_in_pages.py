@@ -131,13 +131,13 @@ def unnamed(offers):
 def test_the_person_of_the_manual_mends_billing_and_watches_the_rest(teams, visit):
     ann = Person(teams, visit, OF_MANUAL)
 
-    assert ("button", "Retry") not in ann.open("#/tasks/<mail failed>")
+    assert ("button", "Resume") not in ann.open("#/tasks/<mail failed>")
     assert ("content", "billing.eu") in ann.open("#/tasks?text=secret")
     ann.open("#/tasks")
     take_picture(ann.tab, "two-grants-tasks")
     ann.open("#/failures")
     take_picture(ann.tab, "two-grants-failures")
-    assert ann.press("Retry all") == "Resume 4 tasks in billing.eu?"  # With two failed children.
+    assert ann.press("Resume all") == "Resume 4 tasks in billing.eu?"  # With two failed children.
 
 
 @pytest.mark.integration

@@ -27,7 +27,7 @@ def search(tab, text):
     tab.keyboard.press("Enter")
 
 
-def test_only_the_outage_is_retried(visit, quorate_cluster, client):
+def test_only_the_outage_is_resumed(visit, quorate_cluster, client):
     break_bank(client)
     tab = visit(quorate_cluster.url).open("failures")
     expect(tab.locator("tbody [data-row]")).to_have_text(
@@ -39,9 +39,9 @@ def test_only_the_outage_is_retried(visit, quorate_cluster, client):
 
     tab.get_by_role("link", name="503", exact=True).click()
     expect(tab.get_by_role("table", name="Failures by tenant")).to_contain_text("shop503")
-    tab.get_by_role("button", name="Retry all").click()
+    tab.get_by_role("button", name="Resume all").click()
     expect(tab.get_by_role("dialog")).to_contain_text("error variant: 503")
-    confirm(tab, "Retry 3 tasks", "3 tasks were put back")
+    confirm(tab, "Resume 3 tasks", "3 tasks were resumed")
 
     assert {task["tenant"] for task in client.tasks(status="pending")} == {"shop503"}
 

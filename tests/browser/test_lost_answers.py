@@ -24,8 +24,8 @@ pytestmark = [
 COPY = ("tasks/<mail failed>", "Run again with other data")
 RUN = ("schedules/mail", "Run")
 SIGNAL = ("tasks/<mail blocked>", "Send mail")
-ALL = ("failures?queue=billing.us", "Retry all")
-SELECTED = ("tasks?queue=billing.us", "Retry")
+ALL = ("failures?queue=billing.us", "Resume all")
+SELECTED = ("tasks?queue=billing.us", "Resume")
 LOSSES = {
     "no answer": lambda route: route.abort(),
     "a proxy's page": lambda route: route.fulfill(status=502, body="<h1>Bad Gateway</h1>"),

@@ -91,12 +91,10 @@ def test_the_keyboard_signals_cancels_and_retries(visit, quorate_cluster, client
     press("Tab", "Enter")
     expect(tab.get_by_role("heading", level=1)).to_contain_text("cancelled")
 
-    press("j", "j", "Enter")
-    tab.get_by_role("button", name="Resume from this step reserve#1").press("Enter")
-    expect(tab.get_by_role("dialog")).to_contain_text("Discarded signals: ")
-    press("Tab", "Enter")
-    expect(step(tab, "signal:ok?/#1")).to_have_count(0)
-    expect(step(tab, "reserve#1")).to_have_count(0)
+    tab.get_by_role("button", name="Resume", exact=True).press("Enter")
+    expect(tab.get_by_role("dialog")).to_contain_text("was cancelled")
+    press("Escape", "j", "j", "Enter")
+    expect(step(tab, "reserve#1")).to_have_attribute("aria-expanded", "true")
     assert opened.errors == []
 
 
@@ -130,7 +128,7 @@ def test_a_thousand_children_are_folded_and_failures_are_shown(visit, quorate_cl
     expect(tab.locator(".steps .toggle")).to_have_count(101)
 
 
-def test_a_task_that_has_compensated_offers_no_retry_past_that(visit, client, quorate_cluster):
+def test_a_task_that_has_compensated_shows_its_compensations(visit, client, quorate_cluster):
     @task("saga", max_attempts=1)
     async def saga(context):
         await context.step(HOSTILE.replace(":", "").replace("#", ""), int, context.deliveries)
@@ -149,8 +147,7 @@ def test_a_task_that_has_compensated_offers_no_retry_past_that(visit, client, qu
     expect(tab.locator(".callout.warn")).to_contain_text("other inputs")
     expect(tab.get_by_role("row").filter(has_text="release#1")).to_contain_text("compensation")
     take_picture(tab, "compensated")
-    step(tab, "charge#1").click()
-    tab.get_by_role("button", name="Resume from this step charge#1").click()
+    tab.get_by_role("button", name="Resume").click()
     expect(tab.get_by_role("dialog")).to_contain_text("Compensations: release#1")
     assert opened.errors == []
 

@@ -53,7 +53,7 @@ def children_fail_while_their_parent_waits(cluster, client):
     cluster.advance(OVER_AN_HOUR)
     yield
     for customer in ("ann", "bob"):
-        client.retry(billing.ids[customer], keep_keys=True)
+        client.resume(billing.ids[customer])
     assert billing.statuses() == "ann:completed bob:completed run:blocked slow:blocked"
 
 

@@ -125,7 +125,7 @@ def test_a_reader_gets_neither_buttons_nor_advice_about_them(visit, guarded):
     ):
         main = opened.open(page).locator("#main")
         expect(main).to_contain_text(shown)
-        for word in ("Resume", "Retry", "Send", "Wake"):
+        for word in ("Resume", "Cancel", "Send", "Wake"):
             expect(main).not_to_contain_text(word)
 
 
@@ -139,9 +139,11 @@ def test_a_dialog_says_what_an_action_reaches(visit, quorate_cluster, client, wi
     expect(tab.get_by_role("dialog")).to_contain_text("and its 2 children; 1 is compensating")
     take_picture(tab, f"reach-cancel-{width}")
     tab.keyboard.press("Escape")
+    for order in orders:
+        client.cancel(order, force=True)
     tab = opened.open("tasks?type=order")
     tab.get_by_role("button", name="Delete", exact=True).click()
-    expect(tab.get_by_role("dialog")).to_contain_text("3 workflows and their 9 children; 3 are")
+    expect(tab.get_by_role("dialog")).to_contain_text("3 workflows and their 9 children")
     take_picture(tab, f"reach-delete-{width}")
     tab.get_by_role("button", name="Delete 12 tasks").click()
 
@@ -151,7 +153,7 @@ def test_a_dialog_says_what_an_action_reaches(visit, quorate_cluster, client, wi
 
 
 @pytest.mark.parametrize("width", [1280, pytest.param(360, marks=pytest.mark.integration)])
-def test_a_failed_child_is_found_and_retried_while_its_sibling_waits(
+def test_a_failed_child_is_found_and_resumed_while_its_sibling_waits(
     visit, client, quorate_cluster, width
 ):
     billing = Billing(quorate_cluster, client)
@@ -173,17 +175,11 @@ def test_a_failed_child_is_found_and_retried_while_its_sibling_waits(
     assert Axe().run(tab).violations_count == 0
     take_picture(tab, f"children-{width}")
     client.cancel(billing.id, force=True)
-    tab.get_by_role("button", name="Retry…").click()
-    expect(tab.get_by_role("dialog")).to_contain_text("bob#1 (bill, bob, failed) is resumed")
-    take_picture(tab, f"retry-preview-{width}")
-    tab.keyboard.press("Escape")
     tab.get_by_role("button", name="Resume the child bob#1").click()
-    expect(tab.locator("#notices")).to_contain_text("was cancelled")
-    tab.get_by_role("table", name="Children").get_by_role("link", name="bob#1").click()
-    expect(tab.get_by_role("heading", name="bill failed")).to_be_visible()
-    tab.get_by_role("button", name="Retry…").click()
-    expect(tab.get_by_role("dialog")).to_contain_text("alone, because its ancestor was cancelled.")
-    tab.get_by_role("button", name="Retry it alone").click()
-    expect(tab.locator("#notices")).to_contain_text("put back")
+    expect(tab.get_by_role("dialog")).to_contain_text("was cancelled")
+    take_picture(tab, f"resume-refused-{width}")
+    tab.get_by_role("button", name="Run it alone").click()
+    tab.get_by_role("button", name="Resume the task").click()
+    expect(tab.locator("#notices p").last).to_contain_text("resumed")
     opened.open(f"tasks/{billing.id}")
     expect(rows).to_contain_text(["paused"])
