@@ -36,7 +36,7 @@ async function refused(id, problem) {
 		resumed: false,
 		stay: [...group.stay, ...group.again],
 	}));
-	return { summary: problem.message, groups, isAlone: mayRunAlone(problem.message) };
+	return { refusal: problem.message, groups };
 }
 
 /**
@@ -64,7 +64,7 @@ export async function confirmResume(preview, scope, options = {}) {
 	const action = `${options.keep_keys === false ? "Start over" : "Resume"} ${what}`;
 	const where = [scope.queue && ` in ${scope.queue}`, options.from && ` from ${options.from}`];
 	const values = await confirmDialog({
-		question: plan.matching ? [action, where, "?"] : "Nothing can simply be resumed",
+		question: plan.matching ? [action, where, "?"] : "A plain resume is not possible",
 		detail: [scope.about, describe(plan, options, scope.isMany, offer)],
 		fields: scope.isPaced && plan.matching > 1 ? [PACE] : [],
 		verb: plan.matching ? action : null,
@@ -76,7 +76,8 @@ export async function confirmResume(preview, scope, options = {}) {
 }
 
 const describe = (plan, options, isMany, offer) => [
-	h("b.reach", sentence(plan.summary)),
+	plan.refusal ? paragraph(withCommands(plan.refusal)) : h("b.reach", sentence(plan.summary)),
+	plan.warning && paragraph(plan.warning),
 	plan.groups.map((group) => [
 		listsOf(group, isMany),
 		!options.from && otherWays(group, isMany, offer),
@@ -85,7 +86,6 @@ const describe = (plan, options, isMany, offer) => [
 	!isMany && line("Children", plan.children?.map(describeChild), LISTED_MAX),
 	dependantsLine(plan.dependants),
 	plan.reason && paragraph(`Left out, for example: ${plan.reason}`),
-	plan.warning && paragraph(plan.warning),
 	plan.signals_advice && [
 		paragraph(plan.signals_advice),
 		offer("Keep the signals…", () => ({ signals: "keep" })),
@@ -95,7 +95,7 @@ const describe = (plan, options, isMany, offer) => [
 			`The schedule ${schedule} allows no overlap. For its ${counted(count, "other failed run")}, resume again each time that a run has ended.`,
 		),
 	),
-	plan.isAlone && offer("Run it alone…", () => ({ alone: true })),
+	plan.refusal && mayRunAlone(plan.refusal) && offer("Run it alone…", () => ({ alone: true })),
 	options.alone && paragraph("It runs alone: its parent never learns the outcome."),
 ];
 
@@ -139,6 +139,11 @@ async function chooseStep(group) {
 
 const paragraph = (...content) => h("span.reach", ...content);
 
+const withCommands = (refusal) =>
+	sentence(refusal)
+		.split(/(quorate resume .*?)\.(?= |$)/)
+		.map((text, at) => (at % 2 ? h("code", text) : text));
+
 /** A line that lists up to `max` of the `names`. There is none for an empty list. */
 const line = (title, names = [], max = names.length) =>
 	names.length > 0 &&
@@ -153,9 +158,10 @@ const line = (title, names = [], max = names.length) =>
 	);
 
 export const dependantsLine = (ids = []) =>
-	ids.length > 0 &&
-	paragraph(
-		`${counted(ids.length, "task that a failure has cancelled comes", "tasks that a failure has cancelled come")} back too.`,
+	line(
+		counted(ids.length, "cancelled dependant comes back", "cancelled dependants come back"),
+		ids.map((id) => `…${id.slice(-6)}`),
+		LISTED_MAX,
 	);
 
 const describeChild = ({ step, status, action }) =>

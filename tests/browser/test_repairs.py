@@ -10,7 +10,7 @@ from playwright.sync_api import expect
 from quorate import task
 from tests.browser.test_step_keys import confirm, offers
 from tests.browser.visits import HOSTILE, take_picture
-from tests.runs_by_hand import refunding_order, run_next
+from tests.runs_by_hand import child, refunding_order, run_next
 from tests.waiting import until
 
 pytestmark = pytest.mark.skipif(
@@ -169,6 +169,22 @@ def test_a_workflow_that_was_cancelled_by_force_goes_forward(visit, quorate_clus
     assert (bank.settle(), order.status()) == ({"reserve": 1, "charge": 1}, "completed")
 
 
+def test_a_child_runs_alone_if_its_parent_has_completed_without_it(visit, quorate_cluster, client):
+    client.submit("order")
+    run_next(client, "order", child("mail#1", "mail"), until=["mail#1"])
+    mail = run_next(client, "mail", error="no address")
+    run_next(client, "order")
+    tab = visit(quorate_cluster.url).open(f"tasks/{mail}")
+
+    press(tab, "Resume")
+    assert offers(tab) == ["Run it alone…"]
+    take_picture(tab, "resume-alone")
+    tab.get_by_role("button", name="Run it alone").click()
+    confirm(tab)
+
+    assert client.task(mail)["status"] == "pending"
+
+
 @pytest.mark.parametrize(
     ("page", "button"), [("", "Repair…"), ("failures", "Resume all"), ("tasks/{}", "Resume")]
 )
@@ -180,7 +196,7 @@ def test_the_dependants_of_a_failure_come_back(visit, quorate_cluster, client, p
     tab = visit(quorate_cluster.url).open(page.format(exports[0].id))
 
     press(tab, button)
-    expect(tab.get_by_role("dialog")).to_contain_text("3 tasks that a failure has cancelled come")
+    expect(tab.get_by_role("dialog")).to_contain_text("3 cancelled dependants come back")
     take_picture(tab, f"dependants-{len(page)}")
     tab.locator("dialog [value=yes]").click()
 
