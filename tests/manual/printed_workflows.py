@@ -24,6 +24,7 @@ class Bank:
     def __init__(self):
         self.charges, self.payouts, self.declines = [], [], 0
         self.timeouts, self._was_paid, self.sellers = set(), {}, []
+        self._orders = {}  # By the keys that are booked.
 
     def charge(self, order_id, key, timeout=None):
         self.timeouts.add(timeout)
@@ -33,8 +34,14 @@ class Bank:
                 self.declines -= 1
             else:
                 self.charges.append(order_id)
+                self._orders[key] = order_id
         if not self._was_paid[key]:
             raise self.Declined
+
+    def void(self, key):
+        self._was_paid[key] = False
+        if key in self._orders:
+            self.charges.remove(self._orders.pop(key))
 
     def refund(self, order_id, key=None):
         self.charges = [each for each in self.charges if each != order_id]
@@ -47,7 +54,7 @@ class Bank:
             self._was_paid[key] = True
             self.sellers.append(order_id)
 
-    def subscribers(self, _month):
+    def subscribers(self, _day):
         return [1, 2]
 
     def overdue(self):
@@ -110,8 +117,8 @@ class Travel:
     def pay(self, _trip_id, what, key):
         self.bank.charge(what, key)
 
-    def refund(self, _trip_id, what):
-        self.bank.refund(what)
+    def void(self, key):
+        self.bank.void(key)
 
 
 class Model:

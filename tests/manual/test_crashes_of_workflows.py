@@ -93,7 +93,7 @@ def test_the_saga_does_everything_or_nothing(quorate_cluster, page, services, fi
     assert bank.charges == bank.sellers == [*stock.reserved] == [*stock.shipped] == done
 
 
-@pytest.mark.parametrize("name", ["charge", "refund", "pay_out"])
+@pytest.mark.parametrize("name", ["charge", "void", "pay_out"])
 def test_the_saga_waits_out_an_outage_of_an_hour(quorate_cluster, page, services, name):
     bank, working = services.bank, getattr(services.bank, name)
 
@@ -104,15 +104,17 @@ def test_the_saga_waits_out_an_outage_of_an_hour(quorate_cluster, page, services
     setattr(bank, name, lose_the_response)
     quorate_cluster.serve(page.fulfil)
     handle = page.fulfil.submit(7)
-    quorate_cluster.advance(timedelta(minutes=59))
-    if name == "refund":
+    if name == "void":
+        services.stock.ship = lambda _order_id: {}["label"]
+    quorate_cluster.advance(timedelta(minutes=61))
+    if name == "void":
         handle.cancel()
-    quorate_cluster.advance(timedelta(minutes=62))
+    quorate_cluster.advance(timedelta(minutes=60))
     assert not handle.task()["finished_at"]
     setattr(bank, name, working)
     quorate_cluster.advance(timedelta(minutes=6))
 
-    expected = ("cancelled", [], []) if name == "refund" else ("completed", [7], [7])
+    expected = ("cancelled", [], []) if name == "void" else ("completed", [7], [7])
     assert (handle.status(), bank.charges, bank.sellers) == expected
 
 
@@ -125,14 +127,15 @@ def test_a_cancel_after_the_pivot_still_pays_once(quorate_cluster, page, service
 
     bank.pay_out = working
     handle.cancel()
+    quorate_cluster.advance(timedelta(minutes=6))
 
     assert (handle.result(timeout=60), bank.charges, bank.sellers) == ("shipped", [7], [7])
 
 
 @pytest.mark.parametrize("cancels", [False, True])
 def test_a_no_is_refunded_by_one_resume(quorate_cluster, page, services, cancels):
-    bank, working = services.bank, services.bank.refund
-    bank.refund = lambda _order_id: {}["iban"]
+    bank, working = services.bank, services.bank.void
+    bank.void = lambda _key: {}["iban"]
     quorate_cluster.serve(page.offer)
     handle = page.offer.submit(7)
     handle.signal("seller", False)
@@ -142,7 +145,7 @@ def test_a_no_is_refunded_by_one_resume(quorate_cluster, page, services, cancels
     quorate_cluster.advance(timedelta(hours=4))
     assert (handle.status(), bank.charges) == ("failed", [7])
 
-    bank.refund = working
+    bank.void = working
     handle.resume()
 
     assert (handle.result(timeout=60), bank.charges) == (False, [])
@@ -175,10 +178,10 @@ def test_a_declined_card_frees_the_goods_and_is_no_dead_letter(page, services, f
 def test_the_fallback_charges_at_most_once(page, services, finish, declines):
     services.bank.declines = declines
 
-    handle = finish(page.renew, 7, children=[page])
+    handle = finish(page.renew, 7)
 
-    assert services.bank.charges == [7] or handle.status() != "completed"
-    assert len(services.bank.charges) <= 1
+    allowed = {"completed": [[7]], "cancelled": [[]], "failed": [[], [7]]}
+    assert services.bank.charges in allowed[handle.status()]
 
 
 @all_faults
