@@ -315,7 +315,7 @@ async def test_all_nodes_halt_and_go_on_from_the_entry_before(site, tasks, runbo
     await stop_all(runbook)
     await site.wait_for("Running", *NODES)
     await site.run(book.script("--until").replace("4711", index))
-    await restore(site, runbook, book.script("--maintenance"), is_held=True)
+    await restore(site, runbook, book.script("quorate restore"), is_held=True)
     await site.run(book.script("quorate delete").replace("ID", culprit))
     await book.run("maintenance off")
 
