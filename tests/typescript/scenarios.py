@@ -110,6 +110,11 @@ def scenarios(directory):
             (["output", False], ["second"]),
             (["retry"], {"refused": "not_retryable"}),
         ],
+        "a cancelled dead letter": [
+            (["submit", "fails_once", {"marker": str(directory / f"{own}-dead")}, {}], "new"),
+            (["result"], {"TaskFailed": "not yet"}),
+            (["cancel"], "cancelled"),
+        ],
         "an unknown task": [
             (["find", "add", str(uuid4())], None),
             (["result"], {"refused": "task_unknown"}),

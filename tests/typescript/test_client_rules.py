@@ -116,9 +116,9 @@ def test_a_retry_is_repeated_only_if_it_was_not_executed(connect, client, proxy,
     call = connect()
     for fault in PASSING.values():
         if fault.is_executed or fault.code:
-            proxy.faults[verb], proxy.seen = fault, []
+            proxy.faults["resume"], proxy.seen = fault, []
 
-            outcome = call(verb, "parked", cancelled(client)), len(proxy.requests(verb))
+            outcome = call(verb, "parked", cancelled(client)), len(proxy.requests("resume"))
 
             assert outcome == (("OutcomeUnknown", 1) if fault.is_executed else ("pending", 2))
 

@@ -282,6 +282,8 @@ def test_an_unknown_option_is_refused(runtime):
         f"{handle}.watch({{ timeout: 1 }}).next()": "unknown option 'timeout'",
         f"{handle}.output({{ on_gap() {{}} }}).next()": "unknown option 'on_gap'",
         f"{handle}.signal('answer', 1, {{ key: 'a' }})": "unknown option 'key'",
+        f"{handle}.retry({{ anew: [] }})": "unknown option 'anew'",
+        f"{handle}.retry({{ keep_keys: false }})": "`keep_keys: false` needs `from`",
         f"{handle}.cancel(true)": "the options must be an object with: force, signal",
     }
 

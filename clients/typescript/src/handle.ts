@@ -1,4 +1,4 @@
-// The handle of a submitted task: wait for it, follow it, signal, cancel or retry it.
+// The handle of a submitted task: wait for it, follow it, signal, cancel or resume it.
 // Each poll may go to another node, because cursors are valid on all of them.
 
 import type { AnyTask, Sendable, TaskType, TaskTypes } from "./declarations.js";
@@ -38,23 +38,18 @@ export interface CancelOptions extends Abortable {
 }
 
 export interface ResumeOptions extends Abortable {
-	/** The first step that was undone. It and all later ones run again, with new step keys. */
+	/**
+	 * Go forward from this step, such as `reserve#1`: drop the failures, the unfinished
+	 * compensations and a cancel. This is refused once a compensation has completed.
+	 */
 	from?: string;
-	/** With `from`: go forward with the old step keys, if no compensation has completed. */
+	/**
+	 * `false` goes back to `from` instead. That step and all later ones run again with new keys, so
+	 * they repeat each effect that was not undone.
+	 */
 	keep_keys?: boolean;
-	/** With `from`: `keep` reuses the signals that arrived after that step. */
+	/** With new keys: `keep` reuses the signals that arrived after that step. */
 	signals?: "keep" | "discard";
-}
-
-export interface RetryOptions extends Abortable {
-	/** Run this step, such as `reserve#1`, and all later ones again. */
-	from?: string;
-	/** What happens to the signals that arrived after that step. */
-	signals?: "keep" | "discard";
-	/** The ids of children that run again from their start. */
-	anew?: readonly string[];
-	/** Failed steps keep their step keys. Try this first: a new key can repeat a side effect. */
-	keep_keys?: boolean;
 	/** Run a child even if its parent cannot wait for it again, and so never learns of it. */
 	alone?: boolean;
 }
@@ -151,7 +146,7 @@ export class Handle<T extends TaskTypes = AnyTask> {
 				yield (await this.#type.read("output", value)) as Awaited<T["output"]>;
 			}
 			if (page.status === "completed") return;
-			// If this does not throw, somebody has retried the task.
+			// If this does not throw, somebody has resumed the task.
 			if (page.status && hasEnded(page.status)) throwIfNoResult(await this.#task({ signal }));
 			cursor = page.next;
 		}
@@ -179,7 +174,7 @@ export class Handle<T extends TaskTypes = AnyTask> {
 		await this.#call("signal", body, { signal });
 	}
 
-	/** Cancel the task, and return its status. */
+	/** Cancel the task, and return its status. A failed workflow wakes, and may compensate. */
 	async cancel(options: CancelOptions = {}): Promise<Status> {
 		const { force, signal, onSpared } = only(options, "force", "signal", "onSpared");
 		await this.#confirmType(signal);
@@ -189,22 +184,27 @@ export class Handle<T extends TaskTypes = AnyTask> {
 	}
 
 	/**
-	 * Continue a failed workflow with its old step keys, and return its status. If it has
-	 * compensated, `from` must name the first step that was undone.
+	 * Continue a failed, cancelled or expired task, and return its status. Steps keep their keys,
+	 * and children their ids. A workflow that somebody has cancelled needs `from`.
 	 */
-	async resume({ signal, ...options }: ResumeOptions = {}): Promise<Status> {
-		if ("id" in options) throw new TypeError("unknown option 'id'");
-		const body = plain(options, "options") as Members;
+	async resume(options: ResumeOptions = {}): Promise<Status> {
+		const { signal, ...given } = only(options, "from", "keep_keys", "signals", "alone", "signal");
+		const { from, keep_keys, signals, alone } = plain(given, "options") as Members;
+		if (keep_keys === false && from == null) {
+			throw new TypeError("`keep_keys: false` needs `from`, the first step that gets a new key");
+		}
+		const body: Members = {};
+		// A node of Quorate 0.9 gives new keys unless it is told otherwise.
+		if (from != null) Object.assign(body, { from, keep_keys: keep_keys ?? true });
+		if (signals != null) body.signals = signals;
+		if (alone) body.alone = alone;
 		await this.#confirmType(signal);
 		return (await this.#call<Task>("resume", body, { signal })).status;
 	}
 
-	/** Queue a failed, cancelled or expired task again, and return its status. */
-	async retry({ signal, ...options }: RetryOptions = {}): Promise<Status> {
-		if ("id" in options) throw new TypeError("unknown option 'id'");
-		const body = plain(options, "options") as Members;
-		await this.#confirmType(signal);
-		return (await this.#call<Task>("retry", body, { signal })).status;
+	/** Another name of `resume`. */
+	retry(options: ResumeOptions = {}): Promise<Status> {
+		return this.resume(options);
 	}
 
 	async #ended(signal: AbortSignal | undefined): Promise<Task> {

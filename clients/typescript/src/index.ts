@@ -21,6 +21,5 @@ export type {
 	Handle,
 	OutputOptions,
 	ResumeOptions,
-	RetryOptions,
 } from "./handle.js";
 export type { Status, SubmitOptions, Task } from "./tasks.js";

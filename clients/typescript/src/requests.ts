@@ -13,7 +13,6 @@ export const ROUTES = {
 	signal: "POST /tasks/{task_id}/signals/{name}",
 	cancel: "DELETE /tasks/{id}",
 	resume: "POST /tasks/{id}/resume",
-	retry: "POST /tasks/{id}/retry",
 	register: "POST /workers",
 	lease: "POST /workers/{id}/lease",
 	heartbeat: "POST /workers/{id}/heartbeat",
@@ -72,5 +71,5 @@ export function unanswered(status: number, detail: string): Answer {
 
 /** Whether a second execution does no harm. */
 export function isRepeatable(name: Operation): boolean {
-	return name !== "retry" && name !== "resume";
+	return name !== "resume";
 }
