@@ -133,9 +133,9 @@ class Call:
         has_gone_on = any(f"{run.scope}/" not in step for step in run.steps.later_steps())
         if not (run.is_past(run.turn) or has_gone_on):
             run.steps.warn(
-                f"the tool {self.part.tool_name!r} has changed since its call has failed. If that"
-                " call may have had its effect, a retry stops with steps_changed: keep the former"
-                " tool until the task has been retried"
+                f"the tool {self.part.tool_name!r} has changed since its call has failed. That"
+                " call may have had its effect, so a resume stops with steps_changed: keep the"
+                " former tool until the task has been resumed"
             )
 
     def warn_unless_saved(self, tool: ToolDefinition) -> None:

@@ -55,9 +55,9 @@ def running(agent: str) -> Iterator[None]:
             step = repr(step_name.get()) if step_name.get() else "that step"
             error.message = (
                 f"the agent {agent!r} cannot wait for an approval or another deferred call inside"
-                f" a step. {_ADVICE}. Then retry this task from {step} (from_step in Python). That"
-                " repeats the agent's calls and all later steps with new keys: check their effects"
-                " first"
+                f" a step. {_ADVICE}. Then use `quorate resume ID --from STEP --new-keys` with"
+                f" {step}. That repeats the agent's calls and all later steps with new keys: check"
+                " their effects first"
             )
             error.args = (error.message,)
         raise

@@ -35,10 +35,7 @@ def delegating(inner, *, fails_once=False):
 
 
 @pytest.mark.parametrize("fails_once", [False, True])
-@pytest.mark.parametrize("keep_keys", [False, True])
-def test_the_requests_of_an_inner_agent_count_towards_the_limit(
-    quorate_cluster, keep_keys, fails_once
-):
+def test_the_requests_of_an_inner_agent_count_towards_the_limit(quorate_cluster, fails_once):
     inner, outer, limit = Script("yes"), Script(WORK, WORK, WORK, "end"), [4]
     agent = outer.agent(delegating(inner, fails_once=fails_once))
 
@@ -54,7 +51,7 @@ def test_the_requests_of_an_inner_agent_count_towards_the_limit(
     assert len(inner.requests) + len(outer.requests) == 4
     assert handle.task()["error"].startswith("UsageLimitExceeded")
     limit[0] = 50
-    handle.retry(keep_keys=keep_keys)
+    handle.resume()
     quorate_cluster.run_until_idle()
     assert handle.result() == len(inner.requests) + len(outer.requests)
 
@@ -133,8 +130,7 @@ def test_the_words_for_a_timeout_of_steps_stay_in_replays(quorate_cluster):
     assert (chat.end("again"), len(chat.handle.task()["warnings"])) == ([told] * 2, 1)
 
 
-@pytest.mark.parametrize("keep_keys", [False, True])
-def test_a_timeout_cancels_all_children_and_a_retry_gives_new_time(quorate_cluster, keep_keys):
+def test_a_timeout_cancels_all_children_and_a_resume_gives_new_time(quorate_cluster):
     agent, seconds = Script(WORK * 2, results).agent(task_tool(work)), [3_600]
 
     @task("hasty")
@@ -149,7 +145,7 @@ def test_a_timeout_cancels_all_children_and_a_retry_gives_new_time(quorate_clust
     assert handle.task()["error"].startswith("RunTimedOut")
     assert "may still have its effect" in str(handle.task()["warnings"])
     seconds[0] = 9_000
-    handle.retry(keep_keys=keep_keys)
+    handle.resume()
     quorate_cluster.advance(6_000)
     assert handle.result(timeout=30) == "done, done"
 

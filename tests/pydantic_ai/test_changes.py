@@ -128,8 +128,7 @@ def test_a_change_that_would_alter_the_past_stops_as_check_has_said(quorate_clus
     assert (paid, len(script.requests)) == ([7], 2)
 
 
-@pytest.mark.parametrize("keep_keys", [False, True])
-def test_a_retry_goes_on_after_another_agent_has_raised_an_alert(quorate_cluster, keep_keys):
+def test_a_resume_goes_on_after_another_agent_has_raised_an_alert(quorate_cluster):
     agent = Script(in_turn(GiveUp("down"), CALL), results).agent(refund)
     alert = Script(echo).agent(name="alert")
 
@@ -145,7 +144,7 @@ def test_a_retry_goes_on_after_another_agent_has_raised_an_alert(quorate_cluster
     quorate_cluster.serve(alerting)
     handle = alerting.submit()
     quorate_cluster.run_until_idle(raise_failures=False)
-    handle.retry(keep_keys=keep_keys)
+    handle.resume()
 
     assert (handle.result(timeout=30), paid) == ("paid", [7])
 
@@ -266,13 +265,12 @@ def test_after_exhausted_validation_the_error_names_the_step_to_resume(start, qu
     failed = handle.task()
 
     assert (failed["status"], failed["attempts"]) == ("failed", 1)
-    assert "resume ID --from STEP` with 'bot 1/model 3#1'" in failed["error"]
-    handle.resume(from_step="bot 1/model 3#1")
+    assert "resume ID --from STEP --new-keys` with 'bot 1/model 3#1'" in failed["error"]
+    handle.resume(from_step="bot 1/model 3#1", keep_keys=False)
     assert (handle.result(timeout=30), paid) == ("please", [7])
 
 
-@pytest.mark.parametrize("keep_keys", [False, True])
-def test_a_mended_validator_accepts_the_saved_answer_of_a_dead_letter(quorate_cluster, keep_keys):
+def test_a_mended_validator_accepts_the_saved_answer_of_a_dead_letter(quorate_cluster):
     script = Script("no", "never")
     agents = [strict(script.agent())]
 
@@ -286,7 +284,7 @@ def test_a_mended_validator_accepts_the_saved_answer_of_a_dead_letter(quorate_cl
     agents.append(script.agent())
 
     assert problems_of(picky, handle) == []
-    handle.retry(keep_keys=keep_keys)
+    handle.resume()
     assert (handle.result(timeout=30), len(script.requests)) == ("never", 2)
 
 

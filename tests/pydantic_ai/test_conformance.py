@@ -43,7 +43,7 @@ class Engine:
         else:
             first_lost = self._steps("completed")[after]
             self._handle.cancel(force=True)
-            self._handle.retry(from_step=first_lost, signals="discard")
+            self._handle.resume(from_step=first_lost, keep_keys=False)
         return await self._recorded()
 
     async def _recorded(self):

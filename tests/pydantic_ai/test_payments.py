@@ -156,7 +156,7 @@ def test_a_call_with_an_unknown_outcome_gets_no_other_key(quorate_cluster, chang
     agents.append(agent_with(script, **changes[change]))
 
     assert any("stop" in each.text for each in findings_of(handler, handle))
-    handle.retry(keep_keys=error is GiveUp)
+    handle.retry()
     assert error_of(handle).startswith("steps_changed")
     assert len(set(keys)) == 1
 
@@ -194,11 +194,11 @@ def test_an_approval_inside_a_step_names_the_remedy(quorate_cluster):
     quorate_cluster.serve(handler := asking(lambda: agents[-1]))
     handle, step = handler.submit(), "bot 1/tool 1.1/delegate#1"
     quorate_cluster.run_until_idle(raise_failures=False)
-    assert f"durable=False). Then retry this task from {step!r}" in error_of(handle)
+    assert f"Then use `quorate resume ID --from STEP --new-keys` with {step!r}" in error_of(handle)
     assert "check their effects first" in error_of(handle)
 
     agents.append(around(inner, durable=False))
-    handle.retry(from_step=step)
+    handle.resume(from_step=step, keep_keys=False)
     quorate_cluster.run_until_idle()
     handle.signal(asked[0].signal, True)
     assert (handle.result(timeout=30), len(set(keys))) == ("paid 7, paid 8", 3)
