@@ -175,7 +175,8 @@ class Run:
         async with self._timed("backup_s"):
             await processes.run("backup", str(file), f"--url=http://{processes.http[NODES[0]]}")
         async with self._timed("restore_s"):
-            await processes.run("restore", str(file), f"--data={processes.data / RESTORED}")
+            data = f"--data={processes.data / RESTORED}"
+            await processes.run("restore", str(file), data, "--no-maintenance")
             await processes.start_node(RESTORED, (RESTORED,))
             await self._verify(RESTORED, (self._count - 1,))
         await self._verify(RESTORED, self._sample())

@@ -50,7 +50,7 @@ class Measures:
         await self.time("by_text_s", 10, self._all(text="elm.fern.iris.dune@"))
         await self.time("by_digits_s", 10, self._all(text="329999"))
         bank = untidy_history.BANK.format(status=503, hex=0)
-        await self.time("dry_run_s", None, self._client.count_tasks("retry", error_group=bank))
+        await self.time("dry_run_s", None, self._client.count_tasks("resume", error_group=bank))
         expected = len(range(ORDER_ID, tasks, tasks // untidy_history.TASKS_AN_ORDER))
         self.results["tasks_missed"] = Result(value=abs(expected - found), bar=0)
         longest = max(each.details.get("longest_step_ms", 0) for each in self.results.values())

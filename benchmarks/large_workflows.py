@@ -15,13 +15,14 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from datetime import datetime
+from typing import Any
 from urllib.parse import urlsplit
 
 from benchmarks import program
 from benchmarks.comparison.processes import HOST, in_new_directory, resident_bytes
 from benchmarks.results import Result, Results
 from benchmarks.workflow_systems.on_quorate import child, echo, parent, running
-from quorate import Client, Context, TaskCancelled, task
+from quorate import Client, Context, Handle, task
 from quorate.node.local.cluster import LocalCluster
 from quorate.protocol import types
 
@@ -127,6 +128,12 @@ async def _until(client: Client, queue: str, status: str, count: int) -> None:
         await asyncio.sleep(0.1)
 
 
+async def _cancel(client: Client, handle: Handle[Any], children: int) -> None:
+    await handle.cancel()
+    await handle.ended()
+    await _until(client, "unserved", "cancelled", children)
+
+
 async def measure_children(effort: Effort) -> Results:
     async with running(MODULE, node_program=STEP_TIMER) as (cluster, client):
         await (await client.submit(parent, 2)).result()
@@ -139,15 +146,14 @@ async def measure_children(effort: Effort) -> Results:
         handle = await client.submit(unserved, effort.children)
         await _until(client, "default", "blocked", 1)
         began = time.time()
-        await handle.cancel()
-        with suppress(TaskCancelled):
-            await handle.result()
-        await _until(client, "unserved", "cancelled", effort.children)
+        await _cancel(client, handle, effort.children)
         cancelling, began = _longest_step(cluster, began), time.time()
-        await handle.retry()
+        await handle.resume(from_step="cancel")
         await _until(client, "unserved", "pending", effort.children)
         await _until(client, "default", "blocked", 1)
-        retrying, began = _longest_step(cluster, began), time.time()
+        resuming = _longest_step(cluster, began)
+        await _cancel(client, handle, effort.children)  # Only an ended workflow can be deleted.
+        began = time.time()
         await client.delete_task(handle.id)
         while await client.count_tasks("delete", queue="unserved"):  # noqa: ASYNC110 - No event.
             await asyncio.sleep(0.5)
@@ -155,7 +161,7 @@ async def measure_children(effort: Effort) -> Results:
             "parent_runs": Result(value=runs, bar=2),
             "children_step_ms": ending,
             "cancel_step_ms": cancelling,
-            "retry_step_ms": retrying,
+            "retry_step_ms": resuming,
             "delete_step_ms": _longest_step(cluster, began),
         }
 

@@ -80,7 +80,7 @@ class S3Run(Run):
             await processes.run("restore", "--check", f"{URL}/{BY_COMMAND}")
         async with self._timed("restore_s"):
             data = f"--data={processes.data / RESTORED}"
-            await processes.run("restore", f"{URL}/{by_node}", data)
+            await processes.run("restore", f"{URL}/{by_node}", data, "--no-maintenance")
         await processes.start_node(RESTORED, (RESTORED,))
         await self._verify(RESTORED, range(self._count))
         self._note("bodies_wrong", Result(value=self._wrong, bar=0, details={"of": self._count}))

@@ -67,7 +67,7 @@ async def show(data: Path, *, port: int, nodes: int, healthy: bool, picture: Pat
             await asyncio.sleep(230 if picture else 30)
             print("Ready.", flush=True)
             if picture:
-                await failed.retry()
+                await failed.resume()
                 await take_picture(cluster.urls[0], picture)
                 load.cancel()
 

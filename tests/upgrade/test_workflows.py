@@ -54,7 +54,8 @@ async def test_a_workflow_goes_on_in_a_restored_cluster(
         saved = await client.steps_page(parent.id)
         await client.backup(tmp_path / "backup")
     data = str(tmp_path / "new" / "node1")
-    await asyncio.to_thread(command_line.run, "restore", "backup", "--data", data)
+    restore = ("restore", "backup", "--data", data, "--no-maintenance")
+    await asyncio.to_thread(command_line.run, *restore)
 
     ports = {"http_port": free_port, "raft_port": free_port + 5}
     async with LocalCluster(
