@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, cast
 
 from quorate.client.current_run import pooled_origin
 from quorate.client.locks import LOCK_WAIT
+from quorate.cluster.state_machine.step_values import CLEANUP
 from quorate.cluster.system.clocks import monotonic_seconds
 from quorate.testing.crashes.points import Fault, Line, Moment, Untried
 from quorate.testing.crashes.statements import OBSERVER
@@ -29,7 +30,8 @@ from quorate.worker.context import Context, ignore
 from quorate.worker.executor import ENDED
 from quorate.worker.outcomes import GivenBack
 from quorate.worker.steps.core.replay import Replay
-from quorate.worker.steps.kinds import Single, Wait
+from quorate.worker.steps.interpreter import compensation
+from quorate.worker.steps.kinds import Part, Single, Wait
 from quorate.worker.steps.matching.matching import base_of
 from quorate.worker.steps.running.engine import Engine
 from quorate.worker.steps.running.functions import running_step
@@ -212,7 +214,7 @@ class WatchedRun:
         """The steps of a wait are about to start."""
         task_id = self._context.task_id
         for step in list(waiter.step.unended()):
-            if step.compensates:
+            if waiter.variables.copy().run(_undoes, step):
                 self.trial.compensating.add(task_id)
             if step.name.startswith("timeout:"):  # The signal's own step is the point.
                 continue
@@ -260,7 +262,7 @@ class WatchedRun:
         if trial.cancels and trial.is_at(f"cancel:{name}:end"):
             self._cancel(Fault(f"the workflow was cancelled while the {description} ran", last))
         # Nothing can undo a compensation, so no handler could pass if one failed for good.
-        undoes = context.parent in trial.compensating or (step is not None and step.compensates)
+        undoes = context.parent in trial.compensating or (step is not None and _undoes(step))
         if trial.lost_answers and not undoes:
             attempts = (context.task_id, None if step is None else step.name)
             self._drop_result(attempts, name, description)
@@ -321,6 +323,13 @@ class WatchedReplay(Replay):
             run.watched.add(step.name)
             step.call = _watched(run, step, function), args, kwargs
         super().run_next()
+
+
+def _undoes(step: Part) -> bool:
+    """Whether the caller's *step* compensates or cleans up. A shielded one is only saved so."""
+    if step.compensates == CLEANUP:
+        return not compensation.current().is_shielded
+    return bool(step.compensates)
 
 
 def _watched(run: WatchedRun, step: Single, function: Callable[..., Any]) -> Callable[..., Any]:

@@ -370,6 +370,23 @@ def test_a_compensation_loses_no_answer():
         assert [each for each in Trial.current.visits if "lost:" in each] == ["lost:charge"]
 
 
+def test_shielded_steps_and_children_lose_their_answers():
+    _order, charge, _refund = saga([])
+
+    @task("work", max_attempts=1)
+    async def work(context: Context):
+        try:
+            with context.shielded():
+                await context.step("ship", int)
+                await context.step("pay", charge)
+        finally:
+            await context.step("unlock", int)
+
+    with faulty("lost:charge", work, charge):
+        lost = [each for each in Trial.current.visits if "lost:" in each]
+        assert lost == ["lost:ship", "lost:charge"]
+
+
 def test_a_lost_answer_hides_no_mistake_of_the_handler():
     @task("work", max_attempts=1)
     def work(context: Context):
