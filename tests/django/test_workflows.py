@@ -30,6 +30,32 @@ def test_a_sleeper_is_running_and_its_dependant_is_ready(shop, work):
         assert statuses() == ["SUCCESSFUL", "SUCCESSFUL"]
 
 
+def test_a_shielded_block_outlasts_a_cancel(shop, work):
+    work(processes=False)
+    results = [tasks.remind.enqueue(1), tasks.settle.enqueue(1)]
+    shop.run_until_idle()
+
+    with BlockingClient(shop.url) as client:
+        for result in results:
+            client.cancel(result.id)
+    shop.run_until_idle()
+
+    assert [each.task.get_result(each.id).status for each in results] == ["FAILED", "RUNNING"]
+    shop.advance(86_401)
+    assert tasks.settle.get_result(results[1].id).status == "SUCCESSFUL"
+
+
+def test_a_cancelled_dead_letter_keeps_its_error(shop, work, finish):
+    work(processes=False)
+    result = finish(tasks.remind.using(max_attempts=1).enqueue(None))
+
+    with BlockingClient(shop.url) as client:
+        client.cancel(result.id)
+
+    errors = [each.exception_class_path for each in finish(result).errors]
+    assert (result.status, errors) == ("FAILED", ["builtins.TypeError", "quorate.TaskCancelled"])
+
+
 def test_tasks_run_as_children(shop, work, finish):
     work(slots=1, processes=False)
 
@@ -68,7 +94,7 @@ def test_steps_on_threads_have_their_own_connections_and_close_them(work, finish
 
 @pytest.mark.usefixtures("database")
 def test_steps_run_without_a_worker():
-    assert tasks.remind.call(30) == 0
+    assert tasks.remind.call(30) == tasks.settle.call(30) == 0
 
 
 def test_an_async_step_sees_the_state_of_its_task_without_a_worker():

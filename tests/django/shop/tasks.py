@@ -172,6 +172,14 @@ def remind(days):
     return context.step("count", Order.objects.count).result()
 
 
+@task
+def settle(days):
+    context = current_context()
+    with context.shielded():
+        context.sleep("returns", days * 86_400).result()
+        return context.step("count", Order.objects.count).result()
+
+
 @options(process=True)
 @task
 def repeat_all(values):
