@@ -133,10 +133,12 @@ class ConsumerSession(SessionDriver):
             token = delivery.lease["lease_token"]
             if self.deliveries.pop(token, None) is None:
                 continue
-            if outcome is not REVOKED:
-                self._session.finished(token, outcome)
-            elif delivery.lease["type"] == CANCELLED:
+            is_final = isinstance(outcome, Failed) and not outcome.retry
+            if is_final and delivery.lease["type"] == CANCELLED:
+                # Also if the worker rejects the message, or a dead letter would follow each cancel.
                 self._session.finished(token, Completed("revoked"))
+            elif outcome is not REVOKED:
+                self._session.finished(token, outcome)
             else:  # A failure after a cancellation is no dead letter.
                 body = {"id": delivery.lease["id"]}
                 self._link.call("cancel", body, {}, partial(self._on_cancelled, token))

@@ -44,6 +44,30 @@ def test_an_unknown_task_is_a_dead_letter(site):
     assert "may not know" in site.ended(site.job("missing").delay())["error"]
 
 
+@pytest.mark.parametrize("job", [("add", 2, "x"), ("missing",)], ids=["raised", "unknown"])
+def test_a_cancelled_dead_letter_stays_a_failure_and_leaves_no_other(site, job):
+    result = site.job(*job).delay()
+    assert site.ended(result)["status"] == "failed"
+
+    assert site.client.cancel(result.id)["status"] == "cancelled"
+
+    (notification,) = until(lambda: site.tasks(origin=result.id))
+    assert site.client.task(notification["id"], wait=WAIT)["status"] == "completed"
+    assert site.app.AsyncResult(result.id).state == "FAILURE"
+
+
+def test_a_dead_letter_outlasts_forget_and_revoke_but_does_not_run_again(site):
+    result = site.job("add", 2, "x").delay()
+    site.ended(result)
+
+    result.forget()
+    result.revoke()
+
+    assert site.ended(result)["status"] == "failed"
+    site.client.resume(result.id)
+    assert site.ended(result)["status"] == "cancelled"
+
+
 def test_a_canvas_runs_and_leaves_only_results(site):
     header = group([site.job("add", n, n) for n in range(5)])
 
