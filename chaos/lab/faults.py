@@ -210,7 +210,7 @@ class FaultInjector(TestCluster):
         # Kill the workers: after SIGTERM they would try for 30 s to reach the halted nodes.
         await asyncio.gather(*map(self.target.kill, self.target.workers))
         await asyncio.gather(*map(self.target.end, self.target.nodes))
-        self.say(f"on {first}: quorate backup --until {index}, then quorate restore --maintenance")
+        self.say(f"on {first}: quorate backup --until {index}, then quorate restore")
         await self._restore(first, str(index))
 
     async def rescue(self, survivor: str) -> None:
@@ -218,7 +218,9 @@ class FaultInjector(TestCluster):
         self.say(f"all nodes stop, and only {survivor} keeps its disk")
         await asyncio.gather(*map(self.target.kill, self.target.nodes))
         option = " --replace" if self.setting.is_restore_replacing else ""
-        self.say(f"on {survivor}: quorate backup --data, then quorate restore{option}")
+        self.say(
+            f"on {survivor}: quorate backup --data, then quorate restore --no-maintenance{option}"
+        )
         await self._restore(survivor, rescue.REPLACE if option else rescue.COPY)
 
     @asynccontextmanager

@@ -32,11 +32,8 @@ def restore(directory: Path, how: str, program: Sequence[str]) -> None:
     halted = directory / put_aside(directory)
     backup, restored = halted / "rescue.backup", halted / "restored"
     until = ("--until", how) if how.isdigit() else ()
-    options: tuple[str, ...] = ()
-    if how == REPLACE:
-        options = ("--replace",)
-    elif how != COPY:
-        options = ("--maintenance", "--replace")
+    options = [] if how == COPY else ["--replace"]
+    options += [] if until else ["--no-maintenance"]
     _run(program, "backup", str(backup), "--data", str(halted), *until)
     # A restore needs an empty directory, and a container can write only inside the node's.
     _run(program, "restore", str(backup), "--data", str(restored), *options)
