@@ -191,11 +191,16 @@ def _complete(args: Mapping[str, Any], value: Any, before: TaskState) -> list[Ta
 
 
 def _change_status(_args: Mapping[str, Any], value: Any, before: TaskState) -> list[TaskState]:
-    """Model an operation, such as `cancel`, whose reply contains the task's new status."""
+    """Model an operation, such as `fail`, whose reply contains the task's new status."""
     after = [ALIVE, *_END_STATES.values()] if value is None else [_state_of(value.get("status"))]
     if before is ALIVE:
         return after
     return [before] if before in after else []
+
+
+def _cancel(args: Mapping[str, Any], value: Any, before: TaskState) -> list[TaskState]:
+    """A failed task accepts a cancel as if it had not ended."""
+    return _change_status(args, value, ALIVE if before == _END_STATES["failed"] else before)
 
 
 def _retry(_args: Mapping[str, Any], _value: Any, before: TaskState) -> list[TaskState]:
@@ -217,7 +222,7 @@ _MODELS = {
     "fail": _change_status,
     "release": _change_status,
     "progress": _change_status,
-    "cancel": _change_status,
+    "cancel": _cancel,
     "retry": _retry,
     "delete": _delete,
 }

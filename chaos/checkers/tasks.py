@@ -30,10 +30,10 @@ LEGAL: Mapping[str | None, frozenset[str]] = {
     "processing": FINAL | {"processing", "pending", "retrying", "blocked"},
     "retrying": frozenset({"pending", "cancelled", "expired"}),
     "completed": frozenset(),
-    # A retried task may have to wait for its dependencies again.
-    "failed": frozenset({"pending", "blocked"}),
+    # A retried task may have to wait for its dependencies again. A failed task takes a cancel.
+    "failed": frozenset({"pending", "blocked", "cancelled"}),
     "cancelled": frozenset({"pending", "blocked"}),
-    "expired": frozenset({"pending", "blocked"}),
+    "expired": frozenset({"pending", "blocked", "cancelled"}),
 }
 
 

@@ -18,6 +18,7 @@ from quorate.chaos.checkers.verdicts import Verdict, broken, held, inconclusive
 from quorate.chaos.lab.history import Row, Type
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.step_values import (
+    CANCEL,
     DEPENDENCY_PREFIX,
     OPEN,
     SIGNAL_PREFIX,
@@ -124,7 +125,10 @@ def _repeated_calls(
 
 
 def stable_steps(evidence: Evidence) -> Verdict:
-    """A step's outcome is the same for every handler and reader, until a retry or a restart."""
+    """A step's outcome is the same for every handler and reader, until a retry or a restart.
+
+    Only a cancel replaces a failure.
+    """
     workflows = evidence.workflows
     checked = len(workflows.results) + sum(len(listing.steps) for listing in workflows.lists)
     return _verdict(_changed_steps(evidence), checked, "nobody saw a step")
@@ -139,7 +143,8 @@ def _changed_steps(evidence: Evidence) -> Iterator[_Violation]:
         ended_now = {step.name: step for step in listing.steps if step.status != OPEN}
         for name, step in ended_before.items():
             # A handler that raises may lose its timers.
-            if ended_now.get(name) != step and not name.startswith(TIMER_PREFIX):
+            may_change = name.startswith(TIMER_PREFIX) or _is_overtaken(step, listing)
+            if ended_now.get(name) != step and not may_change:
                 yield f"step {name} of task {listing.task_id} changed after its end", step, listing
         # After a retry, a child that has not completed may still be resumed.
         _, earlier_rounds = round_
@@ -152,6 +157,14 @@ def _changed_steps(evidence: Evidence) -> Iterator[_Violation]:
             other = ended[rounds.of_lease[result.lease_token]].setdefault(result.step, outcome)
             if (other.status, other.result) != (outcome.status, outcome.result):
                 yield f"step {result.step} of task {result.task_id} had two outcomes", other, result
+
+
+def _is_overtaken(step: SeenStep, listing: StepList) -> bool:
+    """Whether a cancel of the task, or of the child of *step*, may have replaced its failure."""
+    statuses = {other.name: other.status for other in listing.steps}
+    may_be_cancelled = CANCEL in statuses or step.task_id is not None
+    is_replaced = step.status != "completed" and statuses.get(step.name) in (OPEN, "cancelled")
+    return may_be_cancelled and is_replaced
 
 
 def children_and_signals(evidence: Evidence) -> Verdict:
