@@ -14,10 +14,11 @@ from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.commands import Command, Refusal, Refused
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.model import FINAL, TaskStatus
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, TaskSpec
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.rule_versions import UNDELETED_WORKFLOWS_FROM
 from quorate.cluster.state_machine.searches.queries import (
     CountTasks,
     GetStatus,
@@ -54,7 +55,7 @@ class _Task(NamedTuple):
 
 
 class ArchivePromises:
-    """Tracks all tasks by their events. Only the options of new tasks are read from the state."""
+    """Tracks all tasks by their events. From the state it reads only their specs."""
 
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine
@@ -125,9 +126,15 @@ class ArchivePromises:
                 first_page = dead if result.next is None else dead[: len(result.tasks)]
                 return ([view.id for view in result.tasks], result.total) == (first_page, len(dead))
             case CountTasks(OperationKind.DELETE, selection, None) if result.next is None:
-                tasks = self._matching(selection).values()
-                return bool(result.matching == sum(task.status != "processing" for task in tasks))
+                tasks = self._matching(selection).items()
+                return bool(result.matching == sum(self._is_deletable(*task) for task in tasks))
         return True
+
+    def _is_deletable(self, task_id: str, task: _Task) -> bool:
+        if task.status in FINAL or self._machine.version < UNDELETED_WORKFLOWS_FROM:
+            return task.status != "processing"
+        stored = self._machine.state.task(task_id)
+        return task.status != "processing" and not (stored and stored.spec.has_steps)
 
     def _matching(self, selection: TaskFilter) -> dict[str, _Task]:
         return {key: task for key, task in self._tasks.items() if task.matches(selection)}

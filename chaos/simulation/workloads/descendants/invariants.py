@@ -202,7 +202,7 @@ class DescendantPromises:
             self._remove(record, event)
         elif event.kind == "cancel_requested":
             record.is_cancelling = True
-        elif event.status in FINAL and record.ended_ms is None:
+        elif event.status in FINAL and (record.ended_ms is None or event.kind == "cancelled"):
             record.ended_ms = self._machine.wall_time_ms
             _expose(record.children)
         elif event.status not in FINAL and record.ended_ms is not None:
