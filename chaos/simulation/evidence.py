@@ -25,9 +25,10 @@ from quorate.cluster.state_machine.erasing.erasures import EraseTenant
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.new_task import NewTask
-from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
+from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.payloads import JSON, Stored
+from quorate.cluster.state_machine.schedules.commands import RunSchedule
 from quorate.cluster.state_machine.searches.queries import GetStatus, GetTask
 from quorate.cluster.state_machine.step_values import StepPage
 from quorate.cluster.state_machine.tasks.commands import (
@@ -50,6 +51,7 @@ _VERBS: dict[type[Command[Any]], str] = {
     Cancel: "cancel",
     Retry: "retry",
 }
+_OF_ENDED_TASKS = (OperationKind.RESUME, OperationKind.CANCEL_FAILED)
 # A placeholder for the result of every task. The real results are not used, because workers report
 # a different result in each attempt.
 _DONE = "done"
@@ -150,9 +152,9 @@ def _submit_fields(task: NewTask, visible: tuple[str, ...] | None) -> dict[str, 
 
 
 def _bulk_retries(attempts: Sequence[Attempt], events: Sequence[Event]) -> Iterator[Row]:
-    """Yield a request with an unknown outcome for each task that a bulk retry may have restarted.
+    """Yield a request with an unknown outcome for each task that a bulk action may have put back.
 
-    The checkers know only requests about one task, and the reply to a bulk retry names no tasks.
+    The checkers know only requests about one task, and the reply to such an action names none.
     """
     first = next((attempt for attempt in attempts if _is_bulk_retry(attempt.request)), None)
     if first is None:
@@ -161,24 +163,26 @@ def _bulk_retries(attempts: Sequence[Attempt], events: Sequence[Event]) -> Itera
     for event in events:
         if event.task_id is None or event.status is None:
             continue
-        if ended.get(event.task_id) and event.status not in FINAL and event.kind != "submitted":
+        is_changed = event.status not in FINAL or event.kind == "cancelled"
+        if ended.get(event.task_id) and is_changed and event.kind != "submitted":
             args = {"id": event.task_id}
             yield Row(first.process, "retry", args, first.tag, first.invoked, FOREVER, Type.INFO)
         ended[event.task_id] = event.status in FINAL
 
 
 def _reopenings(changes: Sequence[Change]) -> Iterator[Row]:
-    """Yield a retry with an unknown outcome for each task that a descendant's retry reopened."""
+    """Yield a retry with an unknown outcome for each task that has followed another one's retry."""
     for change in changes:
         for task_id, old in change.before.items():
-            if old.status.is_final and change.reopened(task_id):
+            is_dependant = old.extras.depends_on and change.is_retried(task_id)
+            if is_dependant or (old.status.is_final and change.reopened(task_id)):
                 tag = f"child-{change.log_index}"
                 yield Row(tag, "retry", {"id": task_id}, tag, 0.0, FOREVER, Type.INFO)
 
 
 def _is_bulk_retry(request: object) -> bool:
-    return isinstance(request, RetryDead) or (
-        isinstance(request, ActOnTasks) and request.action is OperationKind.RETRY
+    return isinstance(request, RunSchedule) or (
+        isinstance(request, ActOnTasks) and request.action in _OF_ENDED_TASKS
     )
 
 

@@ -1,24 +1,25 @@
-"""Simulated queue administrators: they pause and purge queues, retry tasks and drain workers."""
+"""Simulated queue administrators: they pause and purge queues, resume tasks and drain workers."""
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from typing import Any
 
 from quorate.chaos.simulation.clients.clients import MARK, QUEUES, Client
 from quorate.chaos.simulation.history import Outcome
 from quorate.cluster.state_machine.model import TaskStatus, WorkerStatus
-from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
+from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.scheduling.commands import Drain, PauseQueue, ResumeQueue
 from quorate.cluster.state_machine.scheduling.queries import ListWorkers
 from quorate.cluster.state_machine.searches.queries import ListDead, ListTasks
-from quorate.cluster.state_machine.searches.reach import CountReach
+from quorate.cluster.state_machine.searches.resume_preview import ListResumable
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, RemoveDead, Retry
 
-ACTIONS = (OperationKind.RETRY, OperationKind.CANCEL, OperationKind.DELETE)
+ACTIONS = (OperationKind.RESUME, OperationKind.CANCEL, OperationKind.DELETE)
 
 
 class Steward(Client):
@@ -32,8 +33,8 @@ class Steward(Client):
 
     async def run(self) -> None:
         acts: tuple[Callable[[], Awaitable[None]], ...] = (
-            *(self._pause, self._purge, self._drain, self._act_on_tasks, self._retry_checked),
-            *(self._retry_dead, self._remove_dead, self._act_on_one_task) * 2,  # Twice as likely.
+            *(self._pause, self._purge, self._drain, self._act_on_tasks, self._resume_checked),
+            *(self._resume_dead, self._remove_dead, self._act_on_one_task) * 2,  # Twice as likely.
         )
         while True:
             await self.rest(self.plan.pause_seconds)
@@ -55,16 +56,18 @@ class Steward(Client):
         operation, queue = self._new_operation_id(), self.rng.choice(QUEUES)
         await self.propose(PurgeQueue(operation, queue))
 
-    async def _retry_dead(self) -> None:
-        operation, queue = self._new_operation_id(), self.rng.choice((None, *QUEUES))
-        await self.propose(RetryDead(operation, queue))
+    async def _resume_dead(self) -> None:
+        task_filter = TaskFilter(TaskStatus.FAILED, self.rng.choice((None, *QUEUES)))
+        await self.propose(ActOnTasks(self._new_operation_id(), OperationKind.RESUME, task_filter))
 
-    async def _retry_checked(self) -> None:
-        """Count the dead letters, and later retry only those, as a node does for a scoped token."""
-        reach = await self._query(CountReach(OperationKind.RETRY))
-        if reach is not None:
+    async def _resume_checked(self) -> None:
+        """List the dead letters, and later resume only those, as a node does."""
+        task_filter = TaskFilter(TaskStatus.FAILED)
+        resume = ActOnTasks(self._new_operation_id(), OperationKind.RESUME, task_filter)
+        found = await self._query(ListResumable(resume))
+        if found is not None:
             await self.rest(self.plan.pause_seconds)
-            await self.propose(RetryDead(self._new_operation_id(), ended_by=reach.arrival))
+            await self.propose(replace(resume, ended_by=found.arrival))
 
     async def _act_on_tasks(self) -> None:
         operation, action = self._new_operation_id(), self.rng.choice(ACTIONS)
@@ -73,6 +76,8 @@ class Steward(Client):
             queue=self.rng.choice(QUEUES),
             text=MARK if self.plan.body_bytes else None,
         )
+        if action is OperationKind.CANCEL and task_filter.status is TaskStatus.FAILED:
+            action = OperationKind.CANCEL_FAILED
         await self.propose(ActOnTasks(operation, action, task_filter))
 
     async def _remove_dead(self) -> None:
@@ -92,8 +97,8 @@ class Steward(Client):
         page = await self._query(ListTasks(limit=10))
         if page is not None and page.tasks:
             task_id = self.rng.choice(page.tasks).id
-            act = self.rng.choice((Cancel, Retry, DeleteTask))
-            await self.propose(act(task_id))
+            commands = Cancel(task_id), Retry.resuming(task_id), DeleteTask(task_id)
+            await self.propose(self.rng.choice(commands))
 
     async def _query(self, query: Query[Any]) -> Any:
         """Send *query* to a random node; return its result, or None if the request failed."""

@@ -27,11 +27,11 @@ from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.operations.commands import (
     ActOnTasks,
     PurgeQueue,
-    RetryDead,
     Started,
 )
 from quorate.cluster.state_machine.operations.records import OperationKind, Operations
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.schedules.commands import RunSchedule
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
     Draining,
@@ -42,20 +42,21 @@ from quorate.cluster.state_machine.scheduling.commands import (
 )
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import CANCEL
-from quorate.cluster.state_machine.tasks.commands import DeleteTask, Removed, Retry
+from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Removed, Retry
 
 WAITING = (TaskStatus.SCHEDULED, TaskStatus.BLOCKED, TaskStatus.PENDING, TaskStatus.RETRYING)
 _ENDED = (TaskStatus.FAILED, TaskStatus.CANCELLED, TaskStatus.EXPIRED)
 # For each bulk operation, the statuses of the tasks that it must change.
 _CHANGED_BY = {
-    OperationKind.RETRY: _ENDED,
+    OperationKind.RESUME: _ENDED,
+    OperationKind.CANCEL_FAILED: (TaskStatus.FAILED,),
     OperationKind.CANCEL: WAITING,
     OperationKind.RUN_NOW: (TaskStatus.RETRYING,),
     OperationKind.WAKE: (),  # `workflows/waking.py` checks it.
     OperationKind.RETRY_CHILDREN: (),  # So does `workflows/mending.py`.
     OperationKind.DELETE: (*WAITING, *_ENDED, TaskStatus.COMPLETED),
 }
-_STARTING = PurgeQueue | RetryDead | ActOnTasks  # The commands that start a bulk operation.
+_STARTING = PurgeQueue | ActOnTasks  # The commands that start a bulk operation.
 # These kinds of events do not count as a change to the task.
 _NO_CHANGE = KEEPS_STATUS | {"ready"}
 
@@ -87,7 +88,7 @@ class _Entry(NamedTuple):
 class _Begun(NamedTuple):
     """A bulk operation in progress."""
 
-    command: PurgeQueue | RetryDead | ActOnTasks
+    command: PurgeQueue | ActOnTasks
     began: int  # The log index at which the operation began.
 
     def selects(self, task: _LastSeen, queue: str | None) -> bool:
@@ -97,11 +98,7 @@ class _Begun(NamedTuple):
             return False
         if isinstance(command, ActOnTasks):
             return _filter_selects(command, task, queue)
-        if command.queue not in (None, queue):
-            return False
-        if isinstance(command, PurgeQueue):
-            return status in WAITING and not task.has_steps
-        return status == TaskStatus.FAILED and not task.spec.is_child
+        return command.queue in (None, queue) and status in WAITING and not task.has_steps
 
     def excludes(self, task: _LastSeen) -> bool:
         """Whether *task* ended after the operation's `ended_by`, which excludes the task."""
@@ -135,8 +132,9 @@ class _LastSeen:
 
 def _filter_selects(command: ActOnTasks, task: _LastSeen, queue: str | None) -> bool:
     """Whether *task* of *queue* matches the filter of *command*, and its action must change it."""
-    if command.action is OperationKind.RETRY and task.spec.is_child:
-        return False
+    is_repair = command.action in (OperationKind.RESUME, OperationKind.CANCEL_FAILED)
+    if is_repair and (task.spec.is_child or task.has_steps or task.spec.schedule):
+        return False  # Their steps, their ancestors or other runs decide.
     if command.action is OperationKind.CANCEL and task.is_cancelling:
         return False
     criteria, status = command.filter, task.status
@@ -294,7 +292,8 @@ class Promises:
         if seen is None or seen.status != TaskStatus.FAILED or seen.spec.is_child:
             return
         excluded = [begun.excludes(seen) for begun in self._begun.values()]
-        if excluded and all(excluded) and not any(isinstance(e, Retry) for e, _ in replies):
+        is_by_id = any(isinstance(command, Retry | RunSchedule | Cancel) for command, _ in replies)
+        if excluded and all(excluded) and not is_by_id:
             yield "a bulk retry takes no task that has failed since its check", f"{event.task_id}"
 
     def _check_finished(self, index: int) -> Iterator[Finding]:
@@ -315,6 +314,8 @@ class Promises:
             for task_id, seen in self._tasks.items():
                 if spares_children and self._descendants.is_child(task_id):
                     continue
+                if seen.has_steps and seen.status in WAITING and begun.removes:
+                    continue  # Under the newest rules, it must be cancelled first.
                 if seen.moved < begun.began and begun.selects(seen, seen.spec.queue):
                     yield (
                         "a bulk operation covers every task it selects",

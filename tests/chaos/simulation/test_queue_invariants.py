@@ -12,7 +12,7 @@ from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Policy
-from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
+from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.tasks import TaskRun
@@ -33,6 +33,7 @@ from quorate.cluster.state_machine.tasks.commands import (
     DeleteTask,
     Fail,
     RemoveDead,
+    Retry,
     Submit,
     Submitted,
     SubmittedTask,
@@ -102,7 +103,7 @@ def test_what_the_machine_does_breaks_nothing(log: Log) -> None:
         [PauseQueue("default"), submit("d"), submit("e")],
         [SuspendNode("node2"), ResumeQueue("default")],
         [PurgeQueue("purge", "default")],
-        [RetryDead("retry"), ResumeNode("node2")],
+        [Retry.resuming("a"), ResumeNode("node2")],
         [Fail("a", 2, "no", retry=False)],
         [RemoveDead("a")],
         [Drain(WORKER), submit("f")],
@@ -114,7 +115,7 @@ def test_actions_on_what_matches_a_filter_break_nothing(log: Log) -> None:
     for commands in (
         [*a_worker(), submit("a"), submit("b"), submit("c")],
         [Fail("a", 1, "no", retry=False)],
-        [ActOnTasks("retry", OperationKind.RETRY, TaskFilter(queue="default"))],
+        [Retry.resuming("a")],
         [ActOnTasks("cancel", OperationKind.CANCEL, TaskFilter(queue="default"))],
         [ActOnTasks("delete", OperationKind.DELETE, TaskFilter(status=TaskStatus.CANCELLED))],
     ):

@@ -105,7 +105,9 @@ class Historian(Submitter):
         if task.id not in self._archived and self.rng.random() < 0.6:
             await self._read_rows(task.id)
         remove = self.rng.choice((RemoveDead, DeleteTask))
-        if kind := self.rng.choice((None, None, None, Retry, Retry, Cancel, remove)):
+        if kind := self.rng.choice(
+            (None, None, None, Retry.resuming, Retry.resuming, Cancel, remove)
+        ):
             await self.propose(kind(task.id))
         else:
             await self._send((task,))
@@ -131,7 +133,7 @@ class Historian(Submitter):
     async def _act_on_many(self) -> None:
         rng, name = self.rng, f"{self.name}-{next(self._operations)}"
         task_filter = TaskFilter(queue=rng.choice(QUEUES), meta=rng.choice(_LABELS))
-        action = rng.choice((OperationKind.RETRY, OperationKind.DELETE))
+        action = rng.choice((OperationKind.RESUME, OperationKind.DELETE))
         await self.propose(ActOnTasks(name, action, task_filter))
 
     async def _repeat_removal(self) -> None:

@@ -49,7 +49,7 @@ class Responder(Client):
 
     async def _act(self, number: int) -> None:
         rng = self.rng
-        action = rng.choice((OperationKind.DELETE, OperationKind.RETRY, OperationKind.RUN_NOW))
+        action = rng.choice((OperationKind.DELETE, OperationKind.RESUME, OperationKind.RUN_NOW))
         status = RETRYING if action is OperationKind.RUN_NOW else FAILED
         task_filter = TaskFilter(status, arguments=(("order", str(rng.choice(_ORDERS))),))
         if status is FAILED and rng.random() < 0.6:

@@ -80,7 +80,7 @@ class Maintainer(Client):
         name, queue = f"{self.name}-{self._operations}", self.rng.choice(QUEUES)
         if self.rng.random() < 0.3:
             return PurgeQueue(name, queue)
-        action = self.rng.choice((OperationKind.RETRY, OperationKind.DELETE))
+        action = self.rng.choice((OperationKind.RESUME, OperationKind.DELETE))
         return ActOnTasks(name, action, TaskFilter(queue=queue))
 
 

@@ -58,7 +58,9 @@ class Sender(Client):
 
     async def _cancel_or_retry(self, tasks: list[str]) -> None:
         is_cancel = self.rng.random() < 0.3
-        command = Cancel(tasks[-1]) if is_cancel else Retry(self.rng.choice(tasks[-RECENT:]))
+        command = (
+            Cancel(tasks[-1]) if is_cancel else Retry.resuming(self.rng.choice(tasks[-RECENT:]))
+        )
         await self.write(lambda _tag: command)
 
 

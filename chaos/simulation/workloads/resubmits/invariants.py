@@ -55,18 +55,18 @@ def bring_back(source: StateMachine, root: Task) -> Iterator[Finding]:
     parts = list(exporting.commands(source.state, root, "now", _RECORDS_MAX))
     if any(map(_has_large_value, parts)):
         return  # Only a client can upload.
-    copy = StateMachine()
+    copy, resume = StateMachine(), Retry.resuming(root.id)
 
     def apply(*commands: Command[Any]) -> Any:
         """Apply one entry to the copy, and return the reply to its last command."""
         times = {"cluster_time_ms": 0, "wall_time_ms": 0}  # No sleep is due then.
         return copy.apply_entry(commands, index=copy.applied_index + 1, term=1, **times).replies[-1]
 
-    if not isinstance(apply(RaiseVersion(NEWEST_VERSION), *parts[:-1], Retry(root.id)), Refused):
+    if not isinstance(apply(RaiseVersion(NEWEST_VERSION), *parts[:-1], resume), Refused):
         yield WAITS_UNTIL_WHOLE, f"{root.id} was retried before its last part"
         return
     apply(*parts)
-    apply(Retry(root.id))
+    apply(resume)
     apply(Tick())
     yield from ((GOES_ON_AS_IT_WAS, text) for text in check(copy))
     before, after = dict(_describe(source, root.id)), dict(_describe(copy, root.id))

@@ -39,6 +39,7 @@ class ScheduleAdmin(Client):
             await self.propose(command)
             if isinstance(command, PauseSchedule):
                 await asyncio.sleep(PAUSED_SECONDS)
+                await self.propose(self._run(name))  # By now, its last run may have failed.
                 await self.propose(ResumeSchedule(name))
 
     def _put(self, name: str) -> PutSchedule:

@@ -21,6 +21,7 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.mode import EndMaintenance
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.model import FINAL, TaskStatus
+from quorate.cluster.state_machine.rule_versions import RESUMED_RUNS_FROM
 from quorate.cluster.state_machine.schedules.commands import (
     PutSchedule,
     RunSchedule,
@@ -107,6 +108,8 @@ class SchedulePromises:
         self._followed: dict[str, _Followed] = {}  # By name.
         # The ids of the unfinished tasks of each schedule.
         self._open: defaultdict[str, set[str]] = defaultdict(set)
+        self._last: dict[str, tuple[str, str | None]] = {}  # The id and status of each last run.
+        self._rules = machine.version  # Before the current entry.
         self._late_runs = Overruns()
         self._missable = _MissableTime(machine)
 
@@ -143,12 +146,20 @@ class SchedulePromises:
             else:
                 if event.kind == "submitted" and event.task_id not in by_hand:
                     yield from self._check_submission(event.schedule, event.task_id)
+                elif event.kind == "submitted":
+                    yield from self._check_run_by_hand(event.schedule)
                 self._move(event, event.schedule, event.task_id)
         for name, count in skips.items():
             # Two due times in one entry were both overdue.
             if count > 1:
                 yield "missed due times do not skip each other", f"{name} skipped {count} at once"
         yield from self._check_lateness()
+        self._rules = self._machine.version
+
+    def _check_run_by_hand(self, name: str) -> Iterator[Finding]:
+        last_id, status = self._last.get(name, ("", None))
+        if status == TaskStatus.FAILED and self._rules >= RESUMED_RUNS_FROM:
+            yield "a run by hand resumes a failed last run", f"{name} ran beside {last_id}"
 
     def _has_backlog(self, name: str) -> bool:
         """Whether the schedule runs missed due times one after the other."""
@@ -183,6 +194,7 @@ class SchedulePromises:
         """Record and check an event that concerns the schedule rather than one of its tasks."""
         if event.kind == "schedule_deleted":
             del self._followed[name]
+            self._last.pop(name, None)
             return
         followed = self._followed[name]
         followed.active_ms = self._machine.cluster_time_ms
@@ -257,6 +269,8 @@ class SchedulePromises:
 
     def _move(self, event: Event, name: str, task_id: str) -> None:
         """Add the task to the schedule's unfinished tasks, or remove it if it has ended."""
+        if event.kind == "submitted" or self._last.get(name, ("", None))[0] == task_id:
+            self._last[name] = task_id, None if event.kind == "removed" else event.status
         if event.status in FINAL or event.kind == "removed":
             self._open[name].discard(task_id)
         else:

@@ -118,12 +118,12 @@ class Maximizer(Submitter):
 
     async def _touch_some(self) -> None:
         """Delete or retry a few tasks, so that several blocks are due for a rewrite at once."""
-        acts = (DeleteTask, DeleteTask, Retry)
+        acts = (DeleteTask, DeleteTask, Retry.resuming)
         chosen = self.rng.choices(self._tiny, k=4)
         await asyncio.gather(*(self.propose(self.rng.choice(acts)(id_)) for id_ in chosen))
 
     async def _act_on_many(self) -> None:
-        action = self.rng.choice((OperationKind.RETRY, OperationKind.DELETE))
+        action = self.rng.choice((OperationKind.RESUME, OperationKind.DELETE))
         await self.propose(ActOnTasks(self._name(), action, TaskFilter(queue=UNSERVED)))
 
     async def _delete_damaged(self) -> None:

@@ -1,7 +1,7 @@
-"""Simulated workers that implement versions 2 and 3 of the workflow replay protocol.
+"""Simulated workers that implement versions 2 to 4 of the workflow replay protocol.
 
-These versions add the attempts of functions, compensations and patches. The workers send the same
-commands as the real worker, but share no code with it.
+These versions add the attempts of functions, compensations, patches and shields. The workers send
+the same commands as the real worker, but share no code with it.
 """
 
 from __future__ import annotations
@@ -26,21 +26,23 @@ from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.new_task import Backoff
 from quorate.cluster.state_machine.step_values import (
     AFTER_FAILURE,
+    CANCEL,
     CLEANUP,
     FIRST_REPLAY,
+    FOURTH_REPLAY,
     OPEN,
     PATCH_PREFIX,
     SECOND_REPLAY,
     STOPPED,
     THIRD_REPLAY,
     TIMER_PREFIX,
+    StepStatus,
 )
 from quorate.cluster.state_machine.tasks.commands import Fail
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewAttempt, NewStep, Suspend
 
-OUTDATED = 0.25  # The share of workers that have only the first version. As many lack the third.
+OUTDATED = 0.25  # The share of workers that have only the first version. As many have the second.
 CHANGED = 0.08  # The share of first children that a run gives other data.
-UNCERTAIN = 0.3  # The share of failed attempts whose outcome is unknown.
 ANNOUNCED = 0.7  # The share of ordinary functions whose beginning is saved.
 TIMED = 0.08  # The share of waits before which a timeout fires in the handler's own code.
 WARNED = 0.1  # The share of requests with a warning.
@@ -61,6 +63,8 @@ class AttemptWorker(StepWorker):
             self.replay = FIRST_REPLAY
         elif self._version_draw < 2 * share:
             self.replay = SECOND_REPLAY
+        elif self._version_draw < 2 * share + 0.1:
+            self.replay = min(THIRD_REPLAY, self.plan.newest_replay)
         else:
             self.replay = self.plan.newest_replay
         if self.plan.newest_replay >= THIRD_REPLAY:
@@ -71,8 +75,8 @@ class AttemptWorker(StepWorker):
 
     def new_run(self, lease: Lease) -> WorkflowRun:
         version = min(self.replay, lease.replay)
-        runs = {FIRST_REPLAY: WorkflowRun, SECOND_REPLAY: _AttemptRun, THIRD_REPLAY: _TreeRun}
-        return runs[version](self, lease)
+        runs = WorkflowRun, _AttemptRun, _TreeRun, _ShieldedRun
+        return runs[version - FIRST_REPLAY](self, lease)
 
 
 class _AttemptRun(WorkflowRun):
@@ -180,7 +184,7 @@ class _AttemptRun(WorkflowRun):
 
 
 class _TreeRun(_AttemptRun):
-    """A run under version 3: it adds patches, uncertain outcomes and resumed children."""
+    """A run under version 3: it adds patches and resumed children."""
 
     _version = THIRD_REPLAY
 
@@ -193,10 +197,6 @@ class _TreeRun(_AttemptRun):
     def _proposed_ids(self, new_steps: list[NewStep]) -> tuple[str, ...]:
         keys = [self._key_of(new.name) for new in new_steps if new.task is not None]
         return tuple(f"child-{seeded_rng(0, key).getrandbits(48):x}" for key in keys)
-
-    async def _attempt(self, name: str, attempt: NewAttempt) -> NewStep:
-        new = await super()._attempt(name, attempt)
-        return new._replace(is_uncertain=new.error is not None and self._rng.random() < UNCERTAIN)
 
     async def _add(self, new_steps: list[NewStep], *, continues: bool = False) -> None:
         """Add steps. A pair of children may go in two batches; `task` is an index in its batch."""
@@ -235,3 +235,30 @@ class _TreeRun(_AttemptRun):
             new = new._replace(inputs=f"{new.name} {self._lease.token % 2}")
         is_cleanup = new.compensates and self._program.only_cleans_up
         return new._replace(compensates=CLEANUP) if is_cleanup else new
+
+
+class _ShieldedRun(_TreeRun):
+    """A run under version 4: a cancel discards no result, and does not reach a shielded wait."""
+
+    _version = FOURTH_REPLAY
+    _is_shielded = False
+
+    async def _wait(self, label: str, wait: Wait) -> bool:
+        self._is_shielded = self._program.shields and label == f"do{len(self._program.waits) - 1}"
+        return await super()._wait(label, wait)
+
+    def _cancelled_at(self) -> float:
+        return inf if self._is_shielded else super()._cancelled_at()
+
+    def _outlasts_cancel(self, kinds: dict[str, Kind]) -> bool:
+        steps = [self._copy.steps.get(name) for name, kind in kinds.items() if kind != "signal"]
+        is_completed = [step is not None and step.status is StepStatus.COMPLETED for step in steps]
+        return is_completed.count(True) == len(kinds)
+
+    def _ends_cancelled(self, *, has_compensated: bool) -> bool:
+        return has_compensated and CANCEL in self._copy.steps
+
+    def _marked(self, new: NewStep, command: AddSteps) -> NewStep:
+        new = super()._marked(new, command)
+        is_shielded = self._is_shielded and not new.name.startswith((PATCH_PREFIX, TIMER_PREFIX))
+        return new._replace(compensates=CLEANUP) if is_shielded else new

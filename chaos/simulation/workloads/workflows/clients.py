@@ -1,11 +1,10 @@
-"""Simulated users of workflows: they submit graphs, and signal, wake, cancel and retry tasks."""
+"""Simulated users of workflows: they submit graphs, and signal, wake, cancel and resume tasks."""
 
 from __future__ import annotations
 
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable
-from dataclasses import replace
 from typing import Any
 
 from quorate.chaos.simulation.clients.clients import QUEUES, TENANTS, Client
@@ -20,13 +19,12 @@ from quorate.chaos.simulation.workloads.workflows.programs import (
 from quorate.cluster.state_machine.erasing.erasures import EraseTenant
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import NewTask, Notify, TypeOptions, Unique, UniqueAmong
-from quorate.cluster.state_machine.operations.commands import ActOnTasks, RetryDead
+from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.output.queries import GetOutput
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
-from quorate.cluster.state_machine.searches.queries import GetTask, ListTasks
-from quorate.cluster.state_machine.step_values import THIRD_REPLAY
+from quorate.cluster.state_machine.searches.queries import ListTasks
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Retry, Submit, Wake
 from quorate.cluster.state_machine.workflows.commands import Restart, Signal
 from quorate.cluster.state_machine.workflows.queries import GetSteps
@@ -34,12 +32,12 @@ from quorate.cluster.state_machine.workflows.queries import GetSteps
 REPEATED = 0.3  # The share of signals that repeat an earlier one.
 _UNFINISHED = (TaskStatus.BLOCKED, TaskStatus.BLOCKED, TaskStatus.PROCESSING, None)
 _UNIQUE = Unique(b"running", UniqueAmong.UNFINISHED), Unique(b"workflow", UniqueAmong.WAITING)
-_BULK_RETRIES = (OperationKind.RETRY, OperationKind.RETRY_DEAD, *[OperationKind.RETRY_CHILDREN] * 2)
+_BULK_RESUMES = (OperationKind.RESUME, OperationKind.RETRY_CHILDREN)
 _RETRYABLE = (TaskStatus.FAILED, TaskStatus.FAILED, TaskStatus.CANCELLED)
 
 
 class WorkflowUser(Client):
-    """Submits, signals, wakes, cancels and retries workflows, each in a loop with random pauses."""
+    """Submits, signals, wakes, cancels and resumes workflows, each in a loop with random pauses."""
 
     def __init__(self, *args: Any) -> None:
         super().__init__(*args)
@@ -50,13 +48,13 @@ class WorkflowUser(Client):
         # The cluster must ignore this option for the delivery tasks that it submits itself.
         options = TypeOptions(DELIVERY, notify=Notify(DELIVERY))
         await self.propose(SetTypeOptions((DELIVERY,), (options,)))
-        pauses = {self._submit: 0.7, self._signal: 0.25, self._cancel: 0.9, self._retry: 0.7}
-        pauses[self._wake] = 0.8
+        pauses = {self._submit: 0.7, self._signal: 0.25, self._cancel: 0.9, self._resume: 0.7}
+        pauses |= {self._wake: 0.8, self._cancel_ended: 1.2, self._delete: 6.0}
         if self.plan.knobs["has_trees"]:
-            pauses |= {self._submit: 2.0, self._signal: 2.0, self._retry: 0.15, self._delete: 6.0}
+            pauses |= {self._submit: 2.0, self._signal: 2.0, self._resume: 0.15}
         if self.plan.knobs["has_mending"]:
-            pauses |= {self._submit: 1.0, self._retry: 0.3}
-            pauses |= {self._retry_children: 0.15, self._erase: 2.0}
+            pauses |= {self._submit: 1.0, self._resume: 0.3}
+            pauses |= {self._resume_children: 0.15, self._erase: 2.0}
         await asyncio.gather(*(self._repeat(job, seconds) for job, seconds in pauses.items()))
 
     async def _repeat(self, job: Callable[[], Awaitable[None]], pause_seconds: float) -> None:
@@ -88,7 +86,7 @@ class WorkflowUser(Client):
         if self._signals and self.rng.random() < REPEATED:
             await self.propose(self.rng.choice(self._signals))
             return
-        for task_id in await self._some_task(_UNFINISHED):
+        for task_id in await self._some_task((*_UNFINISHED, TaskStatus.FAILED)):
             name = self._new_name()
             signal = Signal(task_id, self.rng.choice(SIGNALS), self.body(name), signal_id=name)
             self._signals.append(signal)
@@ -114,62 +112,55 @@ class WorkflowUser(Client):
         for task_id in await self._some_task(_UNFINISHED):
             await self.propose(Cancel(task_id, force=self.rng.random() < 0.3))
 
-    async def _retry(self) -> None:
-        has_trees = self.plan.knobs["has_trees"]
+    async def _cancel_ended(self) -> None:
+        """Cancel a task that a resume could run, or all failed tasks of a queue."""
+        if self.rng.random() < 0.1:
+            selection = TaskFilter(TaskStatus.FAILED, self.rng.choice(QUEUES))
+            await self.propose(ActOnTasks(self._new_name(), OperationKind.CANCEL_FAILED, selection))
+            return
+        for task_id in await self._some_task(_RETRYABLE):
+            await self.propose(Cancel(task_id, force=self.rng.random() < 0.15))
+
+    async def _resume(self) -> None:
+        """Resume a task as it is, or go forward or back from one of its steps."""
+        rng, has_trees = self.rng, self.plan.knobs["has_trees"]
         task_ids = await self._some_root() if has_trees else await self._some_task(_RETRYABLE)
         for task_id in task_ids:
             page = (await self.read(GetSteps(task_id))).value
-            share = 0.15 if has_trees else 0.4
-            has_start = page is not None and page.steps and self.rng.random() < share
-            start = self.rng.choice(page.steps).name if has_start else None
-            # The count of names serves as a die: two of three such retries discard signals.
-            discards = bool(start) and self._count % 3 > 0
-            retry = Retry(task_id, from_step=start, discards_signals=discards)
-            if self.plan.newest_replay >= THIRD_REPLAY:
-                retry = await self._with_choices(retry)
-            await self.propose(retry)
+            has_start = page is not None and page.steps and rng.random() < 0.5 - 0.2 * has_trees
+            resume = Retry.resuming(
+                task_id,
+                rng.choice(page.steps).name if has_start else None,
+                self._visible(),
+                keeps_keys=rng.random() < 0.4,
+                keeps_signals=rng.random() < 0.3,
+            )
+            await self.propose(resume)
 
-    async def _resume_forward(self) -> None:
-        for task_id in await self._some_root():
-            page = (await self.read(GetSteps(task_id))).value
-            if page is not None and page.steps:
-                start = self.rng.choice(page.steps).name
-                await self.propose(Retry.resuming(task_id, start, keeps_keys=True))
-
-    async def _with_choices(self, retry: Retry) -> Retry:
-        """Add random options: restart the children that the task's error names, or keep keys."""
-        task = (await self.read(GetTask(retry.task_id), kind=RequestKind.STALE)).value
-        error = task.error if task is not None and self.rng.random() < 0.7 else None
-        anew = (error or "").split(" --anew ")[1:]
-        keeps_keys = retry.from_step is None and self.rng.random() < 0.4
-        if self.plan.knobs["has_mending"]:
-            retry = replace(retry, visible=self.rng.choice((None, None, QUEUES[:1])))
-        return replace(retry, anew=tuple(anew), keeps_keys=keeps_keys)
-
-    async def _retry_children(self) -> None:
-        """Retry a task that is usually a child, or many failed tasks."""
+    async def _resume_children(self) -> None:
+        """Resume a task that is usually a child, or many tasks."""
         is_alone = self.rng.random() < 0.2
         if self.rng.random() < 0.2:
-            await self.propose(self._bulk_retry())
-        if self.rng.random() < 0.3:
-            await self._resume_forward()
+            kind, selection = (
+                self.rng.choice(_BULK_RESUMES),
+                TaskFilter(self.rng.choice(_RETRYABLE)),
+            )
+            await self.propose(ActOnTasks(self._new_name(), kind, selection))
         for task_id in await self._some_task(_RETRYABLE):
-            await self.propose(await self._with_choices(Retry(task_id, may_be_alone=is_alone)))
+            await self.propose(
+                Retry.resuming(task_id, None, self._visible(), may_be_alone=is_alone)
+            )
 
-    def _bulk_retry(self) -> ActOnTasks | RetryDead:
-        keeps_keys = self.rng.random() < 0.6
-        kind = self.rng.choice(_BULK_RETRIES)
-        if kind is OperationKind.RETRY_DEAD:
-            return RetryDead(self._new_name(), keeps_keys=keeps_keys)
-        selection = TaskFilter(TaskStatus.FAILED)
-        return ActOnTasks(self._new_name(), kind, selection, keeps_keys=keeps_keys)
+    def _visible(self) -> tuple[str, ...] | None:
+        """The queues of the token for a resume."""
+        return self.rng.choice((None, None, QUEUES[:1])) if self.plan.knobs["has_mending"] else None
 
     async def _erase(self) -> None:
         if tenant := self.rng.choice(TENANTS):
             await self.propose(EraseTenant(self._new_name(), tenant))
 
     async def _delete(self) -> None:
-        for task_id in await self._some_task(_RETRYABLE):
+        for task_id in await self._some_task((*_RETRYABLE, TaskStatus.BLOCKED)):
             await self.propose(DeleteTask(task_id))
 
     async def _some_task(self, statuses: tuple[TaskStatus | None, ...]) -> list[str]:

@@ -6,10 +6,8 @@ from functools import partial
 from typing import Any
 
 from quorate.chaos.simulation.workloads.workflows import bugs as workflows
-from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.tasks import (
     child_retries,
-    compensations,
     erased_children,
     reopening,
     step_retries,
@@ -32,9 +30,7 @@ skip_bug(step_retries, "warn_of_kept_key", "keys-shared-silently", "a key with o
 field_bug(AddSteps, "stops-come-early", "a stop waits for further children", has_more=False)
 field_bug(Retry, "children-always-alone", "a child runs alone on request", may_be_alone=True)
 field_bug(Retry, "hidden-children-resumed", "a retry keeps to its token's queues", visible=None)
-field_bug(ActOnTasks, "filters-renew-keys", "a retry by filters can keep keys", keeps_keys=False)
 field_bug(AddSteps, "child-ids-random", "a child gets the proposed id", proposed_ids=())
-skip_bug(compensations, "forward_obstacle", "undone-goes-forward", "what was undone starts over")
 
 
 @bug_in(step_retries, "_counted_children", "child-ids-reused", "a new child has a new id")

@@ -57,6 +57,7 @@ class Program(NamedTuple):
     # These two apply from version 3 of replays on.
     has_patch: bool = False
     only_cleans_up: bool = False  # Whether the steps of its compensation undo nothing.
+    shields: bool = False  # Whether no cancel reaches its last wait. It applies from version 4 on.
 
 
 def program_of(payload: bytes) -> Program:
@@ -64,7 +65,8 @@ def program_of(payload: bytes) -> Program:
     depth, seed, family = map(int, label_of(payload).split())
     rng = seeded_rng(seed, "third replay")
     program = _program(seeded_rng(seed, "program"), depth, family)
-    return program._replace(has_patch=rng.random() < 0.3, only_cleans_up=rng.random() < 0.3)
+    has_patch, only_cleans_up, shields = (rng.random() < share for share in (0.3, 0.3, 0.15))
+    return program._replace(has_patch=has_patch, only_cleans_up=only_cleans_up, shields=shields)
 
 
 def _program(rng: Rng, depth: int, family: int) -> Program:

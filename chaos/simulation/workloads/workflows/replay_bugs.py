@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+from contextlib import ExitStack
 from functools import partial
 from typing import Any
 
+from quorate.chaos.simulation.bugs.patching import replace
 from quorate.chaos.simulation.workloads.workflows import bugs as workflows
 from quorate.cluster.state_machine.records import step_rows
 from quorate.cluster.state_machine.records import tasks as task_records
-from quorate.cluster.state_machine.step_values import FIRST_REPLAY, RETRIES_FROM, StepKind
+from quorate.cluster.state_machine.step_values import (
+    FIRST_REPLAY,
+    NEWEST_REPLAY,
+)
 from quorate.cluster.state_machine.tasks import (
     cancellation,
     step_attempts,
@@ -140,11 +145,9 @@ def _functions_outlast_tasks(original: Any, *args: Any, **_kwargs: Any) -> None:
     original(*args, is_end=False)
 
 
-@bug_in(step_retries, "needs_new_key", "cut-off-keys-change", "a cut-off function keeps its key")
-def _cut_off_keys_change(_original: Any, _task: Any, step: Any, **_kwargs: Any) -> bool:
-    return step.kind is StepKind.FUNCTION
-
-
-@bug_in(step_retries, "_remember", "unsaved-keys-reused", "a retry from a step changes all keys")
-def _unsaved_keys_reused(original: Any, state: Any, task: Any, record: Any, names: Any) -> None:
-    original(state, task, record, [name for name in names if name != RETRIES_FROM])
+@bug_in(step_retries, "_renew_keys", "unsaved-keys-reused", "going back changes unsaved keys too")
+def _unsaved_keys_reused(original: Any, state: Any, task: Any, *rest: Any) -> None:
+    with ExitStack() as stack:
+        replace(stack, step_retries, "FIRST_REPLAY", lambda _version: task.spec.plain.replay)
+        replace(stack, step_retries, "FOURTH_REPLAY", lambda _version: NEWEST_REPLAY + 1)
+        original(state, task, *rest)

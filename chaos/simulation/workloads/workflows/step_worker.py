@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -50,6 +50,12 @@ RELEASED = 0.05  # The share of waits before which the task is given back, as in
 FUNCTION_SECONDS = (*[0.02] * 5, 0.3, 0.6)
 RESULT_BYTES = (0, 300)  # Dependants share one copy of a long result.
 SLEEPS_MS = (0, 100, 600, 2_000)
+
+
+def step_key(task_id: str, restarts: int, discarded: Mapping[str, int], name: str) -> str:
+    """The key that a worker gives the step *name*, from these fields of a `StepPage`."""
+    went_back = discarded.get(RETRIES_FROM + name, discarded.get(RETRIES_FROM, 0))
+    return f"{task_id} {restarts} {name} {discarded.get(name, 0)} {went_back}"
 
 
 class RunEnded(Exception):
@@ -141,9 +147,13 @@ class WorkflowRun:
 
     async def _compensate(self) -> NoReturn:
         await self._emit(None)
-        for number, wait in enumerate(self._program.compensation):
-            await self._wait(f"undo{number}", wait)
-        await self._end(partial(Fail, *self._run, retry=False, is_cancelled=self._is_cancelled))
+        waits = enumerate(self._program.compensation)
+        outcomes = [await self._wait(f"undo{number}", wait) for number, wait in waits]
+        is_cancelled = self._ends_cancelled(has_compensated=all(outcomes))
+        await self._end(partial(Fail, *self._run, retry=False, is_cancelled=is_cancelled))
+
+    def _ends_cancelled(self, *, has_compensated: bool) -> bool:  # noqa: ARG002 - For version 4.
+        return self._is_cancelled
 
     async def _wait(self, label: str, wait: Wait) -> bool:
         """Start the missing steps, and suspend unless the wait is over. False if it raises."""
@@ -159,7 +169,7 @@ class WorkflowRun:
         if is_undecided and self._cancelled_at() == inf:
             await self._start(kinds)
         last = deciding()  # `_start` may have ended steps.
-        if self._cancelled_at() < copy.position(last):
+        if self._cancelled_at() < copy.position(last) and not self._outlasts_cancel(kinds):
             await self._await_cancelled(kinds)
             self._is_cancelled = True
             return False
@@ -172,6 +182,10 @@ class WorkflowRun:
         # Even adding 0 makes `Restart.read` list the name.
         self._read[wait.signal] += 1 if last == signal else 0
         return self._use([copy.steps[name] for name in ([last] if wait.is_race else kinds)])
+
+    def _outlasts_cancel(self, _kinds: dict[str, Kind]) -> bool:
+        """Whether a wait returns its results although they have come after the cancel."""
+        return False
 
     async def _await_cancelled(self, kinds: dict[str, Kind]) -> None:
         if children := self._open(kinds):
@@ -229,8 +243,7 @@ class WorkflowRun:
 
     def _key_of(self, name: str) -> str:
         copy = self._copy
-        counts = f"{copy.discarded.get(name, 0)} {copy.discarded.get(RETRIES_FROM, 0)}"
-        return f"{self._lease.task_id} {copy.restarts} {name} {counts}"
+        return step_key(self._lease.task_id, copy.restarts, copy.discarded, name)
 
     async def _have_effect(self, name: str) -> str:
         """Run a function. Each call has another result."""

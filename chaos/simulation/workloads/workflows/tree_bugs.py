@@ -83,7 +83,6 @@ def _cut_off_code_lasts(original: Any, state: Any, task: Any, run: Any) -> None:
 
 # Resuming.
 
-field_bug(Retry, "anew-ignored", "a retry can start a child anew", anew=())
 skip_bug(resuming, "_difference", "changed-children-resumed", "other data stop a retry")
 skip_bug(resuming, "_has_compensated", "undone-children-fail", "a compensated child stops a retry")
 skip_bug(resuming, "_pass_up", "stops-shown", "a stop reaches all ancestors unseen")
@@ -98,13 +97,13 @@ def _children_start_over(*_args: Any) -> int:
 
 @bug_in(step_retries, "_keep_children", "later-children-resumed", "`from` starts children anew")
 def _later_children_resumed(original: Any, *args: Any) -> None:
-    original(*args[:-1], None)
+    original(*args[:4], None)
 
 
 @bug_in(step_retries, "_keep_children", "stopping-children-replaced", "a retry waits for them")
 def _stopping_children_replaced(original: Any, *args: Any) -> None:
-    *first, lost, start = args
-    original(*first, [step for step in lost if step.status is not OPEN], start)
+    state, task, record, lost, *rest = args
+    original(state, task, record, [step for step in lost if step.status is not OPEN], *rest)
 
 
 @bug_in(resuming, "stop", "stops-cancel-siblings", "a stop lets the other children finish")
@@ -124,15 +123,6 @@ def _children_lost_in_snapshots(original: Any, *args: Any) -> Any:
 # Keys.
 
 field_bug(Retry, "keys-never-kept", "a retry can keep all keys", keeps_keys=False)
-
-
-@bug_in(step_retries, "needs_new_key", "uncertain-keys-change", "an unknown outcome keeps its key")
-def _uncertain_keys_change(original: Any, task: Any, step: Any, **kwargs: Any) -> Any:
-    is_uncertain = step.is_uncertain
-    step.is_uncertain = False
-    needs = original(task, step, **kwargs)
-    step.is_uncertain = is_uncertain
-    return needs
 
 
 @bug_in(step_retries, "_last_seen", "later-ends-seen", "a retry counts no later end as seen")

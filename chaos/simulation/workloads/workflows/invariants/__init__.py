@@ -13,6 +13,11 @@ from quorate.chaos.simulation.workloads.workflows.invariants.changes import Chan
 from quorate.chaos.simulation.workloads.workflows.invariants.families import FamilyPromises
 from quorate.chaos.simulation.workloads.workflows.invariants.mending import MendingPromises
 from quorate.chaos.simulation.workloads.workflows.invariants.output import OutputPromises
+from quorate.chaos.simulation.workloads.workflows.invariants.repairs import (
+    CancelPromises,
+    DependantPromises,
+    KeyPromises,
+)
 from quorate.chaos.simulation.workloads.workflows.invariants.replays import ReplayPromises
 from quorate.chaos.simulation.workloads.workflows.invariants.runs import RunPromises
 from quorate.chaos.simulation.workloads.workflows.invariants.steps import StepPromises
@@ -36,6 +41,9 @@ def judge_workflows(changes: Iterable[Change]) -> Iterator[Finding]:
         ReplayPromises(),
         TreePromises(),
         MendingPromises(),
+        CancelPromises(),
+        DependantPromises(),
+        KeyPromises(),
     )
     for change in changes:
         for checker in checkers:

@@ -7,6 +7,7 @@ from typing import Any, NamedTuple, cast
 
 from quorate.chaos.simulation.invariants.entries import without_rows
 from quorate.chaos.simulation.invariants.raft import Applied
+from quorate.chaos.simulation.workloads.workflows.step_worker import step_key
 from quorate.cluster import codec
 from quorate.cluster.state_machine.archive.lookups import read_task
 from quorate.cluster.state_machine.archive.records import Archive
@@ -17,27 +18,33 @@ from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, Extras, TaskSpec
 from quorate.cluster.state_machine.operations.archived_tasks import ActOnFound
-from quorate.cluster.state_machine.operations.records import Operation, Operations
+from quorate.cluster.state_machine.operations.records import Operation, OperationKind, Operations
 from quorate.cluster.state_machine.output.queries import GetOutput, OutputPage
 from quorate.cluster.state_machine.records.steps import DETACHED, ERASED, WITHDRAWN, Steps
 from quorate.cluster.state_machine.records.tasks import TaskRun
+from quorate.cluster.state_machine.rule_versions import HELD_CANCEL_FROM
+from quorate.cluster.state_machine.schedules.commands import RunSchedule
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.step_values import (
     BEGUN_PREFIX,
+    CLEANUP,
     DEPENDENCY_PREFIX,
     OPEN,
     STOPPED,
     StepCursor,
     StepKind,
+    StepStatus,
     StepView,
 )
 from quorate.cluster.state_machine.tasks import step_space
 from quorate.cluster.state_machine.tasks.commands import Accepted, Retry
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep
 from quorate.cluster.state_machine.workflows.queries import GetSteps
+from quorate.cluster.state_machine.workflows.records import KeptChildren
 
 _NO_RUN = TaskRun()
 _READERS_MAX = 10
+_RESUMING = (OperationKind.RESUME, OperationKind.RETRY_CHILDREN)
 
 
 class TaskCopy(NamedTuple):
@@ -66,8 +73,7 @@ class TaskCopy(NamedTuple):
     seen: int | None
     blocked_on: tuple[str, ...]  # The first steps that it waits for.
     resumable: frozenset[str]  # The steps whose children wait to be resumed.
-    uncertain: frozenset[str]  # The functions that may have had their effect.
-    keeps_keys: bool  # Whether its last retry has kept all keys.
+    restarts: int
     is_stopped: bool  # Whether it has failed because a child cannot go on.
     code_version: str | None
     was_cut_off: bool  # Whether a run has ended without a report since its last step.
@@ -81,6 +87,29 @@ class TaskCopy(NamedTuple):
         """The functions that are open steps."""
         still_open = (step for step in self.steps.values() if step.status is OPEN)
         return {step.name: step for step in still_open if step.kind is StepKind.FUNCTION}
+
+    def work(self) -> list[StepView]:
+        """The handler's functions and children, in the order in which it has added them."""
+        steps = [step for step in self.steps.values() if ":" not in step.name]
+        work = [step for step in steps if step.kind in (StepKind.FUNCTION, StepKind.TASK)]
+        return sorted(work, key=lambda step: step.added)
+
+    def keeps_key(self, step: StepView, start: StepView) -> bool:
+        """Whether *step* keeps its key or its child in a resume that goes back to *start*."""
+        if step.name == start.name.removeprefix(BEGUN_PREFIX):
+            return False
+        if step.added < start.added:
+            return True
+        is_undone = any(
+            0 < (step.position or 0) < (other.position or 0)
+            for other in self.work()
+            if other.compensates not in (None, CLEANUP) and other.status is StepStatus.COMPLETED
+        )
+        return step.status is not StepStatus.COMPLETED and not is_undone
+
+    def key_of(self, step: str) -> str:
+        """The key that a worker would give this step."""
+        return step_key(self.id, self.restarts, self.discarded, step)
 
     def needs_worker(self, step: str) -> bool:
         """Whether this step is an open function that is not in a backoff."""
@@ -115,6 +144,9 @@ class Change(NamedTuple):
     is_settled: bool  # Whether the timers have run, and the work budget was enough for them.
     unread: frozenset[tuple[str, str]]  # The steps whose dependencies the leader must look up.
     is_last: bool  # Whether it ends its entry.
+    rules: int  # Their version.
+    is_resume: bool  # Whether the command resumes tasks, by their ids or by a filter.
+    is_passed_on: bool  # Whether all cancels and resumes have reached the relatives of their tasks.
     reply: Any = None
     erased: tuple[str, ...] = ()  # The tasks that an erasure has removed.
     operations: tuple[str, ...] = ()  # The ids of the operations that have changed tasks.
@@ -175,10 +207,46 @@ class Change(NamedTuple):
     def reopened(self, task_id: str) -> list[str]:
         """The steps of the task's children that were retried by themselves."""
         old, new = self.before.get(task_id), self.after.get(task_id)
-        if old is None or new is None or not isinstance(self.command, Retry | ActOnFound):
+        if old is None or new is None or not self.is_resume:
             return []
         names = [name for name in new.awaited_tasks() if not name.startswith(DEPENDENCY_PREFIX)]
         return [name for name in names if old.has_ended(name)]
+
+    def overtaken(self, task_id: str) -> list[str]:
+        """The ended steps that a cancel has opened or ended again. `steps.py` checks them."""
+        old, new = self.before.get(task_id), self.after.get(task_id)
+        if old is None or new is None or self.rules < HELD_CANCEL_FROM:
+            return []
+        if self.is_resume or self.is_retried(task_id):
+            return []
+        return [
+            name
+            for name, step in old.steps.items()
+            if step.status in (StepStatus.FAILED, StepStatus.CANCELLED)
+            if (now := new.steps.get(name)) and now.position != step.position
+            if now.status in (OPEN, StepStatus.CANCELLED)
+        ]
+
+    def is_replaced(self, task_id: str) -> bool:
+        """Whether a new task has taken the id of an earlier one."""
+        is_new = any(
+            event.kind == "submitted" and event.task_id == task_id for event in self.events
+        )
+        return is_new and task_id in self.before
+
+    def is_woken_by_cancel(self, task_id: str) -> bool:
+        """Whether the task was a failed workflow, and a cancel has put it back."""
+        old = self.before.get(task_id)
+        is_resume = self.is_resume or isinstance(self.command, AddSteps | RunSchedule)
+        has_failed = old is not None and old.status is TaskStatus.FAILED
+        return has_failed and not is_resume and self._is_put_back(task_id)
+
+    def start_of_new_keys(self, task_id: str) -> StepView | None:
+        """The step to which the command takes this task back, if it does."""
+        retry = self.accepted
+        if not isinstance(retry, Retry) or retry.task_id != task_id or retry.keeps_keys:
+            return None
+        return self.before[task_id].start_of_retry(retry.from_step)
 
     @property
     def goes_forward(self) -> bool:
@@ -189,12 +257,15 @@ class Change(NamedTuple):
     def is_retried(self, task_id: str) -> bool:
         """Whether the task had ended, and was put back. It may have ended again at once.
 
-        An ancestor that only waits for a child again does not count.
+        An ancestor that only waits for a child again does not count, nor does a cancel.
         """
-        if self.reopened(task_id):
+        if self.reopened(task_id) or self.is_woken_by_cancel(task_id):
             return False
+        return self._is_put_back(task_id)
+
+    def _is_put_back(self, task_id: str) -> bool:
         kinds = {event.kind for event in self.events if event.task_id == task_id}
-        old = self.before.get(task_id)
+        old = None if self.is_replaced(task_id) else self.before.get(task_id)
         return old is not None and old.status.is_final and bool(kinds & {"ready", "blocked"})
 
 
@@ -272,11 +343,20 @@ class _Replay:
                 is_settled=is_settled,
                 unread=unread,
                 is_last=command is None,
+                rules=machine.version,
+                is_resume=self._is_resume(command),
+                is_passed_on=is_settled and not machine.state.of(KeptChildren).released,
                 erased=tuple(id_ for id_ in before if is_erasure and id_ not in after),
                 operations=tuple(op.id for op, done in self._done.items() if op.done > done),
             )
         )
         self._done = {op: op.done for op in machine.state.of(Operations).open.values()}
+
+    def _is_resume(self, command: Command[Any] | None) -> bool:
+        if not isinstance(command, ActOnFound):
+            return isinstance(command, Retry)
+        operation = self._machine.state.of(Operations).find(command.operation_id)
+        return operation is not None and operation.kind in _RESUMING
 
     def _copy(self, task_id: str, old: TaskCopy | None) -> TaskCopy | None:
         task = self._machine.state.answer(read_task, task_id, {})
@@ -317,8 +397,7 @@ class _Replay:
             seen=None if page is None else page.seen,
             blocked_on=view.blocked_on,
             resumable=frozenset(steps.resumable or ()),
-            uncertain=frozenset(step.name for step in steps.by_name.values() if step.is_uncertain),
-            keeps_keys=steps.keeps_keys,
+            restarts=steps.restarts,
             is_stopped=task.status is TaskStatus.FAILED and (run.error or "").startswith(STOPPED),
             code_version=run.code_version,
             was_cut_off=bool(run.losses or steps.was_cut_off or run.late_token),

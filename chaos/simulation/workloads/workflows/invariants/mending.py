@@ -17,6 +17,7 @@ from quorate.cluster.state_machine.step_values import (
     STOPPED,
     THIRD_REPLAY,
     WARNINGS_MAX,
+    StepKind,
     StepStatus,
 )
 from quorate.cluster.state_machine.tasks.commands import Retry
@@ -64,8 +65,8 @@ class MendingPromises:
         """
         for name in [key for key in new.steps if key not in old.steps]:
             if lost := old.steps.get(name.removeprefix(BEGUN_PREFIX)):
-                is_uncertain = lost.name in old.uncertain
-                self._inputs[new.id, lost.name] = lost.inputs if is_uncertain else None
+                has_key = lost.kind is StepKind.FUNCTION and lost.status is StepStatus.FAILED
+                self._inputs[new.id, lost.name] = lost.inputs if has_key else None
             elif BEGUN_PREFIX + name in old.steps and new.steps[name].inputs:
                 before = self._inputs.pop((new.id, name), None)
                 is_warned = any(f"{name!r} has the step_key" in text for text in new.warnings)
@@ -96,7 +97,9 @@ class MendingPromises:
                 yield "a child's retry leaves its siblings alone", task.id
             if command.from_step is not None and not change.goes_forward:
                 self._forget(task.id)
-            if task.is_alone and not (command.may_be_alone or change.before[task.id].is_alone):
+            # A child that only finishes its cancel needs no parent.
+            may_be_alone = command.may_be_alone or (task.cancel_requested and not command.from_step)
+            if task.is_alone and not (may_be_alone or change.before[task.id].is_alone):
                 yield "a child runs alone only on request", task.id
         if task.is_alone:
             self._close(task, "a parent never learns of a child that ran alone")

@@ -89,7 +89,8 @@ class OutputPromises:
         anew = {
             name
             for name, child in task.awaited_tasks().items()
-            if name in old.resumable and name not in old.steps and child not in change.before
+            if name in old.resumable and name not in old.steps
+            if change.is_replaced(child) or child in change.after.keys() - change.before.keys()
         }
         unsettled = (value for value in values if not value.is_settled)
         replaced = {value.content for value in unsettled if value.step in anew}

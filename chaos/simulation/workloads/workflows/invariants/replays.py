@@ -1,4 +1,4 @@
-"""Checks what the cluster keeps for replays: their version, compensations, keys and warnings."""
+"""Checks what the cluster keeps for replays: their version, compensations and warnings."""
 
 from __future__ import annotations
 
@@ -16,7 +16,6 @@ from quorate.cluster.state_machine.step_values import (
     CLEANUP,
     FIRST_REPLAY,
     OPEN,
-    RETRIES_FROM,
     WARNINGS_MAX,
     StepKind,
     StepStatus,
@@ -121,9 +120,6 @@ def _check_unseen_ends(old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
 
 def _check_retry(old: TaskCopy, new: TaskCopy, start: StepView | None) -> Iterator[Finding]:
     """Check the steps that a retry has discarded. *start* is its `from` step, if it has one."""
-    is_first_version = old.spec.replay == FIRST_REPLAY
-    # The steps that have a new key. The name `RETRIES_FROM` stands for all steps.
-    renewed = Counter(new.discarded) - Counter(old.discarded)
     for name, step in old.steps.items():
         if name in new.steps:
             continue
@@ -133,12 +129,3 @@ def _check_retry(old: TaskCopy, new: TaskCopy, start: StepView | None) -> Iterat
         is_owed = undoes and step.kind is not StepKind.SLEEP and not is_undone
         if is_owed and not name.startswith(BEGUN_PREFIX) and BEGUN_PREFIX + name not in new.steps:
             yield "a retry remembers that a compensation has begun", what
-        if step.kind is not StepKind.FUNCTION or RETRIES_FROM in renewed:
-            continue
-        if new.keeps_keys or name in old.uncertain:
-            continue  # `trees.py` checks these.
-        # Simulated functions that raise in version 2 have an exception.
-        if (name in renewed) != (is_first_version or step.exception is not None):
-            yield "a function gets a new step key unless it was cut off", what
-    if (RETRIES_FROM in renewed) != (start is not None and not is_first_version):
-        yield "a retry from a step changes all step keys", old.id

@@ -146,6 +146,8 @@ class RunPromises:
                 yield from self._check_new_child(task, self._tasks[task.extras.parent])
         elif event.kind == "leased":
             yield from self._check_lease(change, event, task)
+        elif change.is_woken_by_cancel(task.id):
+            return
         elif change.is_retried(task.id):
             self._forced.discard(task.id)
             parent = change.after.get(task.extras.parent or "")

@@ -9,6 +9,8 @@ from operator import attrgetter
 from quorate.chaos.simulation.invariants.entries import Finding
 from quorate.chaos.simulation.workloads.workflows.invariants.changes import Change, TaskCopy
 from quorate.cluster.state_machine.commands import Refusal, Refused
+from quorate.cluster.state_machine.model import FAILED
+from quorate.cluster.state_machine.rule_versions import SAFE_RESUME_FROM, STORED_SIGNALS_FROM
 from quorate.cluster.state_machine.step_values import (
     BEGUN_PREFIX,
     CANCEL,
@@ -16,7 +18,6 @@ from quorate.cluster.state_machine.step_values import (
     DEPENDENCY_PREFIX,
     FIRST_REPLAY,
     OPEN,
-    RETRIES_FROM,
     SIGNAL_PREFIX,
     THIRD_REPLAY,
     TIMER_PREFIX,
@@ -36,6 +37,8 @@ class StepPromises:
 
     def __init__(self) -> None:
         self._signal_ids: defaultdict[str, set[str | None]] = defaultdict(set)
+        # The data of the signals that a resume has discarded. They identify these signals.
+        self._discarded: set[tuple[str, bytes | None]] = set()
         # For each task, the position of the last step to which its handler may have reacted.
         self._handled: dict[str, int] = {}
         # The tasks and names of signals that a retry has kept. They may still count as later.
@@ -48,8 +51,9 @@ class StepPromises:
         command = change.command
         kinds = {(event.task_id, event.kind) for event in change.events}
         for task_id, old in change.before.items():
-            new = change.after.get(task_id)
-            if new is None:
+            new, overtaken = change.after.get(task_id), change.overtaken(task_id)
+            yield from self._check_cancel(change, task_id, overtaken)
+            if new is None or change.is_replaced(task_id):
                 self._signal_ids.pop(task_id, None)
                 self._handled.pop(task_id, None)
             elif isinstance(command, Restart) and (task_id, "restarted") in kinds:
@@ -62,17 +66,40 @@ class StepPromises:
             elif change.is_retried(task_id):
                 start = command.from_step if isinstance(command, Retry) else None
                 yield from self._check_retried_signals(change, old, new)
-                yield from self._check_retry(old, new, old.start_of_retry(start))
+                yield from self._check_retry(change, old, new, old.start_of_retry(start))
             elif isinstance(failure := change.accepted, Fail) and failure.task_id == task_id:
-                yield from self._check_failure(failure, old, new)
+                yield from self._check_failure(failure, old, new, overtaken)
             else:
-                yield from _check_kept(old, new, list(old.steps))
+                yield from _check_kept(old, new, [n for n in old.steps if n not in overtaken])
         requests = (event for event in change.events if event.kind == "cancel_requested")
         self._cancelled_leases |= {event.lease_token for event in requests}
         if isinstance(command, AddSteps) and not isinstance(change.reply, Refused):
             yield from self._check_added(command, change)
         elif isinstance(command, Signal) and command.task_id in change.before:
             yield from self._check_signal(command, change)
+
+    def _check_cancel(
+        self, change: Change, task_id: str, overtaken: list[str]
+    ) -> Iterator[Finding]:
+        """Check that a cancel replaces exactly the failures to which no handler has reacted."""
+        old, new = change.before[task_id], change.after.get(task_id)
+        if new is None:
+            return
+        handled = self._handled.get(task_id, 0)
+        for name in overtaken:
+            step, what = old.steps[name], f"{name} of {task_id}"
+            if (step.position or 0) <= handled:
+                yield "a cancel leaves the failures to which the handler has reacted", what
+            elif CANCEL not in new.steps and step.task_id not in change.after:
+                yield "an ended step never changes", what
+        if not change.is_woken_by_cancel(task_id):
+            return
+        cancel = new.steps.get(CANCEL)
+        for name, step in new.steps.items():
+            is_unhandled = cancel and handled < (step.position or 0) < (cancel.position or 0)
+            is_own = not (step.compensates or name.startswith(DEPENDENCY_PREFIX))
+            if step.status is StepStatus.FAILED and is_unhandled and is_own:
+                yield "a cancel replaces the failures of a dead letter", f"{name} of {task_id}"
 
     def _check_reopened(self, old: TaskCopy, new: TaskCopy, names: list[str]) -> Iterator[Finding]:
         """Check a task whose steps *names* are open again, because their children were retried."""
@@ -113,7 +140,9 @@ class StepPromises:
         children = {
             task_id
             for task_id, task in change.after.items()
-            if task_id not in change.before or change.is_retried(task_id)
+            if task_id not in change.before
+            or change.is_retried(task_id)
+            or change.is_replaced(task_id)
             if task.extras.parent == old.id
         }
         started = [sent.name for sent in added if sent.name not in new.lasting]
@@ -134,28 +163,34 @@ class StepPromises:
             before_cancel = (new.steps[CANCEL].position or 0) - 1
             self._handled[old.id] = max(self._handled.get(old.id, 0), before_cancel)
 
-    def _check_failure(self, command: Fail, old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
+    def _check_failure(
+        self, command: Fail, old: TaskCopy, new: TaskCopy, overtaken: list[str]
+    ) -> Iterator[Finding]:
         """Check that a failed run keeps all steps. If its handler raised, unhandled timers go."""
         is_stopped = command.is_cancelled and old.cancel_requested
         has_raised = command.started and not (command.step or command.has_crashed or is_stopped)
         for name, step in old.steps.items():
             is_unhandled = (step.position or 0) > self._handled.get(old.id, 0)
             if not (has_raised and is_unhandled and name.startswith(TIMER_PREFIX)):
-                yield from _check_kept(old, new, [name])
+                yield from _check_kept(old, new, [] if name in overtaken else [name])
             elif name in new.steps:
                 yield "a handler that raises gets its timeouts anew", f"{name} of {old.id}"
 
     def _check_signal(self, command: Signal, change: Change) -> Iterator[Finding]:
         old, new = change.before[command.task_id], change.after[command.task_id]
         ids, what = self._signal_ids[old.id], f"{command.signal_id} for {old.id}: {change.reply}"
-        added = {name: step.result for name, step in new.steps.items() if name not in old.steps}
+        added = {step.name: step.result for _, step in _signals(new) if step.name not in old.steps}
         refusal = change.reply.refusal if isinstance(change.reply, Refused) else None
         if refusal is Refusal.IN_MAINTENANCE and not added:
             return
-        if command.signal_id in ids:
+        is_open = old.status is FAILED and change.rules >= STORED_SIGNALS_FROM
+        if command.signal_id in ids and (old.id, command.payload) in self._discarded:
+            if added or refusal is not Refusal.SIGNAL_DISCARDED:
+                yield "the id of a discarded signal is refused", what
+        elif command.signal_id in ids:
             if added or isinstance(change.reply, Refused):
                 yield "a repeated signal is acknowledged, and stored once", what
-        elif old.status.is_final:
+        elif old.status.is_final and not is_open:
             if added or not isinstance(change.reply, Refused):
                 yield "an ended task takes no signals", what
         elif refusal is Refusal.CLUSTER_FULL:
@@ -174,6 +209,8 @@ class StepPromises:
         if isinstance(command, Retry) and command.discards_signals:
             start = old.start_of_retry(command.from_step)
         for name, step in _signals(old):
+            if step.name not in new.steps and change.rules >= STORED_SIGNALS_FROM:
+                self._discarded.add((old.id, step.result))
             if start is not None and step.added >= start.added:
                 if step.name in new.steps:
                     yield "a retry can discard the later signals", f"{step.name} of {old.id}"
@@ -182,34 +219,49 @@ class StepPromises:
         self._reused.update((old.id, name) for name, _ in _signals(new))
 
     def _check_retry(
-        self, old: TaskCopy, new: TaskCopy, start: StepView | None
+        self, change: Change, old: TaskCopy, new: TaskCopy, start: StepView | None
     ) -> Iterator[Finding]:
         """Check which steps a retry keeps. It must discard those from *start* on (`later`)."""
         handled = self._handled.get(old.id, 0)
+        is_safe = change.rules >= SAFE_RESUME_FROM
+        if is_safe and start is not None:
+            yield from _check_way_back(old, start, handled)
         later = {name for name, step in old.steps.items() if start and step.added >= start.added}
         if start is not None:
             later.add(BEGUN_PREFIX + start.name)
-        if CANCEL in later:
+        if CANCEL in old.steps and (CANCEL in later or (start and CANCEL not in new.steps)):
             handled = min(handled, old.steps[CANCEL].position or 0)
+        # A later child that has not completed may keep its id, and so its lasting outcome.
+        renewed = {start.name} if is_safe and start else later
         for name, step in old.steps.items():
             what = f"{name} of {old.id}, {step.status}"
             is_dependency = name.startswith(DEPENDENCY_PREFIX)
             is_success = step.status is StepStatus.COMPLETED and name != CANCEL
             now = new.steps.get(name)
             is_kept = now is not None and now.position == step.position
-            if step.kind is StepKind.SIGNAL:
-                continue
+            if step.kind is StepKind.SIGNAL or (name == CANCEL and (is_safe or is_kept)):
+                continue  # `repairs.py` checks the cancel.
             if is_success and (name not in later or is_dependency):
                 yield from _check_kept(old, new, [name])
             elif name not in later and step.position is not None and step.position <= handled:
                 if not is_kept:
                     yield "a retry never resumes behind a compensation", what
-            elif is_kept and name not in new.resumable and name not in new.lasting - later:
+            elif is_kept and name not in new.resumable and name not in new.lasting - renewed:
                 yield "a retry discards the steps that must run again", what
             elif is_dependency and now is None:
                 yield "a retry waits again for its dependencies", what
         if old.spec.has_steps and new.checkpoint != old.checkpoint:
             yield "a retry keeps the checkpoint", old.id
+
+
+def _check_way_back(old: TaskCopy, start: StepView, handled: int) -> Iterator[Finding]:
+    undoing = [step for step in old.work() if step.compensates not in (None, CLEANUP)]
+    if start.compensates not in (None, CLEANUP) or not undoing or undoing[-1] != old.work()[-1]:
+        return
+    last = undoing[-1]
+    is_owed = last.status is not StepStatus.COMPLETED and last.name not in old.lasting
+    if is_owed and (last.position or 0) > handled:
+        yield "a resume does not go back during a compensation", f"{last.name} of {old.id}"
 
 
 def _check_forward_resume(old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
@@ -224,10 +276,6 @@ def _check_forward_resume(old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
             yield "a resume does not go forward after a compensation", what
         elif name in new.steps:
             yield "a resume that goes forward gives up the compensations", what
-        if step.kind is StepKind.FUNCTION and new.discarded.get(name) != old.discarded.get(name):
-            yield "a resume that goes forward keeps all keys", what
-    if new.discarded.get(RETRIES_FROM) != old.discarded.get(RETRIES_FROM):
-        yield "a resume that goes forward keeps all keys", old.id
 
 
 def _check_kept(old: TaskCopy, new: TaskCopy, names: list[str]) -> Iterator[Finding]:

@@ -1,4 +1,4 @@
-"""Checks what version 3 of replays adds: resumed children, unknown outcomes, and traces.
+"""Checks what version 3 of replays adds: resumed children and traces.
 
 The checker derives from the steps and the commands alone which children a retry must resume. A
 *trace* is a step named with `BEGUN_PREFIX`, which a retry leaves in place of a discarded step.
@@ -14,21 +14,19 @@ from quorate.chaos.simulation.invariants.entries import Finding
 from quorate.chaos.simulation.workloads.workflows.invariants.changes import Change, TaskCopy
 from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.model import FAILED, PROCESSING
-from quorate.cluster.state_machine.operations.commands import ActOnTasks, RetryDead
+from quorate.cluster.state_machine.rule_versions import SAFE_RESUME_FROM
 from quorate.cluster.state_machine.step_values import (
     BEGUN_PREFIX,
     CANCEL,
     CLEANUP,
     OPEN,
     PATCH_PREFIX,
-    RETRIES_FROM,
     THIRD_REPLAY,
     TIMER_PREFIX,
     StepKind,
     StepStatus,
     StepView,
 )
-from quorate.cluster.state_machine.tasks.commands import Retry
 from quorate.cluster.state_machine.workflows.commands import AddSteps
 
 _NO_PROGRESS = (TIMER_PREFIX, PATCH_PREFIX)
@@ -42,6 +40,7 @@ class _Earlier(NamedTuple):
     inputs: str | None
     may_resume: bool
     must_resume: bool  # If it has steps to lose.
+    keeps_id: bool  # Even if a new task takes its place.
 
 
 class TreePromises:
@@ -51,18 +50,13 @@ class TreePromises:
         self._tasks: dict[str, TaskCopy] = {}
         self._earlier: defaultdict[str, dict[str, _Earlier]] = defaultdict(dict)
         self._with_results: set[str] = set()  # The tasks that ended with a completed function.
-        self._anew: defaultdict[str, set[str]] = defaultdict(set)  # By the retried task.
         self._above_erased: set[str] = set()  # The erased tasks, and their ancestors.
-        self._keeping: set[str] = set()  # The tasks whose last retry keeps all keys.
-        self._bulk_keeping: set[str] = set()  # The operations that keep all keys.
-        self._uncertain: set[tuple[str, str]] = set()  # Each is a task and its step.
         self._resumed: dict[str, set[int | None]] = {}  # The step positions at each resume.
         self._hidden: set[str] = set()  # The children whose end no run of their parent may see.
 
     def check(self, change: Change) -> Iterator[Finding]:
         """Check one change, and update the model. The `_check` methods also do both."""
         self._tasks.update(change.after)
-        self._note_operation(change)
         for task_id, old in change.before.items():
             if new := change.after.get(task_id):
                 yield from _check_cut_off(change, old, new)
@@ -79,10 +73,6 @@ class TreePromises:
         for task in change.after.values():
             yield from self._check_hidden(task)
 
-    def _note_operation(self, change: Change) -> None:
-        if isinstance(started := change.accepted, ActOnTasks | RetryDead) and started.keeps_keys:
-            self._bulk_keeping.add(started.operation_id)
-
     def _note_reopened(self, change: Change, old: TaskCopy, new: TaskCopy) -> None:
         """Forget what no longer holds for a task whose children were retried by themselves."""
         for name in change.reopened(old.id):
@@ -90,22 +80,15 @@ class TreePromises:
             self._hidden.discard(new.steps[name].task_id or "")
             if old.status.is_final:
                 self._resumed.pop(old.id, None)
-            self._uncertain -= {(old.id, lost) for lost in old.steps.keys() - new.steps}
 
     def _lineage(self, task: TaskCopy) -> list[str]:
         parent = self._tasks.get(task.extras.parent or "")
         return [task.id] if parent is None else [task.id, *self._lineage(parent)]
 
-    def _is_named(self, parent: TaskCopy, child: str | None) -> bool:
-        """Whether a retry of *parent* or of an ancestor has asked that *child* start anew."""
-        is_named = any(child in self._anew[task_id] for task_id in self._lineage(parent))
-        return is_named and child not in self._above_erased
-
     def _check_event(self, kind: str, task: TaskCopy) -> Iterator[Finding]:
         if kind in ("submitted", "restarted"):
             self._earlier.pop(task.id, None)
             self._resumed.pop(task.id, None)
-            self._uncertain -= {key for key in self._uncertain if key[0] == task.id}
         if kind not in ("failed", "cancelled"):
             return
         steps = task.steps.values()
@@ -135,66 +118,43 @@ class TreePromises:
 
     def _check_retry(self, change: Change, old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
         """Check a task that a `Retry`, a bulk operation or its parent's `AddSteps` has put back."""
-        command = change.command if isinstance(change.command, Retry) else Retry(old.id)
-        start = old.start_of_retry(command.from_step)
-        if change.goes_forward:  # Without its compensations, it is like a plain retry.
+        start = change.start_of_new_keys(old.id)
+        if change.goes_forward:  # Without its compensations, it is like a plain resume.
             steps = old.steps.items()
             kept = {name: step for name, step in steps if step.compensates in (None, CLEANUP)}
-            old, start = old._replace(steps=kept), None
-        # If several operations have run, any of them may have retried the task.
-        choices = {id_ in self._bulk_keeping for id_ in change.operations} or {command.keeps_keys}
-        keeps_keys = choices.pop() if len(choices) == 1 else new.keeps_keys
+            old = old._replace(steps=kept)
         if isinstance(change.command, AddSteps):
             self._resumed[old.id] = _positions(new)
-            keeps_keys = old.extras.parent in self._keeping
-            if new.discarded.get(RETRIES_FROM) != old.discarded.get(RETRIES_FROM):
-                yield "a resumed child keeps its keys", old.id
         self._hidden.discard(old.id)
-        self._anew[old.id].update(command.anew)
-        if keeps_keys:
-            self._keeping.add(old.id)
-        else:
-            self._keeping.discard(old.id)
-        yield from self._check_keys(old, new)
         if old.spec.replay < THIRD_REPLAY:
             return
-        yield from self._check_children(old, new, start)
+        yield from self._check_children(old, new, start, is_safe=change.rules >= SAFE_RESUME_FROM)
         yield from _check_traces(old, new, start)
-        if keeps_keys:
+        if start is None:
             yield from _check_kept(old, new)
 
     def _check_children(
-        self, old: TaskCopy, new: TaskCopy, start: StepView | None
+        self, old: TaskCopy, new: TaskCopy, start: StepView | None, *, is_safe: bool
     ) -> Iterator[Finding]:
         """Check the children of a retried task, and record those that a later run may resume."""
         earlier = self._earlier[old.id]
         if start is not None:  # The steps no longer show which of these came before it.
-            earlier |= {name: child._replace(must_resume=False) for name, child in earlier.items()}
+            for name, child in earlier.items():
+                earlier[name] = child._replace(must_resume=False, keeps_id=False)
         for step in _children(old):
-            is_before = start is None or step.added < start.added
-            if step.status is OPEN and is_before:
+            stays = start is None or step.added < start.added
+            stays = stays or (is_safe and start is not None and old.keeps_key(step, start))
+            if step.status is OPEN and stays:
                 self._hidden.add(step.task_id or "")
                 if step.name not in new.awaited_tasks():
                     yield "a retry waits for a child that is stopping", f"{step.name} of {old.id}"
             if step.status is OPEN or step.name not in new.steps:
+                child_id = step.task_id or ""
                 earlier[step.name] = _Earlier(
-                    step.task_id or "", step.inputs, may_resume=is_before, must_resume=is_before
+                    child_id, step.inputs, stays, stays, stays and is_safe
                 )
-            is_counted = new.discarded.get(step.name) != old.discarded.get(step.name)
-            if not (step.name in new.steps or is_counted):
+            if step.name not in new.steps and new.key_of(step.name) == old.key_of(step.name):
                 yield "a child that starts anew gets another id", f"{step.name} of {old.id}"
-
-    def _check_keys(self, old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
-        for name, step in old.steps.items():
-            if step.kind is not StepKind.FUNCTION or name in new.steps:
-                continue
-            is_uncertain = (old.id, name) in self._uncertain
-            self._uncertain.discard((old.id, name))
-            is_renewed = new.discarded.get(name) != old.discarded.get(name)
-            if is_renewed and is_uncertain:
-                yield "a function with an unknown outcome keeps its key", f"{name} of {old.id}"
-            if is_renewed and old.id in self._keeping:
-                yield "a retry can keep all keys", f"{name} of {old.id}"
 
     def _check_added(self, change: Change, command: AddSteps) -> Iterator[Finding]:
         old, new = change.before[command.task_id], change.after[command.task_id]
@@ -209,29 +169,28 @@ class TreePromises:
                 sent_id, proposed = command.tasks[sent.task].id, command.proposed_ids[sent.task]
                 if now.task_id == sent_id and proposed not in self._tasks:
                     yield "a child gets the id that its worker proposes", what
-            if sent.is_uncertain and now != step:
-                self._uncertain.add((old.id, sent.name))
             was_open_child = step and step.task_id and step.status is OPEN
             if sent.cancel and was_open_child and now.status is not OPEN:
                 yield "the step of a cancelled child is open until the child ends", what
             if sent.name in new.lasting or "token may not use" in (now.error or ""):
                 continue  # `mending.py` checks these.
             if step is None and now.task_id and sent in change.stored:
-                yield from self._check_child(new, now, what)
-            elif step is None and self._is_named(new, now.task_id):
-                yield "a child starts anew if the retry says so", what
+                yield from self._check_child(change, new, now, what)
 
-    def _check_child(self, parent: TaskCopy, step: StepView, what: str) -> Iterator[Finding]:
+    def _check_child(
+        self, change: Change, parent: TaskCopy, step: StepView, what: str
+    ) -> Iterator[Finding]:
         earlier = self._earlier[parent.id].pop(step.name, None)
         if earlier is None:
             return
-        is_named = self._is_named(parent, earlier.id)
         if step.task_id != earlier.id:
-            if earlier.must_resume and earlier.id in self._with_results and not is_named:
+            if earlier.must_resume and earlier.id in self._with_results:
                 yield "a retry resumes a child that has saved steps", what
-        elif is_named or not earlier.may_resume:
+            elif earlier.keeps_id:
+                yield "a child keeps its id unless new keys are asked for", what
+        elif not earlier.may_resume:
             yield "a child starts anew if the retry says so", what
-        elif step.inputs != earlier.inputs:
+        elif step.inputs != earlier.inputs and change.is_retried(earlier.id):
             yield "a child with other data is not resumed", what
 
 

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from quorate.chaos.simulation.invariants.entries import Finding
 from quorate.chaos.simulation.workloads.workflows.invariants.changes import Change, TaskCopy
-from quorate.cluster.state_machine.model import BLOCKED
+from quorate.cluster.state_machine.model import BLOCKED, FINAL
 from quorate.cluster.state_machine.step_values import CANCEL, DEPENDENCY_PREFIX, OPEN, StepStatus
 from quorate.cluster.state_machine.workflows.commands import AddSteps, Suspend
 
@@ -46,6 +46,8 @@ class WaitPromises:
         self._ended: dict[str, _Ending] = {}  # The tasks that are over now.
         # A dependency may change while the leader looks it up. Any of these outcomes is right.
         self._possible: dict[_Step, set[tuple[StepStatus, bytes | None]]] = {}
+        # The steps that wait for a child that had ended. A cancel may still change that end.
+        self._late: set[_Step] = set()
         self._removed: set[str] = set()
         self._until: dict[str, Sequence[Sequence[str]]] = {}  # As in `Suspend`, by blocked task.
         # The runs that were asked to cancel, and may have suspended before they knew.
@@ -88,6 +90,10 @@ class WaitPromises:
     def _note_endings(self, change: Change) -> None:
         for event in change.events:
             task_id = event.task_id or ""
+            if event.kind not in _STATUS_AFTER and event.status in FINAL:
+                continue
+            for step in [step for step in self._late if self._awaited[step] == task_id]:
+                self._owed.pop(step, None)
             if event.kind not in _STATUS_AFTER:
                 self._ended.pop(task_id, None)
                 continue
@@ -109,10 +115,12 @@ class WaitPromises:
             status, owed = _status(change, *step), self._owed.get(step)
             if status is OPEN:
                 is_due = change.is_settled and step not in change.unread
+                is_due &= change.is_passed_on or step not in self._late
                 if owed and is_due and owed.log_index < change.log_index:
                     yield "a step ends when its task ends", f"{name} of {task_id} waits for {other}"
                 continue
             del self._awaited[step]
+            self._late.discard(step)
             self._owed.pop(step, None)
             possible = self._possible.pop(step, set()) | ({owed.outcome} if owed else set())
             if status is None or (status is StepStatus.CANCELLED and _gives_up(change, *step)):
@@ -124,6 +132,9 @@ class WaitPromises:
                 yield "a step ends as its task did", f"{name} of {task_id} is {status}, not {owed}"
         for task in change.after.values():
             for name, other in task.awaited_tasks().items():
+                is_new_child = not ((task.id, name) in self._awaited or ":" in name)
+                if is_new_child and other in self._ended:
+                    self._late.add((task.id, name))
                 self._awaited[task.id, name] = other
                 if other in self._ended:
                     self._owed.setdefault((task.id, name), self._ended[other])
@@ -153,13 +164,13 @@ class WaitPromises:
                 self._until.pop(task.id, None)  # Whether `until` counts depends on what it knew.
             elif event.kind == "blocked" and isinstance(command, Suspend):
                 self._until[task.id] = command.until
-            elif event.kind == "blocked" and task.spec.has_steps:  # A retry waits for children.
+            elif event.kind == "blocked" and task.spec.has_steps:  # It waits for children.
                 self._until[task.id] = [list(task.awaited_tasks())]
             else:  # It has dependencies, or was asked to cancel.
                 names = [name for name in task.awaited_tasks() if not task.steps[name].compensates]
                 self._until[task.id] = [names]
         for task_id in self._until.keys() & change.after.keys():
-            if names := change.reopened(task_id):
+            if names := change.reopened(task_id) or change.overtaken(task_id):
                 self._until[task_id] = [[*all_of, *names] for all_of in self._until[task_id]]
 
     def _check_wait(self, change: Change, task: TaskCopy) -> Iterator[Finding]:

@@ -36,7 +36,8 @@ class WakingPromises:
         else:
             for event in woken:
                 is_selected = None in self._queues or event.queue in self._queues
-                if not is_selected and not change.reopened(event.task_id or ""):
+                task_id = event.task_id or ""
+                if not (is_selected or change.reopened(task_id) or change.overtaken(task_id)):
                     yield "an operation wakes only what it selects", f"{event.task_id} was woken"
 
 
