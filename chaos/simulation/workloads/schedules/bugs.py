@@ -12,7 +12,7 @@ from quorate.chaos.simulation.bugs.patching import constant, planted, replace, s
 from quorate.cluster.replication import schedule_planner
 from quorate.cluster.replication.schedule_planner import SchedulePlanner
 from quorate.cluster.state_machine.commands import Refused
-from quorate.cluster.state_machine.schedules import due_occurrences, records
+from quorate.cluster.state_machine.schedules import changes, due_occurrences, records
 from quorate.cluster.state_machine.schedules.records import CatchUp, Schedule
 from quorate.cluster.state_machine.state import State
 
@@ -107,3 +107,8 @@ def _schedules_lost_in_snapshots(stack: ExitStack) -> None:
 )
 def _schedule_queue_unresolved(stack: ExitStack) -> None:
     replace(stack, due_occurrences, "TYPE_QUEUES_FROM", lambda version: version + 100)
+
+
+@planted("failed-runs-repeated", removes="a run by hand resumes a failed last run", profile=PROFILE)
+def _failed_runs_repeated(stack: ExitStack) -> None:
+    replace(stack, changes, "_resume", constant(None))
