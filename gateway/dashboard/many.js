@@ -120,8 +120,11 @@ export async function changeEach(action, ids) {
 	const rest = problems.length
 		? ` ${counted(problems.length, "was", "were")} not: ${problems[0].message}.`
 		: "";
-	const done = counted(problems.length ? ids.length - problems.length : count, ...WERE);
-	notify(`${done} ${past}.${rest}`, { isError: problems.length > 0 });
+	// The dialog has already said which workflows a deletion skips.
+	const others = ids.length - problems.length;
+	const isError = problems.length > 0 && !(action === "delete" && others >= reach?.tasks);
+	const done = counted(isError ? others : count, ...WERE);
+	notify(`${done} ${past}.${rest}`, { isError, stays: problems.length > 0 });
 	return true;
 }
 

@@ -49,7 +49,10 @@ class Teams:
         for worker in self.client.workers():
             with suppress(WorkerLost):
                 self._call("leave", id=worker["id"])
-        while self._call("tasks", limit=1)["tasks"]:
+        while tasks := self._call("tasks")["tasks"]:
+            for each in tasks:  # A deletion skips the workflows that have not ended.
+                if "replay" in each and each["status"] in ("pending", "processing", "blocked"):
+                    self.client.cancel(each["id"], force=True)
             self._call("delete_tasks", all=True)
         self.names = {}
         self._call("set_limit", name="api", concurrency=9)
