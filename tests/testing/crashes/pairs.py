@@ -117,11 +117,11 @@ def wait_for_lock():
 @task
 async def ship_outside_try(context: Context):
     try:
-        await context.step("charge", do, "charge", "13")
+        await context.step("charge", do, "charge", "13")  # Shown for ship_outside_try.
     except (StepFailed, CancelledError):
         await context.step("refund", undo, "charge")
         raise
-    await context.step("ship", do, "shipment", "13")  # Shown for ship_outside_try.
+    await context.step("ship", do, "shipment", "13")
 
 
 @task
