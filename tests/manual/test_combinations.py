@@ -131,7 +131,7 @@ def test_a_duplicate_does_not_hurry_a_delayed_or_retrying_task(quorate_cluster, 
     assert (again.is_duplicate, again.status()) == (True, "retrying")
 
 
-def test_a_dependent_waits_for_retries_but_is_not_revived(quorate_cluster):
+def test_a_dependent_waits_for_retries_and_comes_back_with_its_dependency(quorate_cluster):
     first = flaky.submit()
     second = noop.using(depends_on=[first]).submit()
     quorate_cluster.serve(flaky, noop)
@@ -139,12 +139,12 @@ def test_a_dependent_waits_for_retries_but_is_not_revived(quorate_cluster):
     assert (first.status(), second.status()) == ("retrying", "blocked")
 
     first.cancel()
-    first.retry()
     quorate_cluster.run_until_idle()
-    assert (first.status(), second.status()) == ("completed", "cancelled")
+    assert second.status() == "cancelled"
 
-    second.retry()
-    second.result(timeout=30)
+    first.resume()
+    quorate_cluster.run_until_idle()
+    assert (first.status(), second.status()) == ("completed", "completed")
 
 
 def test_a_callback_follows_a_timeout_and_fails_alone(quorate_cluster):

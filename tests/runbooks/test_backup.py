@@ -73,7 +73,8 @@ async def test_a_deleted_workflow_is_brought_back(site, runbook):
     async with site.client() as client, working(site.urls, billing):
         handle = await client.submit(billing)
         await wait_until(is_waiting)
-        await site.run("quorate backup before.backup; quorate delete --queue billing --yes")
+        await site.run(f"quorate backup before.backup; quorate cancel --force {handle.id}")
+        await site.run("quorate delete --queue billing --yes")
         script = runbook("disaster-recovery.md#recover-a-deleted-workflow").script("--workflows")
 
         await site.run(script.replace(" ID", f" {handle.id}"))
