@@ -48,7 +48,7 @@ def test_each_command_of_the_lesson_finds_a_line_of_the_shop(tmp_path):
 
     assert (bill.keys(), saga.keys()) == ({BILL}, {SAGA})
     assert re.search(r"> +\d+ +context.log.info", bill[BILL])
-    assert "cancelled while the step 'charge' ran" in saga[SAGA]
+    assert "the step 'charge' had its effect and then raised" in saga[SAGA]
 
 
 @pytest.mark.integration
