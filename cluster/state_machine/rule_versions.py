@@ -30,8 +30,6 @@ NEWEST_VERSION: Final = 11  # The newest version that this program supports.
 PREFETCH_FROM: Final = 3
 # One command accepts many results (`outcomes.complete_batch`).
 COMPLETE_BATCH_FROM: Final = 3
-# Workers state the version of their code (`workers.register`).
-CODE_VERSIONS_FROM: Final = 3
 # The state counts how long tasks of each type wait and run (`tasks/durations.py`).
 DURATIONS_FROM: Final = 3
 # A task keeps the exceptions of its failed attempts (`tasks/exceptions.py`).
@@ -118,9 +116,6 @@ WAKING_FROM: Final = 5
 
 # A task type can require encrypted data (`tasks/required_encryption.py`).
 REQUIRED_ENCRYPTION_FROM: Final = 6
-# A lease names the tenant from which its run's submissions derive, and these can name it too, so
-# that it counts even if their origin has gone (`submitting/origins.py`).
-ORIGIN_TENANTS_FROM: Final = 6
 # Workflows can have the third version of replays. `step_values.py` says what it changes.
 THIRD_REPLAY_FROM: Final = 6
 # A message starts its unique task, and goes to a next task if that completes without reading it
@@ -238,8 +233,6 @@ MESSAGE_TARGETS_FROM: Final = 7
 # - A deletion takes the descendants with it (`deleting.py`).
 # - A child is kept for as long as its parent keeps its step (`kept_children.py`).
 TREES_FROM: Final = 6
-# A function can name rate limits (`tasks/step_limits.py`).
-STEP_LIMITS_FROM: Final = 6
 
 # Retrying one child affects no other:
 # - A child can be retried by itself (`child_retries.py`).
@@ -263,9 +256,6 @@ INCIDENTS_FROM: Final = 8
 # A worker can announce that it was told to stop. If it is lost afterwards, that counts against no
 # task (`workers.lose`). Any task of a lost worker counts as cut off (`leases.grant`).
 STOPPING_FROM: Final = 9
-# A submission can mark the options that its caller did not choose. These may differ when it is
-# repeated (`submitting/same_id.py`, `Idempotency`).
-IMPLICIT_OPTIONS_FROM: Final = 9
 # A retry can be a *resume* (`tasks/retries.py`), and an operation can have a pace
 # (`operations/pacing.py`). A child that its dependency has cancelled has a fate of its own. A
 # signal can ask to be stored in maintenance mode, and a workflow from a backup always is.

@@ -75,7 +75,7 @@ from quorate.cluster.state_machine.owners.declared_types import DeclareTypes
 from quorate.cluster.state_machine.owners.disowning import Disown, Kind
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.rule_versions import CODE_VERSIONS_FROM, DATES_FROM
+from quorate.cluster.state_machine.rule_versions import DATES_FROM
 from quorate.cluster.state_machine.schedules.commands import (
     DeleteSchedule,
     PauseSchedule,
@@ -546,7 +546,7 @@ def register(rng: random.Random, worker_id: str, rules: int) -> Register:
     types = rng.choice(((), ("resize",), ("mail", "sum")))
     tags = rng.choice(((), ("gpu",), TAGS))
     slots, node = rng.randint(1, 4), rng.choice(NODES)
-    version = f"v{slots}" if rules >= CODE_VERSIONS_FROM else None
+    version = f"v{slots}" if rules >= 3 else None  # Earlier rules lack the field.
     later = {"code_version": version, "runs_steps": rules >= 4 and rng.random() < 0.7}
     later["replay"] = min(slots, max(1, rules - 3))
     return Register(worker_id, worker_id, QUEUES, types, tags, slots, node, **later)
