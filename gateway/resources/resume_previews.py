@@ -166,7 +166,8 @@ class Survey:
     def exclude(self, task: Candidate, problem: Problem) -> None:
         """Skip *task* and its descendants, because of a *problem* that the operation cannot see."""
         if len(self.excluded) == EXCLUDED_MAX:
-            raise problem
+            advice = f"more than {EXCLUDED_MAX:,} workflows would be skipped, so use more filters"
+            raise Problem(problem.code, f"{problem.detail}; {advice}")
         self.excluded[task.id] = task.number
         self._counts["skipped"] += 1
         self._reason = self._reason or problem.detail
