@@ -376,8 +376,12 @@ async def test_dead_letters_are_listed_put_back_and_deleted(client: Client, queu
     await client.retry_dead_letter(made[0].id)
     await client.delete_dead_letter(made[1].id)
     dead = [task["id"] async for task in client.dead_letters(queue=queue)]
-    await client.retry_dead_letters(queue=queue)
+    operation = await client.retry_dead_letters(queue=queue)
 
+    async def has_finished():  # An operation of an earlier test may be ahead of this one.
+        return (await client.operation(operation))["finished"]
+
+    await wait_until(has_finished)
     assert dead == [made[2].id]
     assert (await client.dead_letters_page(queue=queue))["total"] == 0
     assert await made[0].status() == "pending"

@@ -167,7 +167,7 @@ async def test_a_result_of_one_s_own_task_is_asked_of_no_leader(url: str, queue:
 async def test_that_there_is_no_result_is_said_by_the_leader(url: str, queue: str) -> None:
     async with Watched(url) as client:
         handle = await client.submit(resize.using(queue=queue), "a.png")
-        await handle.cancel()
+        await client.cancel(handle.id)
         client.asked.clear()
 
         with pytest.raises(TaskCancelled):

@@ -49,7 +49,7 @@ async def test_a_blocking_handle_signals_forces_and_retries_from_a_step(url, htt
             handle.cancel(force=True)
             with pytest.raises(TaskEnded):
                 handle.signal("paid")
-            handle.retry(from_step="a#1")
+            handle.retry(from_step="a#1", keep_keys=False, signals="keep")
             return {step["name"]: step["result"] for step in handle.steps()}
 
     assert await asyncio.to_thread(use) == {"signal:paid#1": "1.5", "signal:paid#2": "1.5"}

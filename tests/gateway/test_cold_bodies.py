@@ -91,9 +91,21 @@ class Node:
     async def submit_and_lose(self):
         mark = new_id()
         (task_id,) = await self.submit(large(mark))
-        for path in self.replica.settings.data.rglob("*.pack"):
-            if mark.encode() in (content := path.read_bytes()):
+
+        def is_lost():
+            """The node may be merging its packs, which deletes some and writes another."""
+            try:
+                packs = {
+                    each: each.read_bytes() for each in self.replica.settings.data.rglob("*.pack")
+                }
+            except FileNotFoundError:
+                return False
+            intact = {path: content for path, content in packs.items() if mark.encode() in content}
+            for path, content in intact.items():
                 path.write_bytes(content.replace(mark.encode(), bytes(len(mark))))
+            return not intact
+
+        await wait_until(is_lost)
         return task_id
 
     async def worker(self, slots=1):

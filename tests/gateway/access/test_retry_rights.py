@@ -15,14 +15,7 @@ from tests.waiting import wait_until
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
-by_filters = pytest.mark.parametrize(
-    ("path", "options"),
-    [
-        ("/tasks/retry", {}),
-        ("/tasks/retry", {"dry_run": True}),
-        ("/dlq/retry", {}),
-    ],
-)
+by_filters = pytest.mark.parametrize("path", ["/tasks/resume", "/tasks/retry", "/dlq/retry"])
 
 
 class Teams(World):
@@ -68,25 +61,17 @@ async def teams(guarded, web, replica):
 
 
 @by_filters
-@pytest.mark.parametrize("replays", [[1], [2], [2, 3], [3, 2]], ids=str)
-async def test_an_earlier_workflow_replaces_no_hidden_child(teams, path, options, replays):
-    root = await teams.failed_line(replays, "billing")
-
-    status, text = await teams.retry(path, options)
-
-    assert (status, root in text, "billing" in text) == (403, True, False)
-    assert (await teams.do("GET", f"/tasks/{root}"))["status"] == "failed"
-
-
-@pytest.mark.parametrize("replays", [[1], [2], [3], [2, 3], [3, 2]], ids=str)
-async def test_a_resume_skips_a_workflow_with_a_hidden_descendant(teams, replays):
+@pytest.mark.parametrize("replays", [[1], [2], [3], [4], [2, 3], [3, 2]], ids=str)
+async def test_a_resume_skips_a_workflow_with_a_hidden_descendant(teams, path, replays):
     root = await teams.failed_line(replays, "billing")
 
     preview = json.loads((await teams.retry("/tasks/resume", {"dry_run": True}))[1])
-    operation = await teams.finished((await teams.retry("/tasks/resume", {}))[1])
+    operation = await teams.finished((await teams.retry(path, {}))[1])
 
     assert (preview["matching"], preview["skipped"], root in preview["reason"]) == (0, 1, True)
     assert (operation["done"], operation["skipped"]) == (0, 1)
+    assert "billing" not in str([preview, operation])
+    assert (await teams.do("GET", f"/tasks/{root}"))["status"] == "failed"
 
 
 async def test_a_resume_that_would_skip_too_many_is_refused(teams, monkeypatch):
@@ -98,16 +83,19 @@ async def test_a_resume_that_would_skip_too_many_is_refused(teams, monkeypatch):
     assert (status, "use more filters" in text) == (403, True)
 
 
-async def test_nor_does_one_that_is_a_child_itself(teams):
+async def test_a_resume_of_children_skips_one_with_a_hidden_descendant(teams):
     await teams.failed_line([3, 2], "billing")
 
-    assert (await teams.retry("/tasks/retry", {"children": True}, level=1))[0] == 403
+    _, started = await teams.retry("/tasks/retry", {"children": True}, level=1)
+
+    operation = await teams.finished(started)
+    assert (operation["done"], operation["skipped"]) == (0, 1)
 
 
 @by_filters
 @pytest.mark.parametrize(("last", "is_refused"), [("billing", True), ("docs", False)])
 async def test_a_workflow_from_a_backup_revives_no_hidden_child(
-    teams, replica, path, options, last, is_refused
+    teams, replica, path, last, is_refused
 ):
     line = await teams.line([3, 3], last)
     state, root = replica.machine.state, line[0][0]
@@ -118,17 +106,17 @@ async def test_a_workflow_from_a_backup_revives_no_hidden_child(
     for part in backup:
         await replica.propose(part)
 
-    status, _ = await teams.retry(path, options)
-
-    assert status in ((403,) if is_refused else (200, 202))
     preview = json.loads((await teams.retry("/tasks/resume", {"dry_run": True}))[1])
-    assert ("may not use" in preview["summary"]) is is_refused
+    operation = await teams.finished((await teams.retry(path, {}))[1])
+
+    assert ("may not use" in str(preview["reason"])) is is_refused
+    assert (operation["done"], operation.get("skipped", 0)) == ((0, 1) if is_refused else (1, 0))
 
 
-@pytest.mark.parametrize("path", ["/tasks/retry", "/dlq/retry"])
-@pytest.mark.parametrize(("replay", "last"), [(2, "docs"), (3, "billing")])
-async def test_other_workflows_are_retried(teams, path, replay, last):
-    await teams.failed_line([replay], last)
+@by_filters
+@pytest.mark.parametrize("replay", [2, 4])
+async def test_other_workflows_are_resumed(teams, path, replay):
+    await teams.failed_line([replay], "docs")
 
     _, text = await teams.retry(path, {})
 

@@ -152,8 +152,7 @@ async def test_a_preview_says_what_happens_to_relatives_in_other_queues(session,
     assert "1 more child in another queue is cancelled too" in await told("cancel", run.id, queue)
     assert "in another queue, which may fail" in await told("cancel", child["id"], other)
     await run.post("fail", error="no", retry=False)
-    assert "whose retry may repeat deleted work" in await told("delete", child["id"], other)
-    assert "so its workflow cannot go on" in await told("retry", run.id, queue)
+    assert "whose resume may repeat deleted work" in await told("delete", child["id"], other)
 
 
 async def test_a_worker_of_one_queue_waits_for_a_limit_and_a_monitor_sees_which(
@@ -184,13 +183,11 @@ async def test_a_retry_reaches_no_relative_in_another_queue(session, http, queue
 
     answers = [
         await call(own, "POST", f"/tasks/{parent}/retry"),
-        await call(own, "POST", f"/tasks/{parent}/retry", anew=[child]),
         await call(own, "POST", f"/dlq/failed-tasks/{parent}/retry"),
-        await call(own, "GET", f"/tasks/{parent}/retry-preview"),
         await call(own, "POST", f"/tasks/{parent}/resume"),
         await call(own, "GET", f"/tasks/{parent}/resume-preview"),
         await call(session("operate", "secret"), "POST", f"/tasks/{child}/retry", alone=True),
     ]
 
-    assert [status for status, _ in answers] == [403] * 6 + [409]
+    assert [status for status, _ in answers] == [403] * 4 + [409]
     assert "secret" not in str(answers)

@@ -182,12 +182,9 @@ async def test_a_cancelled_task_is_no_dead_letter(http: aiohttp.ClientSession) -
     task_id = await submit(http)
     await call(http, "DELETE", f"/tasks/{task_id}")
 
-    for method, path, code in (
-        ("POST", f"/dlq/failed-tasks/{task_id}/retry", "not_retryable"),
-        ("DELETE", f"/dlq/failed-tasks/{task_id}", "not_removable"),
-    ):
-        status, problem = await call(http, method, path)
-        assert (status, problem["code"]) == (409, code)
+    status, problem = await call(http, "DELETE", f"/dlq/failed-tasks/{task_id}")
+
+    assert (status, problem["code"]) == (409, "not_removable")
 
 
 async def test_a_dead_letter_is_removed_for_good(http: aiohttp.ClientSession, queue: str) -> None:

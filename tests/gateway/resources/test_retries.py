@@ -1,4 +1,4 @@
-"""A retry from a step names the later signals, and can discard them."""
+"""A resume that goes back to a step names the later signals, and can keep them."""
 
 import pytest
 
@@ -20,7 +20,7 @@ async def approved(http, queue):
 @pytest.mark.parametrize(
     ("choice", "field", "left"),
     [
-        ({}, "reused_signals", 1),
+        ({}, "discarded_signals", 0),
         ({"signals": "keep"}, "reused_signals", 1),
         ({"signals": "discard"}, "discarded_signals", 0),
     ],
@@ -29,7 +29,9 @@ async def test_the_response_names_the_signals(http, queue, choice, field, left):
     run = await approved(http, queue)
     assert await run.get("/later-signals?from=draft") == {"signals": ["signal:ok#1"]}
 
-    _, task = await call(http, "POST", f"{run.path}/retry", **{"from": "draft", **choice})
+    _, task = await call(
+        http, "POST", f"{run.path}/retry", **{"from": "draft", "keep_keys": False, **choice}
+    )
 
     assert task[field] == ["signal:ok#1"]
     assert len((await run.get("/steps"))["steps"]) == left

@@ -229,7 +229,7 @@ async def test_a_repeated_action_with_the_same_id_is_the_same_operation(
         ),
         (
             "cancel",
-            {"status": "failed"},
+            {"status": "completed"},
             "status: must be one of scheduled, blocked, pending, processing",
         ),
         (

@@ -129,7 +129,7 @@ async def test_the_largest_values_are_applied_and_shown(run):
         ),
         ("steps", {"steps": [UPLOADED | {"upload": "x"}]}, "steps[0].upload"),
         ("steps", {"steps": [UPLOADED | {"result": 1}]}, "steps[0].result"),
-        ("steps", {"steps": [], "replay": 4}, "replay"),
+        ("steps", {"steps": [], "replay": 99}, "replay"),
         (
             "steps",
             {"steps": [{"name": "a", "result": 1, "compensates": "cleanup"}], "replay": 2},

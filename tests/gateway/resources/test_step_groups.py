@@ -46,7 +46,7 @@ async def test_each_call_of_a_group_is_accepted_or_refused_by_itself(http, queue
         ({"steps": [SAVED | {"inputs": "x" * 65}]}, 422),
         ({"steps": [SAVED | {"inputs": None}]}, 200),
         ({"steps": [BEGUN | {"sleep": 1}]}, 422),
-        ({"replay": 4}, 422),
+        ({"replay": 99}, 422),
         ({"replay": True}, 422),
     ]
 

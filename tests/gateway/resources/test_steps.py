@@ -240,11 +240,11 @@ async def test_a_retry_from_a_step_discards_it_and_the_later_ones(run):
     await call(run.http, "DELETE", f"{run.path}?force=true")
 
     unknown = await call(run.http, "POST", f"{run.path}/retry", **{"from": "other#1"})
-    await call(run.http, "POST", f"{run.path}/retry", **{"from": "a#1"})
+    await call(run.http, "POST", f"{run.path}/retry", **{"from": "a#1", "keep_keys": False})
 
     page = await run.get("/steps")
     assert (unknown[0], unknown[1]["errors"][0]["field"]) == (422, "from")
-    assert (names(page), page["discarded"]) == (["first#1"], {"a#1": 1})
+    assert (names(page), list(page["discarded"])) == (["first#1"], ["a#1"])
 
 
 async def test_the_event_of_a_step_has_its_name_and_no_error(run):

@@ -73,7 +73,7 @@ def test_a_new_variant_of_an_old_group_can_come_first(client):
 def test_a_retry_of_the_outage_takes_no_declined_payment(client, run, given):
     break_bank(client)
 
-    assert run(f"retry --error-group {given}").stdout == "3 tasks retried\n"
+    assert run(f"retry --error-group {given}").stdout == "3 tasks resumed\n"
     assert {task["tenant"] for task in client.tasks(status="pending")} == {"shop503"}
 
 
@@ -82,7 +82,7 @@ def test_the_released_filter_selects_as_before_and_names_the_exact_one(client, r
 
     done = run(f"retry --error '{BANK}503' --dry-run")
 
-    assert done.stdout == "5 tasks would be retried\n"
+    assert done.stdout.startswith("5 tasks would be resumed\n")
     assert "--error-group" in done.stderr
 
 
@@ -95,7 +95,7 @@ def test_an_order_is_found_by_its_argument(client, run):
     assert found["data"] == {"order_id": 4711}
     assert [each["id"] for each in client.tasks(arguments={"user": UUID(int=7)})] == [other.id]
     body = {"arguments": {"order_id": 4711}, "dry_run": True}
-    assert client.call("retry_tasks", body) == {"matching": 1}
+    assert client.call("retry_tasks", body)["matching"] == 1
     with pytest.raises(TypeError, match=r"arguments\['ids'\] must be a single value"):
         client.tasks_page(arguments={"ids": [1]})
 

@@ -30,7 +30,7 @@ def test_tasks_are_found_counted_and_changed_by_filters(
     assert "Cancel 3 tasks?" in declined.stderr
     assert declined.returncode != 0
     assert cancelled.stdout == "2 tasks cancelled\n"
-    assert retried.stdout == "2 tasks retried\n"
+    assert retried.stdout == "2 tasks resumed\n"
     assert by_id.stdout == f"{first}  removed\n"
     assert deleted.stdout == "2 tasks deleted\n"
     assert quorate.told("failures", "--queue", queue) == []

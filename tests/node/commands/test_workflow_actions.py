@@ -45,8 +45,9 @@ def test_a_cancel_by_a_filter_lets_the_refund_finish(client):
     assert statuses(client).items() >= {"ship": "cancelled", "refund": "pending"}.items()
 
 
-@pytest.mark.usefixtures("order")
-def test_a_deletion_by_meta_takes_the_children_and_counts_them(client):
+def test_a_deletion_by_meta_takes_the_children_and_counts_them(client, order):
+    assert client.count_tasks("delete", meta={"customer": "42"}) == 0  # It has not ended.
+    client.cancel(order, force=True)
     assert client.count_tasks("delete", meta={"customer": "42"}) == 4
 
     operation = client.operation(client.delete_tasks(meta={"customer": "42"}))

@@ -196,7 +196,7 @@ def test_a_file_with_many_dependencies_is_sent_in_several_requests():
     ("arguments", "message"),
     [
         ("cancel --all --force", "--force requires IDs"),
-        ("retry --all --from a#1", "--from requires IDs"),
+        ("retry --all --new-keys", "--from"),
         ("task x --steps --tree", "give only one of"),
         ("signal x ok yes", "a string needs its own quotes"),
     ],
