@@ -593,7 +593,7 @@ def test_each_alert_has_a_case():
         pytest.param(
             each,
             id=f"{each.alert}-{each.arrange.__name__}",
-            marks=pytest.mark.integration
+            marks=pytest.mark.slow
             if each.alert in IN_GATE and each.size == 1
             else pytest.mark.integration,
         )
