@@ -165,7 +165,6 @@ SEAMS_OF_PRINTING = {
     "node/commands/__init__.py": "replaces a closed standard output",
     "node/commands/calls.py": "asks an escaped question",
     "node/commands/login.py": "asks a constant question",
-    "node/commands/step_keys.py": "asks a constant question",
     "chaos/commands.py": "asks a constant question",
 }
 

@@ -34,6 +34,7 @@ from quorate.protocol.wire.retry_safety import RetrySafety
 
 resource = Resource("/tasks")
 
+_RESUMABLE = (TaskStatus.FAILED, TaskStatus.CANCELLED)  # A resume in bulk might run these.
 ALL = Field(
     "all",
     field_types.boolean,
@@ -109,7 +110,7 @@ def selection_of(fields: FieldValues) -> TaskFilter:
 
 def _action_of(fields: FieldValues, kind: OperationKind) -> _Action:
     selection = selection_of(fields)
-    if kind is OperationKind.CANCEL and selection.status is TaskStatus.FAILED:
+    if kind is OperationKind.CANCEL and selection.status in _RESUMABLE:
         kind = OperationKind.CANCEL_FAILED
     elif kind is OperationKind.WAKE:  # With this status, the search can use an index.
         selection = selection._replace(status=TaskStatus.BLOCKED)
@@ -143,7 +144,7 @@ def _action_route(
 
 
 _CANCELLATION = action_shape(
-    "TaskCancellation", *(s for s in TaskStatus if not s.is_final), TaskStatus.FAILED
+    "TaskCancellation", *(s for s in TaskStatus if not s.is_final), *_RESUMABLE
 )
 _DELETION = action_shape(
     "TaskDeletion",
@@ -157,7 +158,11 @@ _RUNNING_NOW = action_shape("TaskRunNow", TaskStatus.RETRYING, TaskStatus.BLOCKE
 
 @_action_route("/cancel", OperationKind.CANCEL, _CANCELLATION)
 async def cancel_tasks(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
-    """Cancel the unfinished tasks that match the filters, or with `status` the failed ones."""
+    """Cancel the unfinished tasks that match the filters, or those that a resume would run.
+
+    `status: failed` takes failed tasks. `status: cancelled` takes those that a dependency has
+    cancelled, and that would come back with it.
+    """
     return await _act(call, action)
 
 

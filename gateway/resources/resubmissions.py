@@ -46,6 +46,7 @@ from quorate.cluster.state_machine.step_values import (
     signal_of,
 )
 from quorate.gateway.access.roles import ADMIN, SUBMIT
+from quorate.gateway.resources.steps import check_replay
 from quorate.gateway.responses.tasks import described_exception
 from quorate.gateway.routing.calls import Body, BodyParser, Call
 from quorate.gateway.routing.resource import ALL_QUEUES, CALL, OWN_QUEUES, Resource
@@ -201,6 +202,7 @@ def _command_of(body: Body) -> Resubmit:
 )
 async def resubmit(call: Call, command: Resubmit) -> Reply[types.Success]:
     """Store a part of a workflow from a backup."""
+    await check_replay(call, max([0, *(task.spec.replay for task in command.tasks)]))
     return succeeded(await call.service.propose(replace(command, uploaded_by=owner())))
 
 

@@ -11,6 +11,7 @@ from dataclasses import replace
 
 from quorate.cluster.state_machine.operations import resumes
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
+from quorate.cluster.state_machine.rule_versions import SAFE_RESUME_FROM
 from quorate.cluster.state_machine.searches.resume_preview import (
     NAMES_MAX,
     Candidate,
@@ -24,7 +25,7 @@ from quorate.gateway.resources.previews import format_count
 from quorate.gateway.resources.search_steps import end_of_search, next_step
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.outcomes import or_404
-from quorate.gateway.schema.problems import Problem, of_refusal
+from quorate.gateway.schema.problems import Problem, of_refusal, upgrade_pending
 from quorate.gateway.server.service import Service
 from quorate.protocol import types
 
@@ -52,6 +53,7 @@ _OF_CHILDREN = (
     "A child that has compensated does not go forward, and may stop its parent. If its work is"
     " still wanted, preview its own resume."
 )
+_ALONE = "A child has completed alone, but its parent still gets its failure."
 _OF_BACKUP = (
     "A workflow from a backup repeats all that was done after the backup. It keeps its deadlines,"
     " so AN OVERDUE TIMEOUT FIRES AT ONCE. If it has missed a signal, run `quorate maintenance on`,"
@@ -210,6 +212,7 @@ class Survey:
             _FORWARD: goes_forward and task.steps.unfinished,
             _FINISHES: is_plain and task.group and not task.cancel,
             _OF_CHILDREN: any(one.has_compensated and one.action == "resume" for one in relatives),
+            _ALONE: any((one.status, one.action) == ("completed", "stay") for one in relatives),
         }
         return [text for text, is_so in applies.items() if is_so]
 
@@ -269,7 +272,7 @@ async def survey_matches(service: Service, command: ActOnTasks, *, is_preview: b
 async def _relatives(
     service: Service, task: Candidate, retry: Retry, index: int, *, is_preview: bool
 ) -> list[Relative]:
-    """The tasks that the resume of *task* reaches, if a preview or a restricted token needs them.
+    """The tasks that the resume of *task* reaches, if a preview or a check needs them.
 
     Raises:
         Problem: one is a child in a hidden queue, or the resume needs newer rules.
@@ -277,12 +280,15 @@ async def _relatives(
     if task.left_out is None and task.refused is not None:
         raise of_refusal(task.refused, {})
     found: list[Relative] = []
-    pending, until = task.relatives if is_preview or retry.visible else (), end_of_search()
+    is_upgraded, until = service.rules >= SAFE_RESUME_FROM, end_of_search()
+    pending = task.relatives if is_preview or retry.visible or not is_upgraded else ()
     while pending:
         result = await next_step(service, ListRelatives(pending, retry.visible), index, until)
         found += result.value.found
         pending = result.value.next
     for child in found:
+        if child.action == "rerun" and not is_upgraded:
+            raise upgrade_pending(f"a resume of {task.id}, whose child {child.id} is gone,")
         if child.status == "hidden" and child.action != "stay":
             what = f"the resume of {task.id} would reach the child of the step {child.step!r}"
             raise Problem("forbidden", f"{what}, which is in a queue that the token may not use")

@@ -107,7 +107,7 @@ async def get_steps(call: Call, task_id: str, poll: Poll) -> Reply[types.StepPag
 async def add_steps(call: Call, task_id: str, factory: AddStepsFactory) -> Reply[types.StepPage]:
     """Add up to 1,000 steps to a running task. A child also needs the role `submit`."""
     command = factory(task_id)
-    await _check_replay(call, command.replay)
+    await check_replay(call, command.replay)
     if command.tasks and (caller := renewed_caller()) is not None:
         caller.check_roles(SUBMIT)
     committed = await call.service.propose(command)
@@ -177,7 +177,8 @@ CHECKPOINT = Field("checkpoint", field_types.anything, "For the next run; 1 MiB 
 RESTART = Shape("Restart", LEASE_TOKEN, CHECKPOINT, SIGNALS_READ)
 
 
-async def _check_replay(call: Call, replay: int) -> None:
+async def check_replay(call: Call, replay: int) -> None:
+    """Refuse a version of replays that the cluster's rules do not have yet."""
     if replay >= FOURTH_REPLAY:
         await call.service.check_rules(FOURTH_REPLAY_FROM, f"replay {replay}")
 
@@ -212,7 +213,7 @@ def _with_progress(checkpoint: object, page: StepPage | None, body_format: Forma
 async def suspend(call: Call, task_id: str, body: FieldValues) -> Reply[types.Settled]:
     """End a run, and block the task until some of its steps have ended. This uses no attempt."""
     cursor, replay, seen = cursor_of(body[KEPT_CURSOR]), body[REPLAY], body.get(SEEN, None)
-    await _check_replay(call, replay)
+    await check_replay(call, replay)
     command = Suspend(task_id, body[LEASE_TOKEN], body[UNTIL], cursor, replay=replay, seen=seen)
     return attempts.settled_reply(await call.service.propose(command))
 

@@ -12,6 +12,7 @@ import click
 
 from quorate.client.client import Client
 from quorate.client.errors import RequestRefused
+from quorate.cluster.frozen_texts import BY_DEPENDENCY
 from quorate.cluster.state_machine.records.error_groups import NO_VARIANT, cause_of
 from quorate.cluster.state_machine.step_values import DORMANT
 from quorate.node.commands.calls import (
@@ -291,6 +292,14 @@ async def _warn_of_ended(client: Client, filters: Any) -> None:
             echo(
                 f"quorate: failed tasks match, such as {task['id']}, and a resume would still run"
                 " them. To cancel those too, repeat this command with --status failed",
+                err=True,
+            )
+        if task := await _first_match(
+            client, filters, status="cancelled", text=BY_DEPENDENCY.message("")
+        ):
+            echo(
+                f"quorate: tasks match that a dependency has cancelled, such as {task['id']},"
+                " and its resume would bring them back. To prevent that, use --status cancelled",
                 err=True,
             )
         if task := await _first_match(client, filters, status="cancelled", error=DORMANT):

@@ -16,7 +16,6 @@ from quorate.cluster.frozen_texts import (
 from quorate.cluster.state_machine.flow_control.pauses import PauseSubject
 from quorate.cluster.state_machine.records.error_groups import cause_of
 from quorate.cluster.state_machine.step_values import StopReason, is_stop
-from quorate.cluster.state_machine.workflows.resuming import AnewAdvice, AnewOptions
 from quorate.worker.steps.errors import StepFailed
 
 
@@ -48,22 +47,6 @@ def test_the_reason_of_a_stop_is_read_as_it_was_written():
 )
 def test_other_errors_have_no_reason_of_a_stop(error, has_stopped):
     assert (is_stop(error), StopReason.from_error(error)) == (has_stopped, None)
-
-
-def test_the_children_to_start_anew_are_read_only_from_the_error_of_a_stop():
-    options = AnewOptions(["b", "c"])
-
-    assert options.to_text() == " --anew b --anew c"
-    assert AnewOptions.from_error(f"retry_stopped: quorate retry a{options.to_text()}") == options
-    assert AnewOptions.from_error(f"OSError: {options.to_text()}").task_ids == []
-
-
-def test_the_advice_to_start_anew_is_read_as_it_was_written():
-    advice = AnewAdvice("is gone", "2 completed steps")
-
-    assert advice.to_reason() == "is gone; `anew` would repeat 2 completed steps"
-    assert AnewAdvice.from_reason(advice.to_reason()) == advice
-    assert AnewAdvice.from_reason("is gone; it cannot start anew") is None
 
 
 @pytest.mark.parametrize(

@@ -21,7 +21,7 @@ from quorate.cluster.state_machine.archive.commands import WithRows
 from quorate.cluster.state_machine.archive.records import Archive, Found
 from quorate.cluster.state_machine.archive.search import BLOCK_WORK, Search
 from quorate.cluster.state_machine.commands import Command, Noted, Refusal
-from quorate.cluster.state_machine.model import FAILED
+from quorate.cluster.state_machine.model import FAILED, TaskStatus
 from quorate.cluster.state_machine.operations import ancestors, pacing, resumes
 from quorate.cluster.state_machine.operations.filtered_actions import (
     action_of,
@@ -205,7 +205,8 @@ def _resume(state: State, operation: Operation, relatives: Relatives, task: Task
 
 def _cancel(state: State, operation: Operation, relatives: Relatives, task: Task) -> bool:
     """Cancel a failed task, unless it compensates or the cancel of an ancestor reaches it."""
-    if child_retries.cancelled_ancestor(relatives, task) is not None:
+    above = child_retries.cancelled_ancestor(relatives, task)
+    if above is not None and above.status is not TaskStatus.CANCELLED:
         return True
     refused = cancel_requests.refusal(state, task)
     if refused is not None and refused.refusal is Refusal.CLUSTER_FULL:

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from quorate.cluster.state_machine.archive.records import TaskClass
 from quorate.cluster.state_machine.debounce.records import DebounceKeys
-from quorate.cluster.state_machine.model import FAILED, PROCESSING
+from quorate.cluster.state_machine.model import FAILED, PROCESSING, TaskStatus
 from quorate.cluster.state_machine.operations import ancestors, deleting
 from quorate.cluster.state_machine.operations.records import Operation, OperationKind, Operations
 from quorate.cluster.state_machine.records import text_search
@@ -27,6 +27,7 @@ from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import (
     cancel_requests,
     cancellation,
+    dependencies,
     family,
     restoring,
     retries,
@@ -261,9 +262,9 @@ ACTIONS: Mapping[OperationKind, Action] = MappingProxyType(
             is_oldest_first=True,
         ),
         OperationKind.CANCEL_FAILED: Action(
-            lambda _state, task: task.status is FAILED,
+            lambda _state, task: task.status is FAILED or dependencies.is_stranded(task),
             cancel_requests.cancel_match,
-            lambda class_: class_.status is FAILED,
+            lambda class_: class_.status in (FAILED, TaskStatus.CANCELLED),
             is_oldest_first=True,
         ),
         OperationKind.CANCEL: Action(

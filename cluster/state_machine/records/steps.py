@@ -76,6 +76,7 @@ NO_ATTEMPTS: Final = Attempts()
 
 # The *stake* of a child that has not completed: what would be lost if a new task replaced it.
 # The values are ordered: a higher one means a greater loss.
+UNWANTED: Final = -1  # Only in a `Resumable`: a person has cancelled the child since.
 NO_STAKE: Final = 0
 ID_AT_STAKE: Final = 1  # It has run, and may have used its id as a key for other systems.
 STEPS_AT_STAKE: Final = 2  # It has steps whose effects a new task might repeat.

@@ -47,10 +47,11 @@ from quorate.cluster.state_machine.rule_versions import (
     FIRST_STATUS_FROM,
     RESUBMIT_FROM,
     RESUME_FROM,
+    SAFE_RESUME_FROM,
 )
 from quorate.cluster.state_machine.scope import all_queues
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import StepKind, StepStatus, signal_of
+from quorate.cluster.state_machine.step_values import RETRIES_FROM, StepKind, StepStatus, signal_of
 from quorate.cluster.state_machine.submitting import origins
 from quorate.cluster.state_machine.tasks import (
     family,
@@ -112,7 +113,8 @@ def resubmit(state: State, command: Resubmit) -> Noted | Refused:
 def add_discarded(state: State, task: Task, discarded: DiscardedStep) -> None:
     """Note what earlier retries have left of a step."""
     task_steps, name = steps.of(state, task), discarded.name
-    if discarded.times:
+    is_pin = name.startswith(RETRIES_FROM) and state.machine_version >= SAFE_RESUME_FROM
+    if discarded.times or is_pin:  # A count of 0 keeps the first key: see `_renew_keys`.
         counts = task_steps.discarded = task_steps.discarded or {}
         steps.grow(state, task, task_steps, 0 if name in counts else sizes.name_bytes(name))
         counts[name] = discarded.times

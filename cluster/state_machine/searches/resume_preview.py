@@ -20,7 +20,7 @@ from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.filtered_actions import ACTIONS
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
-from quorate.cluster.state_machine.records.steps import ERASED, Step, Steps
+from quorate.cluster.state_machine.records.steps import ERASED, UNWANTED, Step, Steps
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.records.text_search import with_content
 from quorate.cluster.state_machine.registry import answers
@@ -301,7 +301,9 @@ def _relatives(task: Task, lost: list[Step], renewed: list[Step]) -> Iterator[Re
             yield child
     for name, earlier in (steps.resumable or {}).items():  # An earlier resume has discarded these.
         if name not in steps.by_name and earlier.stake != ERASED:
-            yield Relative(earlier.task_id, task.id, name, "resume")
+            yield Relative(
+                earlier.task_id, task.id, name, "stay" if earlier.stake == UNWANTED else "resume"
+            )
     for dependant in steps.stranded or ():
         yield Relative(dependant, task.id, None, "resume")
 

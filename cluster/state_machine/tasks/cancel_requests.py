@@ -10,7 +10,16 @@ from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.model import COMPLETED, FAILED, TaskStatus
-from quorate.cluster.state_machine.records.steps import DETACHED, ERASED, WITHDRAWN, Step, Steps
+from quorate.cluster.state_machine.new_task import NO_EXTRAS
+from quorate.cluster.state_machine.records.steps import (
+    DETACHED,
+    ERASED,
+    ERASURE_AT_STAKE,
+    UNWANTED,
+    WITHDRAWN,
+    Step,
+    Steps,
+)
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import HELD_CANCEL_FROM, STEPS_FROM
@@ -181,6 +190,8 @@ def _withdraw(state: State, parent: Task | None, task: Task) -> bool:
     task_steps = steps.of(state, task)
     was_withdrawn, task_steps.is_withdrawn = task_steps.is_withdrawn, True
     step = None if parent is None else family.step_of(parent, task)
+    if parent is not None and step is None:
+        _withdraw_resumable(state, parent, task)
     if parent is None or step is None or parent.status is COMPLETED or step.fate == DETACHED:
         return not was_withdrawn
     restoring.restore(state, parent)
@@ -197,6 +208,15 @@ def _withdraw(state: State, parent: Task | None, task: Task) -> bool:
     step_retries.set_resumable(state, parent, parent_steps, step.name, None)
     step.fate = WITHDRAWN
     return is_unanswered or not was_withdrawn
+
+
+def _withdraw_resumable(state: State, parent: Task, child: Task) -> None:
+    """If *parent* is about to resume *child*, tell it. The child may be deleted before that."""
+    name, known = (child.extras or NO_EXTRAS).step or "", steps_of(parent) or Steps(0)
+    earlier = (known.resumable or {}).get(name)
+    if earlier is not None and earlier.task_id == child.id and earlier.stake < ERASURE_AT_STAKE:
+        restoring.restore(state, parent)
+        step_retries.set_resumable(state, parent, known, name, earlier._replace(stake=UNWANTED))
 
 
 def _leave_dependency(state: State, task: Task) -> bool:

@@ -53,6 +53,9 @@ class Obstacle(NamedTuple):
         return text
 
 
+HIDDEN = Obstacle("an ancestor is in a queue that the token may not use")
+
+
 class Cancelled(NamedTuple):
     """The steps that a task has cancelled."""
 
@@ -128,7 +131,7 @@ def plan(
         if parent is None:
             return Path([]) if may_be_alone else Obstacle("an ancestor is gone", allows_alone=True)
         if not matches(visible, parent.spec.queue):
-            return Obstacle("an ancestor is in a queue that the token may not use")
+            return HIDDEN
         if obstacle := _lack_of_step(parent, chain[-1]):
             return Path([]) if may_be_alone and obstacle.allows_alone else obstacle
         chain.append(parent)

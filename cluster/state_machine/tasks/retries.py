@@ -13,7 +13,7 @@ from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.debounce.records import DebounceKeys
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.model import BLOCKED, COMPLETED, FAILED, TaskStatus
-from quorate.cluster.state_machine.queue_patterns import Patterns
+from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.records import disk_use, keys, sizes
 from quorate.cluster.state_machine.records.steps import Step, Steps
 from quorate.cluster.state_machine.records.tasks import (
@@ -140,6 +140,8 @@ def _obstacle(relatives: Relatives, task: Task, start: Step | None, command: Ret
     ancestor = None if start else child_retries.cancelled_ancestor(relatives, task)
     has_cancel = CANCEL in (steps_of(task) or Steps(0)).by_name
     if ancestor and not (has_cancel and (task.status is FAILED or compensations.owes_steps(task))):
+        if not matches(command.visible, ancestor.spec.queue):
+            return child_retries.HIDDEN.message(task.id)
         return (
             f"task {task.id} is a child, and its ancestor {ancestor.id} was cancelled. To see how"
             f" that can go on: quorate resume {ancestor.id} --dry-run"

@@ -221,6 +221,7 @@ def cancel_failures(state: State, task: Task, *, awaits_children: bool) -> bool:
         if step.status is not StepStatus.COMPLETED
         or (step.name.startswith(TIMEOUT_PREFIX) and step.changed > newest)
     ]
+    step_output.retried(transitions.run_of(state, task), failures)
     for step in failures:
         outcome, is_child = step.outcome, step.task_id is not None and step.stake != ERASED
         steps.reopen(state, task, step)

@@ -97,7 +97,10 @@ def with_proposed_ids(
 
 
 def add(
-    state: State, ancestors: list[Task], pairs: list[tuple[Step, NewTask]], resumed: dict[str, Task]
+    state: State,
+    ancestors: list[Task],
+    pairs: list[tuple[Step, NewTask]],
+    resumed: dict[str, Task | None],
 ) -> None:
     """Add each step with its child to the parent, `ancestors[0]`. No limit of a queue applies.
 
@@ -111,13 +114,13 @@ def add(
     if state.of(Maintenance).refused_types:
         pairs = [(step, new) for step, new in pairs if not _fail_refused(state, parent, step, new)]
     new_tasks = origins.recorded(state, state.of(OptionsByType).apply(_inheriting(parent, pairs)))
-    accepted, resumed_children, replaced = [], [], []
+    accepted, replaced = [], []
+    resumed_children: list[Task] = []
     for (step, _), new in zip(pairs, new_tasks, strict=True):
         error = _deadlock(state, ancestors, new) or _erasure(state, ancestors, step, new)
         error = error or _too_many_copies(state, parent, new)
         if error is None and step.name in resumed:
-            if _attach(state, parent, step, resumed[step.name]):
-                resumed_children.append(resumed[step.name])
+            resumed_children += _attach(state, parent, step, resumed[step.name])
         elif error is None:
             step.task_id = new.id
             steps.add_open(state, parent, step)
@@ -135,19 +138,20 @@ def add(
     holds.add_children(state, parent, resumed_children + add_unchecked(state, accepted))
 
 
-def _attach(state: State, parent: Task, step: Step, child: Task) -> bool:
-    """Add the open *step* of an earlier *child*. Return whether that must be resumed now."""
+def _attach(state: State, parent: Task, step: Step, child: Task | None) -> list[Task]:
+    """Add the open *step* of an earlier *child*. Return that, if it must be resumed now."""
     parent_steps = steps.of(state, parent)
-    step.task_id = child.id
+    step.task_id = (parent_steps.resumable or {})[step.name].task_id
     steps.add_open(state, parent, step)
-    if not child.status.is_final:  # It is being cancelled, so it stays in `Steps.resumable`.
-        return False
+    if child and not child.status.is_final:  # It is being cancelled, so it stays resumable.
+        return []
     step_retries.set_resumable(state, parent, parent_steps, step.name, None)
-    if resuming.can_resume(child) or not step_retries.is_safe_resume(state, parent_steps):
-        return True
+    is_safe = step_retries.is_safe_resume(state, parent_steps)
+    if child and (resuming.can_resume(child) or not is_safe):
+        return [child]
     step.fate = WITHDRAWN
-    state.of(KeptChildren).released.append(Release(child.id, parent.id, action=REPORTS))
-    return False
+    state.of(KeptChildren).released.append(Release(step.task_id, parent.id, action=REPORTS))
+    return []
 
 
 def _resume(state: State, child: Task, options: Steps) -> None:

@@ -25,22 +25,26 @@ from quorate.cluster.state_machine.workflows.records import (
 
 
 def note(state: State, dependency: Task | None, dependency_id: str, dependant: str) -> None:
-    """List a task that has just been stranded. Its *dependency* may have changed since its end."""
-    release = Release(dependant, dependency_id, is_retryable=True, action=KEEPS_DEPENDANT)
-    if dependency is not None and (
-        dependency.status is COMPLETED or not dependency.status.is_final
-    ):
-        visible = (steps_of(dependency) or Steps(0)).visible
-        release = release._replace(action=RESUMES_DEPENDANT, visible=visible)
-    elif dependency is not None:
+    """Keep a task that has just been stranded, unless its *dependency* was resumed meanwhile."""
+    if dependency is None or (dependency.status.is_final and dependency.status is not COMPLETED):
+        keep(state, dependency, dependency_id, dependant)
+        return
+    visible = (steps_of(dependency) or Steps(0)).visible
+    release = Release(dependant, dependency_id, action=RESUMES_DEPENDANT, visible=visible)
+    state.of(KeptChildren).released.append(release)
+
+
+def keep(state: State, dependency: Task | None, dependency_id: str, dependant: str) -> None:
+    """List a stranded task, and keep it for as long as its *dependency*."""
+    until_ms = 0
+    if dependency is not None:
         restoring.restore(state, dependency)
         record = steps.of(state, dependency)
         listed = record.stranded = record.stranded or {}
-        steps.grow(
-            state, dependency, record, sizes.name_bytes(dependant) * (dependant not in listed)
-        )
-        listed[dependant] = None
-        release = release._replace(until_ms=removal_ms(dependency) or NEVER)
+        size = 0 if dependant in listed else sizes.name_bytes(dependant)
+        steps.grow(state, dependency, record, size)
+        listed[dependant], until_ms = None, removal_ms(dependency) or NEVER
+    release = Release(dependant, dependency_id, until_ms, is_retryable=True, action=KEEPS_DEPENDANT)
     state.of(KeptChildren).released.append(release)
 
 

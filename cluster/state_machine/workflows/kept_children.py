@@ -202,9 +202,10 @@ def _release_next(state: State) -> bool:
         is_own = child is not None and (child.extras or NO_EXTRAS).parent == release.parent
         _change_child(state, child if is_own else None, release)
     elif child is not None and dependencies.is_stranded(child, release.parent):
-        is_kept = release.action == KEEPS_DEPENDANT
-        if is_kept or not dependants.resume(state, child, release.visible):
+        if release.action == KEEPS_DEPENDANT:
             _release(state, child, release)
+        elif not dependants.resume(state, child, release.visible):  # Somebody else may do that.
+            dependants.keep(state, state.task(release.parent), release.parent, child.id)
     return True
 
 

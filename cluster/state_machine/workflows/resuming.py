@@ -30,6 +30,7 @@ from quorate.cluster.state_machine.records.steps import (
     ERASURE_AT_STAKE,
     STEPS_AT_STAKE,
     STRANDED,
+    UNWANTED,
     WITHDRAWN,
     Resumable,
     Step,
@@ -91,7 +92,7 @@ class Stop(NamedTuple):
 class Plan(NamedTuple):
     """What becomes of the earlier children of new steps. A child that is not listed starts anew."""
 
-    resumed: dict[str, Task]  # By the names of their steps.
+    resumed: dict[str, Task | None]  # By step. None for a cancelled child that is gone.
     stops: list[Stop]
     replaced: list[str]  # Steps that get a new child, although the earlier one may have run.
     ids: dict[str, str]  # By step: the id that its child had, and has again as a new task.
@@ -139,7 +140,7 @@ def plan(
             _plan_formerly(state, result, new, submitted, earlier, child, keeps_keys=keeps_keys)
     if result.stops and state.machine_version < CHILD_RETRIES_FROM:
         return result  # These rules start no sibling beside a stop, so no quota is needed.
-    return _refusal(state, list(result.resumed.values())) or result
+    return _refusal(state, list(filter(None, result.resumed.values()))) or result
 
 
 def _plan_safely(
@@ -153,7 +154,9 @@ def _plan_safely(
 ) -> None:
     """Add the *child* of the step *new* to *result*. Whatever becomes of it, it keeps its id."""
     has_run = earlier.stake or (child is not None and step_retries.stake_of(child))
-    if child is None and has_run and (earlier.stake == ERASURE_AT_STAKE or not reruns_gone):
+    if child is None and earlier.stake == UNWANTED:
+        result.resumed[new.name] = None
+    elif child is None and has_run and (earlier.stake == ERASURE_AT_STAKE or not reruns_gone):
         erased = ", and a descendant of it was erased" * (earlier.stake == ERASURE_AT_STAKE)
         result.stops.append(Stop(new, earlier.task_id, _GONE + erased))
     elif child is not None and not can_resume(child):

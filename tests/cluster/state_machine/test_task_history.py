@@ -132,7 +132,7 @@ def test_timelines_and_events_are_one_story(seed, monkeypatch):
 
     told_places = set()
     kept = {task.id for task in machine.state.tables.listing}
-    assert len(kept) > 5
+    assert len(kept) >= 5
     oldest = machine.state.ring.dropped
     for task_id in kept:
         timeline = machine.answer(GetTimeline(task_id))

@@ -31,7 +31,7 @@ SHARED = SharedSettings(audit_reads_by=("*", "staff.*"))
 WITH_OTHER_CONTENT = {
     "task_events", "failures", "waits", "later_signals", "schedules", "schedule", "key", "keys",
     "error_groups", "work_problems",
-    "buckets", "maintenance", "audit", "retry_preview", "resume_preview",
+    "buckets", "maintenance", "audit", "resume_preview",
 }  # fmt: skip
 
 

@@ -8,7 +8,7 @@ import pytest_asyncio
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.resubmitting import exporting
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
-from quorate.gateway.resources import resume_previews, retry_previews
+from quorate.gateway.resources import resume_previews
 from quorate.protocol.wire.ids import new_id
 from tests.gateway.access.test_grants import TASK, World
 from tests.waiting import wait_until
@@ -135,17 +135,10 @@ async def test_other_workflows_are_retried(teams, path, replay, last):
     assert (await teams.finished(text))["done"] == 1
 
 
-async def test_a_retry_by_id_examines_more_children_than_a_preview_has_time_for(teams, monkeypatch):
-    monkeypatch.setattr(retry_previews, "COUNT_SECONDS", 0)
-    root = await teams.failed_line([2], "billing")
-
-    assert (await teams.ask(teams.docs, "POST", f"/tasks/{root}/retry"))[0] == 403
-
-
 async def test_a_preview_is_refused_like_its_retry_although_the_child_can_be_read(teams):
     root = await teams.failed_line([3], "billing")
 
-    assert (await teams.ask(teams.docs, "GET", f"/tasks/{root}/retry-preview"))[0] == 403
+    assert (await teams.ask(teams.docs, "GET", f"/tasks/{root}/resume-preview"))[0] == 403
 
 
 async def test_only_an_administrator_signals_in_maintenance_mode(teams, guarded):

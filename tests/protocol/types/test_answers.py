@@ -92,7 +92,6 @@ async def use_a_worker(client):
         await getattr(client, method)()
     await client.retry_dead_letter(task)
     await failed()
-    await client.retry_preview(task)
     await client.retry(task)
     await failed()
     await client.resume_preview(task)

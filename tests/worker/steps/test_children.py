@@ -190,8 +190,7 @@ def test_a_child_without_steps_keeps_its_id_in_a_retry(quorate_cluster, has_new_
     handle.retry()
     ended = handle.ended(timeout=30)
 
-    assert (ended["status"], len(set(keys))) == ("completed", 1 + has_new_timeout)
-    assert ["runs in its place" in each for each in ended["warnings"]] == [True] * has_new_timeout
+    assert (ended["status"], len(set(keys))) == ("completed", 1)
 
 
 @pytest.mark.slow

@@ -79,7 +79,7 @@ def test_mended_code_does_not_go_on_past_a_compensation(quorate_cluster, undo):
     ended = handle.ended(timeout=30)
     assert (ended["status"], calls) == ("failed", ["reserve", "release"])
     assert "quorate resume" in ended["error"]
-    handle.retry(from_step="reserve")
+    handle.resume(from_step="reserve", keep_keys=False)
 
     assert (handle.ended(timeout=30)["status"], calls[2:]) == ("completed", ["reserve", "ship"])
 

@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from quorate import BlockingClient, GiveUp, InvalidRequest, StepFailed, task
+from quorate import BlockingClient, GiveUp, StepFailed, task
 from tests.waiting import until
 from tests.worker.steps.trail import settle
 
@@ -120,9 +120,7 @@ def test_a_child_with_other_data_keeps_no_sibling_back(billing, run):
     billing.client.retry(billing.id)
 
     assert billing.statuses() == "ann:failed bob:completed run:failed"
-    preview = run(*advice_in(billing.client.task(billing.id)["error"]), "--dry-run").stdout
-    assert "1 failed child starts anew; 1 completed step runs again" in preview
-    billing.client.retry(billing.ids["ann"])
+    run(*advice_in(billing.client.task(billing.id)["error"]))
     assert ("run:completed" in billing.statuses(), len(billing.charged)) == (True, 2)
 
 
@@ -131,13 +129,11 @@ def test_a_retry_for_one_customer_does_not_bill_an_erased_one(billing):
     erasure = billing.client.erase_tenant("slow")
     until(lambda: billing.client.erasure(erasure)["stage"] != "tasks")
     assert billing.statuses() == "ann:failed run:failed"
-    listed = billing.client.retry_preview(billing.id)["children"]
-    with pytest.raises(InvalidRequest, match="was erased"):
-        billing.client.retry(billing.id, anew=[billing.ids["slow"]])
+    listed = billing.client.resume_preview(billing.id)["children"]
 
     billing.client.retry(billing.id)
 
-    assert [(e["tenant"], e["status"]) for e in listed] == [(None, "erased"), ("ann", "failed")]
+    assert [e["status"] for e in listed] == ["erased", "failed"]
     assert billing.statuses() == "ann:completed run:failed"
     assert "was erased" in billing.client.task(billing.id)["error"]
 
@@ -153,55 +149,30 @@ def test_a_whole_request_of_stopped_children_keeps_no_sibling_back(billing):
     assert billing.ids["ann"] in billing.client.task(billing.id)["error"]
 
 
-def test_a_cancel_says_how_to_keep_a_failed_child_from_running(billing, run):
+def test_a_failed_child_that_is_cancelled_is_left_out_of_the_next_repair(billing, run):
     billing.begin("ann", "bob", "slow")
 
-    by_id, by_filter = run("cancel", billing.ids["ann"]), run("cancel", "--tenant", "ann", "--yes")
-    billing.client.pause_queue("default")
-    billing.client.resume(billing.ids["ann"])
-    billing.client.cancel(billing.ids["ann"])
-    billing.client.resume_queue("default")
+    run("cancel", "--tenant", "ann", "--status", "failed", "--yes")
+    billing.statuses()
     run("resume", "--all")
 
-    for done in (by_id, by_filter):
-        assert "pause its queue, resume it by its id, cancel it" in done.stderr
     assert billing.statuses() == "ann:cancelled bob:completed run:blocked slow:blocked"
 
 
-def test_a_script_learns_that_its_retry_resumes_a_cancelled_child(billing, run):
+def test_a_script_learns_that_its_retry_leaves_a_cancelled_child(billing, run):
     billing.begin("ann", "slow")
     billing.client.cancel(billing.ids["slow"])
     billing.statuses()
 
-    told = run("retry", billing.id).stderr
-
-    assert "1 cancelled child is resumed" in told
-    assert "to leave the cancelled ones as they are, resume instead" in told
+    assert "1 cancelled child stays as it is" in run("retry", billing.id).stderr
 
 
 def test_the_preview_names_the_steps_that_get_a_new_key(billing, run):
     billing.begin("ann")
+    preview = "retry", billing.ids["ann"], "--from", "mail", "--dry-run"
 
-    assert "new step key: mail#1" in run("retry", billing.ids["ann"], "--dry-run").stdout
-    assert "step key" not in run("retry", billing.ids["ann"], "--dry-run", "--keep-keys").stdout
-
-
-@pytest.mark.parametrize(
-    "command", ["retry --parent {}", "retry --type month", "dlq retry {}", "dlq retry --all"]
-)
-def test_each_form_of_retry_tells_of_new_keys(billing, run, command):
-    billing.begin("ann")
-
-    assert "new step key" in run(*command.format(billing.id).split()).stderr
-
-
-@pytest.mark.parametrize("command", ["retry {child} --from mail", "retry {run} --anew {child}"])
-def test_a_retry_that_renews_all_keys_says_so(billing, run, command):
-    billing.begin("ann")
-    arguments = command.format(child=billing.ids["ann"], run=billing.id).split()
-
-    assert "new step key" in run(*arguments, "--dry-run").stdout.splitlines()[0]
-    assert "has failed after its effect" in run(*arguments).stderr
+    assert "with new keys:  mail#1" in run(*preview, "--new-keys").stdout
+    assert "new keys" not in run(*preview).stdout
 
 
 def test_the_preview_says_that_a_child_that_ran_alone_still_fails_its_parent(billing):
@@ -209,13 +180,7 @@ def test_the_preview_says_that_a_child_that_ran_alone_still_fails_its_parent(bil
     billing.client.retry(billing.ids["ann"], alone=True)
     assert "ann:completed" in billing.statuses()
 
-    assert "parent still gets its failure" in billing.client.retry_preview(billing.id)["summary"]
-
-
-def test_a_cancel_says_that_it_does_not_undo_a_failed_child(billing, run):
-    billing.begin("ann", "slow")
-
-    assert "1 failed child is not undone" in run("cancel", billing.id, "--dry-run").stdout
+    assert "parent still gets its failure" in billing.client.resume_preview(billing.id)["warning"]
 
 
 def test_the_preview_of_a_parent_says_that_a_child_has_compensated(quorate_cluster):
@@ -237,7 +202,7 @@ def test_the_preview_of_a_parent_says_that_a_child_has_compensated(quorate_clust
     handle.cancel()
     settle(quorate_cluster)
 
-    assert "1 child has compensated, and may stop" in handle.retry_preview()["summary"]
+    assert "may stop its parent" in handle.resume_preview(from_step="cancel")["warning"]
 
 
 def test_all_advice_after_a_refund_leads_to_the_step_that_was_undone(quorate_cluster, run):
@@ -256,15 +221,10 @@ def test_all_advice_after_a_refund_leads_to_the_step_that_was_undone(quorate_clu
     quorate_cluster.serve(saga)
     failed = saga.submit().ended(timeout=30)
 
-    late, right = (
-        run("retry", failed["id"], "--dry-run", "--from", e) for e in ("invoice", "charge")
-    )
+    late = run("retry", failed["id"], "--dry-run", "--from", "invoice", "--new-keys").stdout
 
     assert "the first step that was undone" in failed["error"]
     left_out = run(*advice_in(run("failures").stderr)).stderr
     assert "name the first step that the compensations have undone" in left_out
-    assert (
-        "up to 'charge#1' do not run again: if one of them was undone by 'refund#1'" in late.stdout
-    )
-    assert "would be retried" in right.stdout
-    assert "undone" not in right.stdout
+    assert re.search(r"stay: +charge#1\n +compensations: +refund#1", late)
+    assert "A step that stays does not run again, even if it was undone" in late

@@ -82,7 +82,8 @@ class Users:
             return await self._mend(order, handle)
         retries = dice.choice([(), (None,), ("open#1",), (None, "open#1")])
         if "refund#1" not in names:
-            retries, must_complete = (None,), must_complete or "close#1" in names
+            is_failed = task["status"] == "failed" and "cancel" not in names
+            retries, must_complete = (None,), is_failed and (must_complete or "close#1" in names)
         for from_step in retries:
             if task["status"] != "completed":
                 await self._retry(handle, selected, task["status"], from_step)
@@ -99,7 +100,7 @@ class Users:
             return self.to_restore[-1]
         siblings, target = await self._siblings(handle), handle
         if order.mend == "child":
-            target = self._client.handle((await handle.retry_preview())["children"][-1]["id"])
+            target = self._client.handle((await handle.resume_preview())["children"][-1]["id"])
         elif order.mend == "erasure":
             self.expected[order.number] = Bank(order.bank).balances()[order.number]
             await self._erase(f"fees {order.number}")
@@ -155,7 +156,7 @@ class Users:
             await self._operate("retries by filter", retry, tenant=tenant, status=status)
         else:
             kind = "retries from the first step" if from_step else "plain retries"
-            await self._request(kind, handle.retry, from_step=from_step)
+            await self._request(kind, handle.retry, from_step=from_step, keep_keys=not from_step)
 
     async def _operate(self, kind, action, **filters):
         operation_id = await self._request(kind, action, **filters)

@@ -191,7 +191,7 @@ def test_a_deletion_erases_the_right_event_after_older_ones_were_dropped(driver,
     driver.start("a")
     driver.add("a", *map(saved, "xyz"))
     driver.limit("db")
-    driver.fail("a", error=ADDRESS)
+    driver.fail("a", error=ADDRESS, retry=False)
 
     driver.do(DeleteTask("a"))
 

@@ -148,7 +148,7 @@ def test_a_task_that_has_not_failed_is_not_retried(driver):
     reply = driver.do(Retry("a"))
 
     assert reply.refusal is Refusal.NOT_RETRYABLE
-    assert reply.detail == ("task a is pending: only a failed, cancelled or expired one is retried")
+    assert reply.detail == ("task a is pending: only a failed, cancelled or expired one is resumed")
 
 
 def test_an_unknown_task_is_not_retried(driver):

@@ -10,7 +10,7 @@ from quorate.cluster.state_machine.new_task import NewTask, Policy
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION, UNDELETED_WORKFLOWS_FROM
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Offer, Register
 from quorate.cluster.state_machine.searches.queries import ListTasks
 from quorate.cluster.state_machine.snapshot.writer import dump
@@ -200,14 +200,23 @@ class LargeDriver(WorkflowDriver):
 
 
 @pytest.fixture
-def driver():
-    driver = WorkflowDriver()
+def rules():
+    return NEWEST_VERSION
+
+
+# Old logs delete workflows that have not ended.
+deletes_unfinished = pytest.mark.parametrize("rules", [UNDELETED_WORKFLOWS_FROM - 1])
+
+
+@pytest.fixture
+def driver(rules):
+    driver = WorkflowDriver(rules)
     yield driver
     driver.reload()  # Whatever state a test has reached, a snapshot keeps it.
 
 
 @pytest.fixture
-def large():
-    driver = LargeDriver()
+def large(rules):
+    driver = LargeDriver(rules)
     yield driver
     assert check(driver.machine) == []

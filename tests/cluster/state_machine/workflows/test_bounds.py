@@ -21,6 +21,7 @@ from tests.cluster.state_machine.forms import sources_only
 from tests.cluster.state_machine.workflows.conftest import (
     LargeDriver,
     WorkflowDriver,
+    deletes_unfinished,
     new,
     saved,
     sleep,
@@ -238,6 +239,7 @@ def test_many_children_are_cancelled_over_several_entries(large, count, force):
 
 @COUNTS
 @pytest.mark.parametrize("have_ended", [False, True])
+@deletes_unfinished
 def test_many_children_are_deleted_over_several_entries(large, count, have_ended):
     fan_out(large, count)
     if have_ended:

@@ -9,7 +9,14 @@ from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.scheduling.commands import Leave
 from quorate.cluster.state_machine.tasks.commands import Cancel, Fail, Release, Wake
 from quorate.cluster.state_machine.tasks.queries import GetTimeline
-from tests.cluster.state_machine.workflows.conftest import LEASE_MS, Leader, new, saved, sleep
+from tests.cluster.state_machine.workflows.conftest import (
+    LEASE_MS,
+    Leader,
+    deletes_unfinished,
+    new,
+    saved,
+    sleep,
+)
 
 
 def test_a_cancelled_sleeper_runs_again_to_undo_its_work(driver):
@@ -149,6 +156,7 @@ def test_a_loop_of_restarts_can_be_cancelled(driver):
         lambda driver: driver.act("delete", type="a", queues=None),
     ],
 )
+@deletes_unfinished
 def test_the_children_of_an_ended_or_deleted_task_are_cancelled(driver, end):
     driver.start("a")
     driver.add("a", new("c"), sleep("s"))

@@ -1,6 +1,5 @@
 """Mending one child touches no other. `a` has the children `b` and `c`, and `b` has `g`."""
 
-from collections import Counter
 from dataclasses import replace
 
 import pytest
@@ -20,10 +19,7 @@ from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.searches.causes import ListCauses
 from quorate.cluster.state_machine.searches.failures import ListFailures
 from quorate.cluster.state_machine.searches.queries import ListTasks
-from quorate.cluster.state_machine.searches.reach import CountReach
-from quorate.cluster.state_machine.searches.retry_preview import PreviewRetry
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Retry, Submit
-from quorate.cluster.state_machine.workflows import resuming
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep
 from tests.cluster.state_machine.archive.archiving import TINY
 from tests.cluster.state_machine.archive.test_equivalence import listed
@@ -60,19 +56,10 @@ class Mender(Family):
     def erase(self):
         self.operate(EraseTenant("e", "acme"))
 
-    def preview(self, retry):
-        found = self.machine.answer(PreviewRetry(retry))
-        children, discarded = {}, found.discarded
-        while found.next:
-            found = self.machine.answer(PreviewRetry(retry, found.next))
-            children |= {each.step: f"{each.status} {each.action}" for each in found.children}
-            discarded += found.discarded
-        return children, discarded
-
 
 @pytest.fixture
 def driver():
-    driver = Mender()
+    driver = Mender(10)
     yield driver
     driver.left_after(0)
 
@@ -93,7 +80,6 @@ def test_a_child_goes_on_in_place_while_its_sibling_waits(driver):
 def test_failed_ancestors_wait_for_the_child_again(driver, block_rows):
     driver.fail_three()
     driver.archive(block_rows)
-    assert driver.machine.answer(PreviewRetry(Retry("g"))).ancestors == ("b", "a")
 
     driver.do(Retry("g"))
 
@@ -168,7 +154,7 @@ def test_a_child_runs_only_alone_after_its_parent_has_gone_on(driver, act, reaso
     driver.do(Retry("b"))
     driver.succeed("b")
 
-    assert (reason in refused.detail, refused.detail.endswith("-keys --alone")) == (True, True)
+    assert (reason in refused.detail, refused.detail.endswith("b --alone")) == (True, True)
     assert driver.find("a") == before
 
 
@@ -269,7 +255,6 @@ def test_a_filter_retries_exactly_the_failed_children_that_can_go_on(driver, blo
     driver.do(Cancel("z"))
     driver.succeed("x")
     driver.archive(block_rows)
-    reach = driver.machine.answer(CountReach(IN_BULK.action, IN_BULK.filter))
     groups = driver.machine.answer(ListFailures(IN_BULK.filter, of_children=True)).groups
     shares = listed(driver, ListCauses(IN_BULK.filter, of_children=True))
     assert sum(len(each.times) for each in shares) == sum(each.failures for each in groups)
@@ -279,7 +264,6 @@ def test_a_filter_retries_exactly_the_failed_children_that_can_go_on(driver, blo
     operation = driver.operate()
 
     assert {each.type for each in groups} == {"b", "g"}
-    assert +reach.figures == Counter(workflows=1, children=1, skipped=1, not_own=2)
     assert (operation.done, operation.skipped) == (1, 1)
     assert driver.statuses("a", "b", "y") == ["blocked", "pending", "failed"]
     driver.operate(replace(IN_BULK, operation_id="p", may_be_alone=True))
@@ -352,7 +336,7 @@ def test_a_full_cluster_cuts_the_retry_of_archived_children_short(driver):
 def test_a_child_that_failed_under_the_released_rules_is_retried_after_the_upgrade():
     driver = Mender(6)
     driver.fail_both()
-    assert "cluster upgrade" in driver.do(Retry("b")).detail
+    assert "retry its parent" in driver.do(Retry("b")).detail
     assert {driver.do(each).refusal for each in (ALONE, IN_BULK)} == {Refusal.UPGRADE_PENDING}
     driver.do(Retry("a"))
     driver.replay_child(payload=b"[]")
@@ -415,14 +399,6 @@ def test_the_retry_of_a_sibling_does_not_resume_a_child_that_has_stopped(driver)
     assert driver.statuses("a", "b") == ["failed", "failed"]
 
 
-def test_the_preview_lists_a_child_that_has_stopped_a_retry(driver):
-    _stop_at_b(driver)
-
-    driver.do(Cancel("a", force=True))
-
-    assert driver.preview(Retry("a")) == ({"b": "failed resume", "c": "cancelled resume"}, 0)
-
-
 def test_the_error_counts_the_children_that_it_does_not_name(driver):
     names = [f"c{number}" for number in range(11)]
     driver.block("a", *[new(each, queue="other") for each in names])
@@ -444,10 +420,7 @@ def test_no_error_advises_to_repeat_a_child_that_somebody_has_cancelled(driver):
 
     driver.replay_child(payload=b"[]")
 
-    assert (
-        driver.status("a"),
-        resuming.AnewOptions.from_error(driver.task("a").error).task_ids,
-    ) == ("failed", [])
+    assert (driver.status("a"), "--anew" in driver.task("a").error) == ("failed", False)
 
 
 @pytest.mark.parametrize("replay", [2, 3])
@@ -469,7 +442,6 @@ def test_no_plain_retry_revives_an_erased_child(driver, moment, replay):
 
     assert (driver.replay_child(), driver.find("b")) == ("b", None)
     driver.fail("a", retry=False)
-    assert driver.preview(Retry("a")) == ({"b": "erased stay"}, 0)
     driver.do(Retry("a", from_step="b"))
     assert driver.status(driver.replay_child()) == "pending"
 
@@ -480,12 +452,11 @@ def test_a_child_with_an_erased_descendant_does_not_start_anew(driver, payload):
     driver.archive(1)
     driver.erase()
     retry = Retry("a", anew=("b",))
-    assert driver.preview(retry) == ({"b": "failed resume", "b/g": "erased stay"}, 0)
 
     driver.do(retry)
 
     assert driver.replay_child(payload=payload) == "b"
-    assert resuming.AnewOptions.from_error(driver.task("a").error).task_ids == []
+    assert "--anew" not in (driver.task("a").error or "")
 
 
 @pytest.mark.parametrize("stage", range(4))
@@ -527,7 +498,6 @@ def test_no_retry_starts_a_child_that_an_erasure_has_refused(rules, kept):
 )
 def test_a_retry_stops_at_a_descendant_outside_the_queues_of_its_token(driver, command):
     driver.fail_three(queue="other")
-    assert driver.preview(Retry("a", visible=OWN))[0]["b/g"] == "hidden resume"
 
     driver.do(replace(command, visible=OWN))
     driver.left_after(0)
@@ -551,56 +521,18 @@ def test_a_child_that_is_gone_counts_by_the_queue_of_its_successor(driver, queue
 @pytest.mark.parametrize("command", [RetryDead("o"), replace(IN_BULK, action=OperationKind.RETRY)])
 def test_a_bulk_retry_leaves_what_has_failed_since_its_check(driver, command, block_rows):
     driver.fail_both()
-    checked = driver.machine.answer(CountReach(OperationKind.RETRY, TaskFilter(FAILED)))
+    checked = driver.machine.state.newest_arrival
     driver.break_down("late", RAISED)
     driver.archive(block_rows)
 
-    assert driver.operate(replace(command, ended_by=checked.arrival)).done == 1
+    assert driver.operate(replace(command, ended_by=checked)).done == 1
     assert driver.status("a") == "pending"
-
-
-@pytest.mark.parametrize(
-    ("anew", "visible", "unguarded"), [((), OWN, ()), ((), None, ("a",)), (("b",), OWN, ("a",))]
-)
-def test_a_count_names_the_retries_that_may_pass_a_hidden_child(driver, anew, visible, unguarded):
-    driver.fail_three()
-    driver.do(Retry("a", anew=anew))
-    driver.give_up("a")
-
-    count = CountReach(OperationKind.RETRY, ids=("a",), sees=OWN.__contains__, visible=visible)
-
-    assert driver.machine.answer(count).unguarded == unguarded
 
 
 def test_a_child_is_not_retried_by_a_token_that_lacks_its_parent(driver):
     driver.fail_child(queue="other")
 
     assert "token may not use" in driver.do(replace(ALONE, visible=("other",))).detail
-
-
-@pytest.mark.parametrize("retries", [0, 1])
-@pytest.mark.parametrize(
-    ("options", "actions", "discarded"),
-    [
-        ({}, ("resume", "stop"), 0),
-        ({"anew": ("b", "c")}, ("anew", "anew"), 1),
-        ({"from_step": "first"}, ("anew", "anew"), 2),
-    ],
-)
-def test_the_preview_says_what_a_retry_repeats(driver, options, actions, discarded, retries):
-    driver.block("a", saved("first"), new("b"), new("c"))
-    for each in "bc":
-        driver.break_down(each, saved("charge"))
-    driver.delete("c")
-    driver.give_up("a")
-    for _ in range(retries):
-        driver.do(Retry("a"))
-        assert driver.machine.answer(PreviewRetry(Retry("a"))).refused
-        driver.give_up("a")
-
-    found = driver.preview(Retry("a", **options))
-
-    assert found == ({"b": f"failed {actions[0]}", "c": f"gone {actions[1]}"}, discarded)
 
 
 def test_a_workflow_from_a_backup_goes_on_before_its_children_are_mended(driver):
@@ -612,19 +544,11 @@ def test_a_workflow_from_a_backup_goes_on_before_its_children_are_mended(driver)
     driver.entry(*parts)
     driver.erase()
     assert driver.operate().skipped == 1
-    assert driver.preview(Retry("a"))[0] == {
-        "b": "failed stay",
-        "c": "cancelled resume",
-        "d": "erased stay",
-        "e": "cancelled stay",
-    }
 
     driver.do(Retry("a", anew=("d",)))
     driver.do(Retry("b"))
 
     assert driver.ends("a") == {"b": "open", "c": "open", "d": "cancelled", "e": "cancelled"}
-    driver.give_up("a")
-    assert driver.preview(Retry("a"))[0]["d"] == "erased stay"
 
 
 @pytest.mark.parametrize(
@@ -667,22 +591,6 @@ def test_a_bulk_retry_passes_by_a_child_that_was_deleted_after_the_search(driver
     assert driver.machine.answer(GetOperation("o")).done == 0
 
 
-@pytest.mark.parametrize(("start", "undone"), [(None, "refund"), ("charge", None)])
-def test_the_preview_says_that_a_child_has_compensated(driver, start, undone):
-    driver.fail_both(saved("charge"), RAISED, saved("refund")._replace(compensates="failure"))
-
-    assert driver.machine.answer(PreviewRetry(Retry("b", from_step=start))).undone == undone
-
-
-def test_the_trace_of_an_earlier_retry_hides_no_compensation_from_the_preview(driver):
-    driver.fail_both(saved("refund")._replace(compensates="failure"), RAISED._replace(inputs="1"))
-    driver.do(Retry("b", keeps_keys=True))
-    driver.give_up("b")
-
-    assert list(driver.steps("b")) == ["refund", "begun:ship"]
-    assert driver.machine.answer(PreviewRetry(Retry("b"))).undone == "refund"
-
-
 def test_what_is_said_of_children_from_a_backup_is_what_happens(driver):
     driver.block("a", new("b"), new("c"))
     parts = list(exporting.commands(driver.machine.state, driver.machine.state.task("a"), "noon"))
@@ -690,10 +598,8 @@ def test_what_is_said_of_children_from_a_backup_is_what_happens(driver):
     driver.left_after(0)
     driver.entry(*parts)
     driver.delete("c")
-    assert "Do not name it in `anew`" in driver.do(Cancel("b")).detail
-    assert driver.preview(Retry("a"))[0]["c"] == "gone stay"
+    assert "is from a backup" in driver.do(Cancel("b")).detail
 
     driver.do(Retry("a", anew=("b",)))
 
     assert driver.ends("a") == {"c": "cancelled"}
-    assert "a new task runs in its place, even if you delete" in driver.do(Cancel("b")).detail

@@ -8,7 +8,13 @@ from quorate.cluster.state_machine.operations.commands import PurgeQueue, RetryD
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.tasks.commands import Cancel, Fail, RemoveDead, Retry, Submit
 from quorate.cluster.state_machine.tasks.queries import GetCounts, GetTimeline
-from tests.cluster.state_machine.workflows.conftest import LEASE_MS, new, saved, sleep
+from tests.cluster.state_machine.workflows.conftest import (
+    LEASE_MS,
+    deletes_unfinished,
+    new,
+    saved,
+    sleep,
+)
 
 # For each way in which the task `c` can end without a result: the status and error of its step.
 ENDS = pytest.mark.parametrize(
@@ -132,6 +138,7 @@ def test_no_step_is_added_if_a_child_is_refused(driver, child, refusal):
     assert (driver.steps("a"), driver.find("c")) == ({}, None)
 
 
+@deletes_unfinished
 def test_a_task_that_reuses_the_id_of_a_parent_gets_nothing_from_its_child(driver):
     driver.block("a", new("c"))
     driver.start("c")

@@ -19,7 +19,13 @@ from quorate.cluster.state_machine.tasks.commands import (
 from quorate.cluster.state_machine.workflows.orphans import ORPHANS, DeleteOrphans, PlanOrphans
 from quorate.cluster.state_machine.workflows.records import Deletion, Deletions
 from tests.cluster.state_machine.archive.archiving import TINY, planned
-from tests.cluster.state_machine.workflows.conftest import DAY_MS, Leader, new, sleep
+from tests.cluster.state_machine.workflows.conftest import (
+    DAY_MS,
+    Leader,
+    deletes_unfinished,
+    new,
+    sleep,
+)
 
 DELETIONS = [
     lambda driver: driver.delete("a"),
@@ -29,8 +35,8 @@ DELETIONS = [
 
 
 @pytest.fixture(params=["memory", "archive"])
-def driver(request):
-    driver = Leader()
+def driver(request, rules):
+    driver = Leader(rules)
     driver.do(SetArchive(TINY._replace(block_rows=int(request.param == "archive"))))
     return driver
 
@@ -59,6 +65,7 @@ def test_ended_descendants_go_with_the_workflow(driver, delete):
 
 
 @pytest.mark.parametrize("wanted", [{}, {"type": "a"}])
+@deletes_unfinished
 def test_an_operation_counts_the_children_before_it_finishes(driver, wanted):
     run_tree(driver)
 
@@ -69,6 +76,7 @@ def test_an_operation_counts_the_children_before_it_finishes(driver, wanted):
     assert (view.done, view.children, view.skipped) == (4, 3, 0)
 
 
+@deletes_unfinished
 def test_the_children_of_earlier_restarts_and_retries_go_too(driver):
     run_tree(driver)
     driver.start("a")
@@ -84,6 +92,7 @@ def test_the_children_of_earlier_restarts_and_retries_go_too(driver):
 
 
 @pytest.mark.parametrize("delete", DELETIONS)
+@deletes_unfinished
 def test_an_unfinished_child_compensates_and_goes_when_it_has_ended(driver, delete):
     driver.block("a", new("c"))
     driver.block("c", new("b"), new("d"))
@@ -118,6 +127,7 @@ def test_a_child_that_outlasts_its_parent_may_finish_its_compensation(driver):
     assert driver.left_after(0, "cg") == ""
 
 
+@deletes_unfinished
 def test_a_child_can_be_deleted_before_it_has_compensated(driver):
     driver.block("a", new("c"))
     driver.block("c", new("g"))
@@ -129,6 +139,7 @@ def test_a_child_can_be_deleted_before_it_has_compensated(driver):
     assert driver.left_after(0) == "c"
 
 
+@deletes_unfinished
 def test_a_token_leaves_the_children_of_other_queues(driver):
     run_tree(driver, queue="other")
 
@@ -137,6 +148,7 @@ def test_a_token_leaves_the_children_of_other_queues(driver):
     assert driver.left_after(0) == "cg"
 
 
+@deletes_unfinished
 def test_a_task_below_a_hidden_child_goes_if_it_matches_itself(driver):
     run_tree(driver, queue="other")
 
@@ -145,6 +157,7 @@ def test_a_task_below_a_hidden_child_goes_if_it_matches_itself(driver):
     assert driver.left_after(0, "abcg") == "c"
 
 
+@deletes_unfinished
 def test_an_operation_counts_the_children_that_stay_or_go_later(driver):
     driver.block("a", new("b"), new("c", queue="other"))
     driver.start("b")
@@ -156,6 +169,7 @@ def test_an_operation_counts_the_children_that_stay_or_go_later(driver):
     assert (view.done, view.children, view.unfinished, view.hidden) == (1, 0, 1, 1)
 
 
+@deletes_unfinished
 def test_a_reused_id_does_not_delete_the_children_of_the_earlier_task(driver):
     driver.block("a", new("b"), retention_ms=0)
     driver.succeed("b")
@@ -168,6 +182,7 @@ def test_a_reused_id_does_not_delete_the_children_of_the_earlier_task(driver):
     assert driver.left_after(0) == "b"
 
 
+@deletes_unfinished
 def test_a_reused_id_does_not_lose_its_children_to_an_earlier_deletion(driver):
     run_tree(driver)
     driver.delete("a")
@@ -177,6 +192,7 @@ def test_a_reused_id_does_not_lose_its_children_to_an_earlier_deletion(driver):
     assert driver.left_after(0, "abcdg") == "ad"
 
 
+@deletes_unfinished
 def test_a_plan_that_is_applied_twice_changes_nothing(driver):
     run_tree(driver)
     driver.delete("a")
@@ -191,6 +207,7 @@ def test_a_plan_that_is_applied_twice_changes_nothing(driver):
 
 
 @pytest.mark.parametrize("wanted", [{"type": "a"}, {}, {"text": "both"}, {"text": "other"}])
+@deletes_unfinished
 def test_the_leader_may_find_one_task_for_each_command(driver, monkeypatch, wanted):
     monkeypatch.setattr(archived_tasks, "BYTES_MAX", 1)
     driver.do(Submit((new("a")._replace(payload=b'"both"'),)))
@@ -204,6 +221,7 @@ def test_the_leader_may_find_one_task_for_each_command(driver, monkeypatch, want
     assert driver.machine.answer(GetOperation(started.operation_id)).skipped == 0
 
 
+@deletes_unfinished
 def test_a_child_that_has_gone_since_the_search_is_left_out(driver):
     driver.block("a", new("b"), new("c"))
     driver.succeed("b")
@@ -219,6 +237,7 @@ def test_a_child_that_has_gone_since_the_search_is_left_out(driver):
     assert driver.machine.answer(PlanOrphans()) is None
 
 
+@deletes_unfinished
 def test_a_task_that_has_taken_the_id_of_a_child_since_the_search_stays():
     driver = Leader()
     driver.do(SetArchive(TINY._replace(block_rows=1)))
@@ -236,6 +255,7 @@ def test_a_task_that_has_taken_the_id_of_a_child_since_the_search_stays():
     assert driver.left_after(0) == "c"
 
 
+@deletes_unfinished
 def test_two_deleted_workflows_with_one_id_each_lose_their_children(driver):
     driver.block("a", new("b"))
     driver.succeed("b")
@@ -273,6 +293,7 @@ def test_a_replaced_state_frees_its_children(driver):
     assert listing.children == {}
 
 
+@deletes_unfinished
 def test_it_goes_on_in_maintenance_mode(driver):
     run_tree(driver)
     driver.do(BeginMaintenance("a bad task"))

@@ -1,4 +1,4 @@
-"""What version 10 adds to a resume: going forward, causes, schedules and dependants."""
+"""What version 10 adds to a resume: going forward, causes and schedules."""
 
 from dataclasses import replace
 
@@ -7,7 +7,6 @@ import pytest
 from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
 from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.queries import EXAMINED_MAX
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.rule_versions import (
     FORWARD_RESUME_FROM,
@@ -16,12 +15,10 @@ from quorate.cluster.state_machine.rule_versions import (
 )
 from quorate.cluster.state_machine.schedules.commands import PutSchedule, RunSchedule
 from quorate.cluster.state_machine.schedules.records import Definition, Overlap, Timing
-from quorate.cluster.state_machine.searches import resume_preview
 from quorate.cluster.state_machine.searches.causes import ListCauses
 from quorate.cluster.state_machine.searches.reach import CountReach
 from quorate.cluster.state_machine.searches.resume_preview import (
     ListResumable,
-    ListStranded,
     PreviewResume,
 )
 from quorate.cluster.state_machine.tasks.commands import Cancel, Fail, Retry
@@ -41,7 +38,7 @@ def forward(step="ship"):
 
 @pytest.fixture
 def driver():
-    driver = Shop()
+    driver = Shop(10)
     yield driver
     driver.left_after(0)
 
@@ -74,7 +71,7 @@ def refund_by_child(driver):
 def test_going_forward_keeps_all_keys_and_completed_steps(driver, step):
     driver.undo("a", FAILED_REFUND)
     assert driver.candidate("a").forward_from == "ship"
-    lists = driver.machine.answer(PreviewResume(forward(step))).steps
+    lists = driver.machine.answer(PreviewResume(forward())).steps
 
     driver.do(forward(step))
 
@@ -97,7 +94,6 @@ def test_going_forward_resumes_the_failed_child_in_place(driver):
     driver.block("a", new("b"))
     driver.break_down("b", saved("charge"), RAISED)
     driver.break_down("a", FAILED_REFUND)
-    assert driver.preview(forward("b")) == ({"b": "failed resume"}, 0)
 
     driver.do(forward("b"))
 
@@ -238,8 +234,9 @@ def test_errors_are_listed_and_selected_by_their_steps(driver, block_rows):
 
 
 class Scheduled(Shop):
-    def __init__(self, overlap=Overlap.SKIP, **given):
-        super().__init__(**given)
+    def __init__(self, overlap=Overlap.SKIP, version=10):
+        """Later rules would resume a failed run, instead of starting the next one by hand."""
+        super().__init__(version)
         spec = new("run").spec._replace(schedule="hourly")
         self.do(PutSchedule("hourly", Definition(Timing(("0 0 1 1 *",)), b"", spec, None, overlap)))
 
@@ -299,29 +296,6 @@ def test_all_runs_are_taken_if_they_may_overlap_or_the_rules_are_earlier(given):
     assert driver.operate(ALL).done == 2
 
 
-@archived_or_not
-@pytest.mark.parametrize("examined_max", [EXAMINED_MAX, 1])
-def test_the_tasks_that_dependencies_have_cancelled_are_found(
-    driver, monkeypatch, block_rows, examined_max
-):
-    monkeypatch.setattr(resume_preview, "EXAMINED_MAX", examined_max)
-    driver.succeed("done")
-    driver.put("a")
-    driver.put("b", depends_on=("done", "a"))
-    driver.put("c", depends_on=("b",))
-    driver.put("unwanted")
-    driver.do(Cancel("unwanted"))
-    driver.give_up("a")
-    driver.archive(block_rows)
-
-    found, cursor = [], 0
-    while cursor is not None:
-        tasks, cursor = driver.machine.answer(ListStranded(cursor))
-        found += tasks
-
-    assert found == [("b", "a"), ("c", "b")]
-
-
 def cancel_during_refund(driver):
     driver.start("a")
     driver.add("a", RAISED)
@@ -359,34 +333,18 @@ def test_filters_leave_out_what_has_failed_after_a_cancel(driver, later, options
     operation = driver.operate(replace(ALL, **options))
 
     assert (operation.done, operation.skipped, driver.status("a")) == (0, 1, "failed")
-    assert driver.candidate("a", "wait").overrides_cancel
+    assert driver.candidate("a", "wait").cancel == "overridden"
 
 
-@pytest.mark.parametrize(
-    ("later", "advice", "half_undone"),
-    [
-        ([], "deleting it undoes none of its steps", 0),
-        ([FAILED_REFUND], "To finish it: quorate resume a", 1),
-        ([REFUND], "It has compensated", 0),
-    ],
-)
+@pytest.mark.parametrize(("later", "half_undone"), [([], 0), ([FAILED_REFUND], 1), ([REFUND], 0)])
 @archived_or_not
-def test_a_cancel_and_a_deletion_tell_what_is_left_to_undo(
-    driver, block_rows, later, advice, half_undone
-):
+def test_a_deletion_tells_what_is_left_to_undo(driver, block_rows, later, half_undone):
     driver.undo("a", *later)
     driver.archive(block_rows)
 
     reach = driver.machine.answer(CountReach(OperationKind.DELETE, TaskFilter()))
 
     assert reach.figures["half_undone"] == half_undone
-    assert advice in driver.do(Cancel("a")).detail
-
-
-def test_a_failed_child_is_not_to_be_deleted(driver):
-    driver.fail_both()
-
-    assert "Resuming its parent would still run it" in driver.do(Cancel("b")).detail
 
 
 def test_a_preview_lists_only_the_timeouts_that_have_passed(driver):

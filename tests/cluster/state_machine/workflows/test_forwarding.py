@@ -13,7 +13,7 @@ from quorate.cluster.state_machine.tasks.commands import Complete, DeleteTask, R
 from quorate.cluster.state_machine.tasks.forwarding import COPIES_MAX
 from quorate.cluster.state_machine.workflows.records import Workflows
 from tests.cluster.state_machine.output.test_output import THIRD
-from tests.cluster.state_machine.workflows.conftest import new, saved
+from tests.cluster.state_machine.workflows.conftest import deletes_unfinished, new, saved
 from tests.steps import counting_steps
 
 
@@ -154,6 +154,7 @@ def test_children_that_run_again_together_cost_their_reader_one_rewind(family, d
     assert (family.page(*cursor).rewound, family.page().values) == (12, (b"first",))
 
 
+@deletes_unfinished
 def test_a_parent_can_be_deleted_in_the_entry_that_replaces_its_values(family, driver):
     family.child("a", "b")
     family.emit("b", b"1")

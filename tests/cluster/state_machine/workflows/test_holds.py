@@ -6,7 +6,13 @@ from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.schedules.records import Schedules
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Retry, Submit
 from quorate.cluster.state_machine.workflows.records import Holds
-from tests.cluster.state_machine.workflows.conftest import LEASE_MS, WorkflowDriver, new, sleep
+from tests.cluster.state_machine.workflows.conftest import (
+    LEASE_MS,
+    WorkflowDriver,
+    deletes_unfinished,
+    new,
+    sleep,
+)
 
 ENDS = {
     "return": lambda driver: driver.complete("a"),
@@ -27,6 +33,7 @@ def family(driver):
 
 @pytest.mark.parametrize("end", ENDS)
 @pytest.mark.parametrize("is_early", [False, True])
+@deletes_unfinished
 def test_the_next_task_of_a_key_waits_for_the_child(driver, end, is_early):
     token = family(driver)
     if is_early:

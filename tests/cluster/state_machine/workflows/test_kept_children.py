@@ -8,12 +8,18 @@ from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Retry
 from quorate.cluster.state_machine.workflows import kept_children
 from tests.cluster.state_machine.archive.archiving import TINY
-from tests.cluster.state_machine.workflows.conftest import DAY_MS, Leader, new, saved
+from tests.cluster.state_machine.workflows.conftest import (
+    DAY_MS,
+    Leader,
+    deletes_unfinished,
+    new,
+    saved,
+)
 
 
 @pytest.fixture(params=["memory", "archive"])
-def driver(request):
-    driver = Leader()
+def driver(request, rules):
+    driver = Leader(rules)
     driver.do(SetArchive(TINY._replace(block_rows=int(request.param == "archive"))))
     fail_child(driver)
     driver.left_after(2_000)
@@ -48,6 +54,7 @@ def test_failed_descendants_stay_until_the_dead_letter_goes(driver, command):
         lambda driver: (driver.start("a"), driver.restart("a")),
     ],
 )
+@deletes_unfinished
 def test_they_stay_while_the_workflow_may_still_fail(driver, end):
     assert driver.left_after(3 * DAY_MS) == "cg"
 

@@ -47,7 +47,7 @@ def test_a_new_signal_replaces_a_discarded_one_but_its_repetition_does_not(drive
 
     driver.do(DISCARD)
 
-    assert driver.signal("a", signal_id="click").is_duplicate
+    assert driver.signal("a", signal_id="click").refusal == "signal_discarded"
     assert list(driver.steps("a")) == ["signal:go#1"]
     assert driver.signal("a").step == "signal:go#2"
 

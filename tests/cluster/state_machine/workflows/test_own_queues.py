@@ -7,7 +7,7 @@ import pytest
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION, OWN_QUEUES_FROM
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Submit
 from quorate.cluster.state_machine.workflows.records import Workflows
-from tests.cluster.state_machine.workflows.conftest import WorkflowDriver, new
+from tests.cluster.state_machine.workflows.conftest import WorkflowDriver, deletes_unfinished, new
 from tests.cluster.state_machine.workflows.test_resumes import ALL, Shop
 
 OWN = ("default",)
@@ -19,6 +19,7 @@ by_id_or_filter = pytest.mark.parametrize(
 
 
 @by_id_or_filter
+@deletes_unfinished
 def test_a_deletion_lets_a_hidden_refund_go_on(driver, delete):
     driver.compensate("a", new("refund", queue="other"))
 
@@ -40,6 +41,7 @@ def test_earlier_rules_cancel_it():
 
 
 @by_id_or_filter
+@deletes_unfinished
 def test_a_hidden_grandchild_outlasts_the_end_of_its_parent(driver, delete):
     driver.block("a", new("b"))
     driver.start("b")
@@ -65,6 +67,7 @@ def test_force_still_ends_a_child_that_goes_on_alone(driver):
 
 
 @pytest.mark.slow
+@deletes_unfinished
 def test_a_snapshot_keeps_the_queues_of_an_unfinished_deletion(large):
     large.start("a")
     for page in range(20):

@@ -3,6 +3,7 @@
 So a saved function never runs again, an outcome never changes, children and signals exist exactly
 once, and a task is blocked only while it has something to wait for. Meanwhile, commands are
 repeated, workers leave and send late commands, nodes load snapshots, and users interfere.
+The reference has the retries, cancels and deletions of rules 10.
 """
 
 import random
@@ -40,7 +41,7 @@ class History:
 
     def __init__(self, seed, replay):
         self.rng, self.numbers = random.Random(seed), count()
-        self.driver, self.model = LargeDriver(), Reference(is_third=replay == 3)
+        self.driver, self.model = LargeDriver(10), Reference(is_third=replay == 3)
         self.driver.replay = replay
         self.programs = {}  # The depth and the stages of each task.
         self.read = {}  # For each task, the cursor and the steps of a reader that follows it.

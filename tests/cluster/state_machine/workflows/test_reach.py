@@ -11,15 +11,14 @@ from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
 from quorate.cluster.state_machine.scope import UsesQueue
 from quorate.cluster.state_machine.searches import reach
-from quorate.cluster.state_machine.tasks.commands import Cancel
 from tests.cluster.state_machine.archive.archiving import TINY
-from tests.cluster.state_machine.workflows.conftest import Leader, new, sleep
+from tests.cluster.state_machine.workflows.conftest import Leader, deletes_unfinished, new, sleep
 
 
 @pytest.fixture(params=["at once", "in steps, with an archive"])
-def driver(request, monkeypatch):
+def driver(request, monkeypatch, rules):
     """`a` waits for `b` and `c`. Its child `d` has failed, and `c` compensates with `f`."""
-    driver = Leader()
+    driver = Leader(rules)
     if request.param != "at once":
         monkeypatch.setattr(reach, "EXAMINED_MAX", 1)
         driver.do(SetArchive(TINY._replace(block_rows=1)))
@@ -48,15 +47,19 @@ def counted(driver, action, wanted=None, **fields):
 OF_A = {"workflows": 1, "compensating": 2, "unfinished": 4}
 
 
-@pytest.mark.parametrize(("action", "children"), [("cancel", 4), ("delete", 6)])
+@pytest.mark.parametrize(("action", "children"), [("cancel", 5), ("delete", 6)])
+@deletes_unfinished
 def test_an_id_and_a_filter_reach_the_same_descendants(driver, action, children):
     expected = OF_A | {"children": children}
 
     assert counted(driver, action, ids=("a", "c", "nobody")) == expected | {"named": 1}
     assert counted(driver, action, TaskFilter(type="a")) == expected
-    assert counted(driver, action, ANY_TASK) == expected | {"not_own": children}
+    assert counted(driver, action, ANY_TASK) == expected | {
+        "not_own": 6 if action == "delete" else 4
+    }
 
 
+@deletes_unfinished
 def test_a_child_that_is_named_first_is_counted_once(driver):
     figures = counted(driver, "delete", ids=("c", "a"))
 
@@ -69,15 +72,7 @@ def test_a_child_that_matches_alone_is_skipped_if_it_compensates(driver):
     assert counted(driver, "cancel", TaskFilter(type="d")) == {}
 
 
-def test_a_retry_reaches_the_children_that_have_not_completed(driver):
-    driver.do(Cancel("a", force=True))
-
-    figures = counted(driver, "retry", ids=("a", "plain"))
-
-    assert figures == {"named": 1, "workflows": 1, "children": 5}
-    assert counted(driver, "retry", TaskFilter(type="plain")) == {}
-
-
+@deletes_unfinished
 def test_a_token_learns_only_how_many_children_it_does_not_see(driver):
     figures = counted(driver, "delete", ids=("a", "b"), sees="default".__eq__)
 

@@ -41,10 +41,10 @@ def test_a_workflow_waits_for_a_worker_that_has_its_version(driver):
     driver.reload()
     before = driver.task("a").waiting_detail
 
-    driver.register(runs_steps=True, replay=3)
+    driver.register(runs_steps=True, replay=4)
 
-    assert "run steps as Quorate 0.5 does" in before
-    assert [lease.replay for lease in driver.leases()] == [3]
+    assert "run steps as Quorate 0.10 does" in before
+    assert [lease.replay for lease in driver.leases()] == [4]
 
 
 def test_a_workflow_keeps_the_first_version_until_it_restarts():
@@ -309,7 +309,7 @@ def test_only_a_retry_from_a_patch_forgets_that_the_handler_has_run(driver, star
 def test_a_lease_says_until_the_next_step_that_other_code_was_cut_off(driver, code, is_told):
     def lease(version):
         name = f"w{driver.index}"
-        abilities = {"runs_steps": True, "replay": 3, "code_version": version}
+        abilities = {"runs_steps": True, "replay": driver.replay, "code_version": version}
         worker = Register(name, name, ("default",), (), (), 1, "n1", **abilities)
         driver.entry(worker, Offer(name, 1, 1, is_standing=False))
         return driver.leases(name)[0].other_code_was_cut_off

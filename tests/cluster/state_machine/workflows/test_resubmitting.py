@@ -21,7 +21,14 @@ from quorate.cluster.state_machine.uploads.changes import AddChunk
 from quorate.cluster.state_machine.workflows.commands import NewAttempt, NewStep
 from tests.cluster.state_machine.archive.archiving import TINY
 from tests.cluster.state_machine.replaying import outcome
-from tests.cluster.state_machine.workflows.conftest import DAY_MS, Leader, new, saved, sleep
+from tests.cluster.state_machine.workflows.conftest import (
+    DAY_MS,
+    Leader,
+    deletes_unfinished,
+    new,
+    saved,
+    sleep,
+)
 from tests.cluster.state_machine.workload import workflow_entries
 from tests.seeds import SEED
 
@@ -29,8 +36,8 @@ CHILDREN = ("paid", "declined", "quit", "waiting", "pending")
 
 
 @pytest.fixture
-def driver():
-    driver = Leader()
+def driver(rules):
+    driver = Leader(rules)
     driver.replay = 3
     yield driver
     driver.left_after(0)
@@ -236,7 +243,7 @@ def test_a_cancel_that_the_retry_would_undo_is_refused(driver):
     billing(driver)
     resubmit(driver)
 
-    assert "cancel it after that retry" in driver.do(Cancel("waiting")).detail
+    assert "Cancel the workflow" in driver.do(Cancel("waiting")).detail
 
 
 def test_a_child_that_has_compensated_since_can_start_anew(driver):
@@ -270,6 +277,7 @@ def test_a_child_that_the_backup_lacks_keeps_its_step(driver):
 
 
 @pytest.mark.parametrize("stop", [Cancel("run", force=True), DeleteTask("run")])
+@deletes_unfinished
 def test_a_stop_right_after_the_retry_reaches_all_children(driver, monkeypatch, stop):
     billing(driver)
     resubmit(driver)
@@ -282,6 +290,7 @@ def test_a_stop_right_after_the_retry_reaches_all_children(driver, monkeypatch, 
     assert driver.statuses("waiting", "pending") == ["cancelled", "cancelled"]
 
 
+@deletes_unfinished
 def test_a_child_that_is_listed_twice_is_revived_once(driver):
     driver.block("run", new("child"))
     (part,) = backup(driver)
@@ -303,6 +312,7 @@ def test_a_key_that_another_task_has_taken_causes_a_warning(driver):
     assert "lacked its key" in driver.page("run").warnings[0]
 
 
+@deletes_unfinished
 def test_a_child_that_still_exists_is_not_replaced(driver):
     billing(driver)
     (part,) = backup(driver)

@@ -48,7 +48,7 @@ class Shop(Mender):
 
 @pytest.fixture
 def driver():
-    driver = Shop()
+    driver = Shop(10)
     yield driver
     driver.left_after(0)
 
@@ -82,7 +82,7 @@ def test_only_a_workflow_that_has_compensated_is_refused(driver, later, has_comp
     reply = driver.do(Retry.resuming("a"))
 
     assert driver.status("a") == ("failed" if has_compensated else "pending")
-    assert has_compensated == ("quorate resume a --from STEP" in getattr(reply, "detail", ""))
+    assert has_compensated == ("has compensated" in getattr(reply, "detail", ""))
 
 
 def test_a_workflow_that_has_gone_on_after_a_fallback_is_resumed(driver):
@@ -101,7 +101,8 @@ def test_from_a_step_it_gives_new_keys_and_discards_the_later_signals(driver):
     driver.do(Retry.resuming("a", "pay"))
 
     assert lists == (
-        ("pay#1", "ship"), ("reserve#1",), ("refund#1", "release#1"), (), ("signal:confirmed#1",)
+        ("pay#1", "ship"), ("reserve#1",), ("pay#1", "ship"), ("refund#1", "release#1"), (),
+        ("signal:confirmed#1",),
     )  # fmt: skip
     assert list(driver.steps("a")) == ["reserve#1"]
     assert dict(driver.page("a").discarded)["from:"] == driver.machine.applied_index
@@ -207,23 +208,6 @@ def test_earlier_rules_refuse_it():
 
     assert driver.do(Retry.resuming("a")).refusal is Refusal.UPGRADE_PENDING
     assert driver.do(ALL).refusal is Refusal.UPGRADE_PENDING
-
-
-def test_the_cancel_of_a_failed_child_advises_a_resume():
-    driver = Shop()
-    driver.fail_both()
-
-    assert "resume it by its id" in driver.do(Cancel("b")).detail
-
-
-def test_the_preview_says_why_a_task_is_left_out(driver):
-    driver.undo("undone", REFUND)
-    driver.start("running")
-
-    left_out = [driver.candidate(each).left_out for each in ("undone", "running")]
-
-    assert left_out == ["compensated", "skipped"]
-    assert driver.candidate("unknown") is None
 
 
 def test_the_preview_names_a_compensation_that_has_only_begun(driver):

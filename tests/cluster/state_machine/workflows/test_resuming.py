@@ -1,4 +1,7 @@
-"""A retry resumes children in place, or stops unseen. The parent is `a`, and its child is `b`."""
+"""A retry resumes children in place, or stops unseen. The parent is `a`, and its child is `b`.
+
+These are the rules that old logs need. `test_safe_resumes.py` has those in force.
+"""
 
 import gc
 import sys
@@ -18,7 +21,6 @@ from quorate.cluster.state_machine.tasks import dependencies
 from quorate.cluster.state_machine.tasks.commands import Cancel, Fail, Retry, Submit
 from quorate.cluster.state_machine.workflows import resuming
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep
-from quorate.cluster.state_machine.workflows.queries import GetInvalidAnewIds, GetNewKeys
 from tests.cluster.state_machine.archive.archiving import TINY
 from tests.cluster.state_machine.forms import sources_only
 from tests.cluster.state_machine.workflows.conftest import (
@@ -69,7 +71,7 @@ class Family(Leader):
 
 @pytest.fixture
 def driver():
-    driver = Family()
+    driver = Family(10)
     yield driver
     driver.left_after(0)
 
@@ -164,9 +166,7 @@ def test_a_changed_child_stops_each_retry_until_one_names_it(driver, changes, re
             True,
         )
 
-    driver.do(
-        Retry("a", anew=tuple(resuming.AnewOptions.from_error(driver.task("a").error).task_ids))
-    )
+    driver.do(Retry("a", anew=tuple(driver.task("a").error.split(" --anew ")[1:])))
 
     assert driver.status(driver.replay_child(**changes)) == "pending"
     assert driver.left_after(2 * DAY_MS) == ""
@@ -441,29 +441,6 @@ def test_one_request_resumes_a_limited_amount(driver, monkeypatch, limit):
 
 def test_released_rules_refuse_the_new_options():
     assert Leader(5).do(Retry("a", keeps_keys=True)).refusal is Refusal.UPGRADE_PENDING
-
-
-def test_the_new_keys_of_visible_descendants_are_named(driver, monkeypatch):
-    driver.block("a", RAISED, RAISED._replace(name="invalid:go#1"), new("b"), new("c"))
-    driver.break_down("b", RAISED, failed("cut off"))
-    driver.give_up("c")
-    driver.give_up("a")
-    queries = GetNewKeys("a"), GetNewKeys("a", ("other",))
-
-    assert [driver.machine.answer(each).names for each in queries] == [("ship", "b/ship"), ()]
-    monkeypatch.setattr("quorate.cluster.state_machine.workflows.queries.STEPS_MAX", 1)
-    assert driver.machine.answer(queries[0]).names == ("ship",)
-    assert driver.machine.answer(GetNewKeys("nobody")) is None
-
-
-def test_only_uncompleted_descendants_can_start_anew(driver):
-    driver.block("a", new("b"), new("c"))
-    driver.succeed("c")
-    driver.block("b", new("g"), new("h"))
-    driver.succeed("h")
-
-    assert driver.machine.answer(GetInvalidAnewIds("a", tuple("abcghx"))).names == tuple("achx")
-    assert driver.machine.answer(GetInvalidAnewIds("nobody", ())) is None
 
 
 class Timed(LargeDriver):

@@ -4,7 +4,6 @@ import pytest
 
 from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.new_task import Notify
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.workflows.commands import Signal
 from tests.cluster.state_machine.workflows.conftest import WorkflowDriver, new, saved, sleep
 
@@ -32,15 +31,14 @@ def test_an_ended_task_recognizes_a_repeated_signal_and_refuses_a_new_one(driver
     assert driver.signal("a", signal_id="j").refusal is Refusal.TASK_ENDED
 
 
-@pytest.mark.parametrize(("rules", "is_advised"), [(8, False), (NEWEST_VERSION, True)])
-def test_a_failed_task_asks_for_the_signal_again_if_it_can_be_resumed(rules, is_advised):
-    driver = WorkflowDriver(rules)
+def test_under_the_released_rules_a_failed_task_asks_for_the_signal_again():
+    driver = WorkflowDriver(10)
     driver.give_up("a")
 
     refused = driver.signal("a")
 
     assert refused.refusal is Refusal.TASK_ENDED
-    assert refused.detail.endswith("again when the task has been resumed") == is_advised
+    assert refused.detail.endswith("again when the task has been resumed")
 
 
 def test_a_task_remembers_the_ids_of_its_newest_thousand_signals(driver):

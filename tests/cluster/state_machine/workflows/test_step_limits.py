@@ -8,7 +8,12 @@ from quorate.cluster.state_machine.flow_control.queries import ListUnknownLimits
 from quorate.cluster.state_machine.records.settings import LimitSettings, Rate
 from quorate.cluster.state_machine.tasks.commands import Cancel, Wake
 from quorate.cluster.state_machine.tasks.step_limits import ADVANCE_MS, LATE_MS, REVIEW_MS
-from tests.cluster.state_machine.workflows.conftest import DAY_MS, LEASE_MS, saved
+from tests.cluster.state_machine.workflows.conftest import (
+    DAY_MS,
+    LEASE_MS,
+    deletes_unfinished,
+    saved,
+)
 from tests.cluster.state_machine.workflows.functions import FunctionDriver, begun, raised
 
 API = (("api", 1),)
@@ -40,8 +45,8 @@ class LimitDriver(FunctionDriver):
 
 
 @pytest.fixture
-def driver():
-    driver = LimitDriver()
+def driver(rules):
+    driver = LimitDriver(rules)
     driver.limit()
     yield driver
     driver.reload()
@@ -225,6 +230,7 @@ def test_a_start_that_the_worker_has_missed_takes_its_units_again(driver):
         ),
     ],
 )
+@deletes_unfinished
 def test_nobody_waits_for_the_turns_of_functions_that_are_gone(driver, stop):
     driver.limit(every_ms=3_600_000)
     for each in "abcd":
@@ -237,6 +243,7 @@ def test_nobody_waits_for_the_turns_of_functions_that_are_gone(driver, stop):
     assert driver.ask("d") == ("waits", 3_600_000 - REVIEW_MS)
 
 
+@deletes_unfinished
 def test_a_line_is_kept_until_a_quarter_of_it_is_unused(driver):
     for each in "abcdefg":
         driver.ask(each)

@@ -106,7 +106,8 @@ def repair(client):
     finish(client, client.resume_tasks(all=True))
     for group in left_out:
         step = "reserve" if "release#1" in group["compensations"] else "pay"
-        finish(client, client.resume_tasks(all=True, from_step=step, group=group["group"]))
+        options = {"from_step": step, "keep_keys": False, "group": group["group"]}
+        finish(client, client.resume_tasks(all=True, **options))
 
 
 def wrongs_of(cluster, numbers):
