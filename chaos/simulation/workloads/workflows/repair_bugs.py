@@ -81,7 +81,11 @@ skip_bug(
     later_signals, "rename", "discarded-ids-acknowledged", "a discarded signal is no duplicate"
 )
 skip_bug(retries, "_resume_dependants", "dependants-stay-cancelled", "a resume brings them back")
-skip_bug(deleting, "must_be_cancelled", "workflows-deleted", "only ended workflows are deleted")
+
+
+@bug_in(deleting, "must_be_cancelled", "workflows-deleted", "only ended workflows are deleted")
+def _workflows_deleted(*_args: Any) -> bool:
+    return False
 
 
 @bug_in(signals, "store", "dead-signals-lost", "a failed workflow stores signals")
