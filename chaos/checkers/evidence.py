@@ -106,8 +106,8 @@ class Workflows:
     results: Sequence[StepResult] = ()
     lists: Sequence[StepList] = ()
     parents: Mapping[str, str] = field(default_factory=dict)  # Child id -> parent id.
-    # For each task with `notify`, the statuses that it names.
-    notify: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    # For each task with `notify`, the statuses that it names. None if they are unknown.
+    notify: Mapping[str, Sequence[str] | None] = field(default_factory=dict)
     # For each delivery task, the id and the status of the task whose end it reports.
     deliveries: Mapping[str, tuple[str, str]] = field(default_factory=dict)
     # By lease token: the task's replay version after that lease. Needed only if workers differ.

@@ -306,7 +306,7 @@ def notifications(evidence: Evidence) -> Verdict:
     ends = Counter(
         (event.task_id or "", str(event.kind))
         for event in evidence.events
-        if event.kind in workflows.notify.get(event.task_id or "", ())
+        if event.kind in (workflows.notify.get(event.task_id or "") or ())
     )
     ends -= Counter(
         (event.task_id or "", str(event.status))
@@ -315,7 +315,7 @@ def notifications(evidence: Evidence) -> Verdict:
     )
     deliveries = Counter(workflows.deliveries.values())
     for end in ends | deliveries:
-        if ends[end] != deliveries[end]:
+        if ends[end] != deliveries[end] and workflows.notify.get(end[0], ()) is not None:
             task_id, status = end
             counts = f"{deliveries[end]} delivery tasks instead of {ends[end]}"
             return broken(ends.total(), f"task {task_id} ended as {status}: {counts}")

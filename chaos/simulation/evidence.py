@@ -242,7 +242,11 @@ def _workflows(
         for read in history.attempts
         if isinstance(read.value, StepPage) and read.value.after is None and not read.value.more
     ]
-    parents, notify, deliveries = {}, {}, {}
+    # The checker knows one `notify` for each id, but a new child may take an id with another one.
+    copies = (task for change in changes for task in change.after.values())
+    mixed = {task.id for task in copies if task.spec.notify != tasks[task.id].spec.notify}
+    parents, deliveries = {}, {}
+    notify: dict[str, Sequence[str] | None] = {}
     for task in tasks.values():
         view = machine.answer(GetTask(task.id), bodies)
         page = machine.answer(GetSteps(task.id), bodies)
@@ -255,6 +259,8 @@ def _workflows(
             decode = json.loads if task.spec.content_type == JSON else msgpack.unpackb
             notice = decode(task.payload)
             deliveries[task.id] = notice["id"], notice["status"]
+        elif task.id in mixed:
+            notify[task.id] = None
         elif task.spec.notify is not None:
             notify[task.id] = task.spec.notify.on
     return Workflows(

@@ -86,6 +86,8 @@ class TreePromises:
         return [task.id] if parent is None else [task.id, *self._lineage(parent)]
 
     def _check_event(self, kind: str, task: TaskCopy) -> Iterator[Finding]:
+        if kind == "submitted":  # An earlier child may have had its id.
+            self._hidden.discard(task.id)
         if kind in ("submitted", "restarted"):
             self._earlier.pop(task.id, None)
             self._resumed.pop(task.id, None)
