@@ -174,9 +174,7 @@ class FlowPromises:
             line = self._lines[task.spec.queue, task.key]
             is_held = event.kind == "failed" and task.spec.holds_key
             awaits_dependencies = event.kind == "blocked" and event.worker_id is None
-            has_claim = event.status == "pending" or (
-                awaits_dependencies and self._awaits_retry(task)
-            )
+            has_claim = event.status == "pending" or (awaits_dependencies and self._keeps_key(task))
             is_debounced = event.kind == "scheduled"
             leaves_line = has_ended or ((awaits_dependencies or is_debounced) and not has_claim)
             if has_claim and task.id not in line:
@@ -186,9 +184,11 @@ class FlowPromises:
         if event.kind == "removed":
             del self._tasks[task.id]
 
-    def _awaits_retry(self, task: _Submitted) -> bool:
-        """Whether a workflow waits for a retried child. It holds its key, as for any child."""
+    def _keeps_key(self, task: _Submitted) -> bool:
+        """Whether a workflow waits for a retried child, or a cancel has woken it with its key."""
         record = self._machine.state.task(task.id)
+        if task.id in self._cancelling and record is not None and record.has_key:
+            return True
         steps = None if record is None else steps_of(record)
         return steps is not None and any(step.fate == RETRIED for step in steps.open_steps())
 

@@ -224,7 +224,9 @@ class Change(NamedTuple):
             for name, step in old.steps.items()
             if step.status in (StepStatus.FAILED, StepStatus.CANCELLED)
             if (now := new.steps.get(name)) and now.position != step.position
+            # A child that owes a compensation stays failed.
             if now.status in (OPEN, StepStatus.CANCELLED)
+            or (step.task_id and now.error == step.error)
         ]
 
     def is_replaced(self, task_id: str) -> bool:
