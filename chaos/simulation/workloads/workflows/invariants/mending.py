@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from quorate.chaos.simulation.invariants.entries import Finding
 from quorate.chaos.simulation.workloads.workflows.invariants.changes import Change, TaskCopy
 from quorate.cluster.state_machine.model import BLOCKED, FAILED, PROCESSING
+from quorate.cluster.state_machine.rule_versions import HELD_CANCEL_FROM
 from quorate.cluster.state_machine.step_values import (
     BEGUN_PREFIX,
     OPEN,
@@ -20,7 +21,7 @@ from quorate.cluster.state_machine.step_values import (
     StepKind,
     StepStatus,
 )
-from quorate.cluster.state_machine.tasks.commands import Retry
+from quorate.cluster.state_machine.tasks.commands import Cancel, Retry
 from quorate.cluster.state_machine.workflows.commands import AddSteps
 
 _Step = tuple[str | None, str | None]  # The id of a task, and the name of one of its steps.
@@ -43,6 +44,8 @@ class MendingPromises:
             yield "no retry stops while further children follow", change.command.task_id
         for task_id in change.erased:
             self._close(change.before[task_id], "no plain retry revives an erased child")
+        if isinstance(change.accepted, Cancel) and change.rules >= HELD_CANCEL_FROM:
+            self._abandoned.discard(change.accepted.task_id)  # No resume must run it now.
         for event in change.events:
             if event.kind == "restarted":
                 self._forget(event.task_id)
@@ -52,7 +55,7 @@ class MendingPromises:
                 yield from self._check_retry(change, new)
             if names := change.reopened(task_id):
                 yield from self._check_reopened(change.before[task_id], new, names)
-            if new.status.is_final:
+            if new.status.is_final and not change.before.get(task_id, new).status.is_final:
                 self._abandoned.update(new.awaited_tasks().values())
             for name in new.awaited_tasks():
                 if rule := self._closed.get((task_id, name)):
