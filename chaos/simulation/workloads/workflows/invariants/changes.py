@@ -209,6 +209,9 @@ class Change(NamedTuple):
         old, new = self.before.get(task_id), self.after.get(task_id)
         if old is None or new is None or not self.is_resume:
             return []
+        kinds = [event.kind for event in self.events if event.task_id == task_id]
+        if old.status.is_final and kinds[:1] == ["ready"]:
+            return []  # One filter has resumed the task itself, and then a child.
         names = [name for name in new.awaited_tasks() if not name.startswith(DEPENDENCY_PREFIX)]
         return [name for name in names if old.has_ended(name)]
 
