@@ -83,7 +83,7 @@ skip_bug(
 skip_bug(retries, "_resume_dependants", "dependants-stay-cancelled", "a resume brings them back")
 
 
-@bug_in(deleting, "must_be_cancelled", "workflows-deleted", "only ended workflows are deleted")
+@bug_in(deleting, "must_be_cancelled", "workflows-deleted", "they must end first", "pruning")
 def _workflows_deleted(*_args: Any) -> bool:
     return False
 
