@@ -385,7 +385,8 @@ def test_a_retried_dependant_learns_how_its_archived_dependencies_ended(driver):
     driver.submit("c", depends_on=("a", "b"))
     driver.fail("a", retry=False, error="long " * 600)
     driver.complete("b")
-    end(driver, "d", fails=True)
+    end(driver, "d", "e", "f", fails=True)
+    end(driver, "g", "h", "i")
     assert [driver.is_archived(id_) for id_ in "abc"] == [True] * 3
 
     driver.entry(looked_up(driver, Retry("c")))

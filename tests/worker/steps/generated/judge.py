@@ -21,7 +21,7 @@ def violations(ledger, style):
     if style.startswith("shuffle"):
         return list(_of_shuffle(ledger, may_stop=style == "shuffle"))
     found = [("stopped", each) for each in ledger.mix_ups]
-    found += [*_shared_keys(ledger.calls), *_late_calls(ledger.calls)]
+    found += [*_shared_keys(ledger), *_late_calls(ledger.calls)]
     handlers = sorted((each for each in ledger.runs if not each.is_child), key=_number)
     for life, runs in grouped(handlers, lambda run: run.life).items():
         calls = [each for each in ledger.calls if each.run.life == life]
@@ -39,7 +39,7 @@ def violations_of_mending(ledger):
     endings = {each.ending for each in ledger.runs} - {None, "returned", "failed", "cancelled"}
     found += [("stopped", each) for each in endings]
     found += [("bad advice", each) for each in ledger.bad_advice]
-    found += [*_shared_keys(ledger.calls), *_late_calls(ledger.calls), *_unended(ledger)]
+    found += [*_shared_keys(ledger), *_late_calls(ledger.calls), *_unended(ledger)]
     return [*found, *_results(ledger.runs, ledger.calls), *mending_rules.violations(ledger)]
 
 
@@ -63,7 +63,7 @@ def _of_shuffle(ledger, *, may_stop):
     yield from _repeats(ledger.runs, ledger.calls)
     ending = ledger.endings[-1]
     if not may_stop:
-        yield from _shared_keys(ledger.calls)
+        yield from _shared_keys(ledger)
         yield from _keys(ledger.runs, ledger.calls)
     if ending.status == "completed":
         last = max((each for each in ledger.runs if not each.is_child), key=_number)
@@ -156,23 +156,32 @@ def _late_calls(calls):
             yield "late", f"{call.work.label} began after the end of run {call.run.number}"
 
 
-def _shared_keys(calls):
-    """Another system would drop the second of two effects with one key."""
-    for key, group in grouped(calls, lambda call: call.key).items():
-        effects = {(each.work.label, each.run.fresh_starts) for each in group}
+def _shared_keys(ledger):
+    """Another system would drop the second of two effects with one key.
+
+    A step that has failed keeps its key even in a fresh start, unless it was undone since.
+    """
+    seen = {e.value for run in ledger.runs for e in run.seen.values() if isinstance(e.value, str)}
+    for key, group in grouped(ledger.calls, lambda call: call.key).items():
+        effects = {(each.work.label, _spent_before(ledger, each, seen)) for each in group}
         if len(effects) > 1:
             yield "shared key", f"{sorted(effects)} have the key {key}"
+
+
+def _spent_before(ledger, call, seen):
+    """In how many earlier fresh starts the step of *call* has completed, or was undone."""
+    same = [each for each in ledger.calls if each.key == call.key and each.has_effect]
+    undoing = [e for e in ledger.calls if e.work.undoes in call.work.inside and e.result in seen]
+    undone = {each.run.fresh_starts for each in undoing if each.work.label.startswith("undo")}
+    spent = {e.run.fresh_starts for e in same if e.result in seen or e.run.fresh_starts in undone}
+    return len([each for each in spent if each < call.run.fresh_starts])
 
 
 def _keys(_runs, calls):
     """Another system would carry out one effect twice if it had two keys."""
     for label, group in grouped(calls, lambda call: call.work.label).items():
         for earlier, later in combinations(group, 2):
-            has_failed = sum(each.ending == "error" for each in group) >= earlier.work.attempts
-            is_refusal = has_failed and not earlier.work.loses_answers
-            may_change = earlier.run.is_child or is_refusal or not earlier.has_effect
-            is_retried = earlier.run.retries != later.run.retries
-            if earlier.key != later.key and not (is_retried and may_change):
+            if earlier.key != later.key:
                 yield "changed key", f"{label} in {earlier.run.number} and {later.run.number}"
 
 
