@@ -9,7 +9,7 @@ from types import ModuleType, SimpleNamespace
 
 import pytest
 
-from quorate import BlockingClient, RequestRefused, task
+from quorate import BlockingClient, task
 from tests.manual.pages import ROOT, block, code
 from tests.worker.steps.trail import settle
 
@@ -58,13 +58,13 @@ def page(monkeypatch):
     names = ("reserve", "release", "ask_manager", "remind", "alert", "print_label")
     service = SimpleNamespace(charge=charge, stream=stream, **{n: recording(n) for n in names})
     service.ship, service.Declined = ship, ValueError
-    service.refund = service.recall = lambda _order_id: None
+    service.refund = service.void = service.recall = lambda _order_id: None
     service.pay_out = lambda _order_id, **_key: None
     service.overdue = lambda: ["bob", "ann"]
     travel = SimpleNamespace(
         **{name: recording(name) for name in ("log_in", "log_out", "reserve")},
         pay=lambda _trip_id, what, **_key: {"hotel": "paid"}[what],
-        refund=lambda _trip_id, _what: None,
+        void=lambda _key: None,
         release=lambda _trip_id, what: module.calls.append(f"release {what}"),
     )
     shop = SimpleNamespace(bank=service, stock=service, mail=service, model=service, travel=travel)
@@ -72,6 +72,7 @@ def page(monkeypatch):
     monkeypatch.setitem(sys.modules, module.__name__, module)
     texts = [text for each in PAGES for text in code(each) if not text.startswith(CALLS)]
     execute("\n".join(texts), module)
+    del module.bill_nightly  # Its schedule would run whenever a test skips a night.
     return module
 
 
@@ -192,8 +193,8 @@ def test_a_failed_count_and_its_total_can_be_retried_days_later(quorate_cluster,
 
     (failed,) = BlockingClient().tasks(type="pages.count", status="failed")
     BlockingClient().resume(failed["id"])
-    total.resume()
     quorate_cluster.serve(page)
+    settle(quorate_cluster)
 
     assert total.result(timeout=30) == 3
 
@@ -299,8 +300,9 @@ def test_a_compensated_order_begins_again_only_from_a_step(quorate_cluster, page
     execute(printing, page)
     assert [capsys.readouterr().out] == code(FAILURES, "text")
 
-    with pytest.raises(RequestRefused, match="has compensated"):
-        page.handle.resume()
+    page.handle.resume()
+    settle(quorate_cluster)
+    assert (page.handle.status(), page.calls) == ("failed", ["reserve", "release"])
     execute(block(FAILURES, "from_step"), page)
     settle(quorate_cluster)
 
@@ -308,7 +310,7 @@ def test_a_compensated_order_begins_again_only_from_a_step(quorate_cluster, page
 
 
 @pytest.mark.slow
-def test_only_a_resume_from_the_step_changes_its_key(quorate_cluster, page, command_line):
+def test_only_a_resume_with_new_keys_changes_the_key(quorate_cluster, page, command_line):
     quorate_cluster.serve(page)
     page.handle = page.bill.submit(DECLINED)
     settle(quorate_cluster)
