@@ -178,7 +178,8 @@ def test_a_retry_warns_if_an_alert_has_the_outcome_of_another_item(quorate_clust
     handle = started(quorate_cluster, flow)
     handle.retry()
 
-    warned = ["does not run again" in each for each in handle.ended(timeout=30)["warnings"]]
+    warnings = handle.ended(timeout=30)["warnings"]
+    warned = [True for each in warnings if "does not run again" in each]
     assert (alerts, warned) == ((["a", "b"], []) if remedy else (["a"], [True]))
 
 
@@ -220,7 +221,7 @@ def test_a_retry_warns_if_an_alert_gets_the_key_of_another_item(quorate_cluster,
     handle.ended(timeout=30)
     handle.retry()
 
-    warned = ["has the step_key of" in each for each in handle.ended(timeout=30)["warnings"]]
+    warned = ["t#1' has the step_key" in each for each in handle.ended(timeout=30)["warnings"]]
     assert (keys[0], any(warned)) == (keys[1], second == "b")
 
 

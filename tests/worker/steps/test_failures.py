@@ -105,7 +105,7 @@ def test_a_retry_does_not_resume_behind_a_compensation(quorate_cluster):
     settle(quorate_cluster)
     assert (handle.status(), calls) == ("failed", ["charge", "release"])
     assert "quorate resume ID --from STEP" in handle.task()["error"]
-    handle.retry(from_step="reserve")
+    handle.retry(from_step="reserve", keep_keys=False)
     settle(quorate_cluster)
 
     assert (handle.status(), calls[2:], len(keys)) == ("completed", ["charge", "ship"], 2)

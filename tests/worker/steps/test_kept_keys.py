@@ -1,4 +1,4 @@
-"""A bug raises after the charge. Each retry can keep the step keys, and all advice does."""
+"""A bug raises after the charge. Each retry keeps the step keys, and so does all advice."""
 
 import asyncio
 import logging
@@ -13,9 +13,7 @@ from collections import Counter
 
 import pytest
 
-from quorate import BlockingClient, InvalidRequest, Submission, task
-from tests.lone_node import node
-from tests.runs_by_hand import run_next
+from quorate import BlockingClient, InvalidRequest, task
 from tests.waiting import until
 
 pytestmark = pytest.mark.slow
@@ -103,15 +101,12 @@ def test_the_advice_for_failed_children_charges_nobody_twice(shop, run, count):
     [
         "failures --children",
         "failures --type month --meta 'month=May 1'",
-        "retry {month} --dry-run",
-        "retry {child} --dry-run",
-        "dlq retry {child}",
     ],
 )
 def test_all_other_advice_keeps_the_keys_too(shop, run, command):
-    month, child = shop.fail(1), shop.handle.steps()[0]["task_id"]
+    shop.fail(1)
 
-    run(first_advice(run(command.format(month=month, child=child))))
+    run(first_advice(run(command)))
 
     assert shop.charges() == {1: 1}
 
@@ -124,77 +119,34 @@ def test_the_advice_selects_no_more_than_was_listed(shop, run):
     assert "resume --queue default --type month --meta 'month=May 1'\n" in said
 
 
-@pytest.mark.parametrize(("option", "times"), [("--keep-keys", 1), ("--new-keys", 2), ("", 2)])
+@pytest.mark.parametrize("option", ["--keep-keys", ""])
 @pytest.mark.parametrize(
     "command", ["retry {}", "retry --parent {}", "retry --all", "dlq retry {}", "dlq retry --all"]
 )
-def test_each_retry_takes_both_options_and_scripts_get_new_keys(shop, run, command, option, times):
+def test_each_retry_keeps_the_keys(shop, run, command, option):
     run(f"{command.format(shop.fail())} {option}")
 
-    assert shop.charges() == {times: 2}
+    assert shop.charges() == {1: 2}
 
 
-@pytest.mark.parametrize(
-    ("command", "typed", "times"),
-    [
-        ("{}", "y\n\n", 1),
-        ("--all", "y\n\n", 1),
-        ("--all", "y\nnew\n", 2),
-        ("{} --new-keys", "y\n", 2),
-    ],
-)
-def test_a_confirmation_preselects_the_old_keys(shop, command, typed, times):
+@pytest.mark.parametrize(("command", "typed"), [("{}", ""), ("--all", "y\n")])
+def test_a_terminal_asks_nothing_about_keys(shop, command, typed):
     run_in_terminal(f"retry {command.format(shop.fail())}", shop.cluster.url, typed)
 
-    assert shop.charges() == {times: 2}
-
-
-@pytest.mark.parametrize("command", ["retry {}", "retry --all", "dlq retry {}", "dlq retry --all"])
-def test_a_terminal_asks_before_a_step_without_children_gets_a_new_key(shop, client, command):
-    shop.handle = client.submit("bill", 1, max_attempts=1)
-    assert shop.handle.ended(timeout=60)["status"] == "failed"
-    shop.answer["receipt"] = 1
-
-    run_in_terminal(command.format(shop.handle.id), shop.cluster.url, "\n")
-
-    assert shop.charges() == {1: 1}
-
-
-def test_a_workflow_behind_many_newer_failures_gets_its_warning(shop, run, client):
-    shop.fail(1)
-    client.submit_many(Submission("mail", max_attempts=1) for _ in range(100))
-    for each in client.lease(client.register(types=["mail"], slots=100)["worker_id"], slots=100):
-        client.fail(each["id"], each["lease_token"], "broken")
-
-    assert "`quorate resume` keeps the keys" in run("retry --all --dry-run")
+    assert shop.charges() == {1: 2}
 
 
 def test_the_audit_trail_has_the_choice(run):
-    run("retry --all --keep-keys")
+    run("retry --all --from charge --new-keys")
 
-    assert "keep_keys" in run("audit --json")
+    assert '"keep_keys": false' in run("audit --json")
 
 
 def test_contradictory_and_invalid_choices_are_refused(run, client):
-    assert "cannot be combined with --new-keys" in run("dlq retry --all --keep-keys --new-keys")
-    assert "cannot be combined with --from" in run("retry a --from charge --keep-keys")
+    assert "--new-keys requires --from" in run("dlq retry --all --new-keys")
     assert "give either IDs, or filters" in run("retry --keep-keys")
     with pytest.raises(InvalidRequest, match="keep_keys"):
-        client.retry_tasks(all=True, keep_keys="yes")
-
-
-@pytest.mark.parametrize("command", ["retry --all", "dlq retry --all"])
-def test_before_the_upgrade_the_refusal_names_the_way_by_id(tmp_path, command_line, command):
-    with node(tmp_path / "data", newest_version=7) as (url, client):
-        client.submit("bill")
-        task_id = run_next(client, "bill", {"name": "charge#1", "error": "no"}, error="no")
-
-        refused = command_line.run(*command.split(), "--keep-keys", "--url", url)
-        assert (refused.returncode, client.task(task_id)["status"]) == (1, "failed")
-        advice = first_advice(refused.stderr).replace("ID", task_id)
-        done = command_line.run(*advice.split(), "--url", url)
-
-    assert (done.stdout, done.stderr) == (f"{task_id}  pending\n", "")
+        client.retry_tasks(all=True, from_step="a", keep_keys="yes")
 
 
 def test_retrying_the_child_of_a_running_parent_logs_no_warning(quorate_cluster, client, caplog):

@@ -343,7 +343,7 @@ def test_a_retry_keeps_the_path_that_code_without_the_patch_has_begun(quorate_cl
     handle.ended(timeout=30)
 
     deployed(quorate_cluster, *version("both"))
-    handle.retry()
+    handle.retry(from_step="cancel")
     quorate_cluster.advance(60)
 
     assert (handle.status(), calls) == ("completed", ["new bank", "new bank"])
@@ -354,7 +354,7 @@ def test_a_retry_from_a_patch_takes_its_new_path(quorate_cluster):
     handle = started(quorate_cluster, after_a_common_step(calls, "both"))
     handle.cancel(force=True)
 
-    handle.retry(from_step="patch:bank")
+    handle.retry(from_step="patch:bank", keep_keys=False)
     settle(quorate_cluster)
 
     assert calls == ["new bank", "new bank"]

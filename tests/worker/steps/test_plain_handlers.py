@@ -44,7 +44,7 @@ def test_only_the_final_failure_of_a_function_is_compensated(cluster, trail):
 
     assert handle.task()["error"] == (
         "StepFailed: step 'charge#1' failed: declined. To start over, use `quorate resume ID --from"
-        " STEP` with the first step that was undone, or this one if none was"
+        " STEP --new-keys` with the first step that was undone, or this one if none was"
     )
     assert noted(trail) == ["charge", "charge", "release:False"]
 

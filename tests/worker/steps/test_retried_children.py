@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import subprocess
-import sys
 import threading
 
 import pytest
 
-from quorate import BlockingClient, GiveUp, RequestRefused, StepFailed, task
+from quorate import BlockingClient, GiveUp, StepFailed, task
 from quorate.cluster.state_machine.workflows import resuming
+from tests.waiting import until
 from tests.worker.steps.test_changed_code import deployed
 from tests.worker.steps.trail import settle, started
 
@@ -92,6 +91,7 @@ def test_a_retry_resumes_a_failed_child(quorate_cluster, depth, how):
     with BlockingClient() as client:
         retry = {"id": handle.retry, "dead letters": client.retry_dead_letters}
         retry.get(how, lambda: client.retry_tasks(type="nest"))()
+        until(lambda: not client.operations())
     settle(quorate_cluster)
 
     assert effects == ["charge book", "ship book"]
@@ -99,17 +99,18 @@ def test_a_retry_resumes_a_failed_child(quorate_cluster, depth, how):
 
 
 @pytest.mark.parametrize("depth", [0, 2])
-def test_a_child_that_has_compensated_stops_the_retry_until_it_starts_anew(quorate_cluster, depth):
+def test_a_child_that_has_compensated_stops_the_retry_until_it_starts_over(quorate_cluster, depth):
     broken["pay"] = GiveUp("declined")
     handle = run(quorate_cluster, depth, "saga")
     child = descendant(handle, depth + 1)
 
     retried(quorate_cluster, handle)
     error, before = handle.task()["error"], list(effects)
-    retried(quorate_cluster, handle, anew=[child])
+    with BlockingClient() as client:
+        retried(quorate_cluster, client.handle(child), from_step="reserve", keep_keys=False)
 
     assert "has compensated" in error
-    assert f"quorate retry {handle.id} --keep-keys --anew {child}" in error
+    assert f"quorate resume {child} --dry-run" in error
     assert (before, effects[2:]) == (["reserve", "release"], ["reserve", "pay"])
     assert handle.task()["status"] == "completed"
 
@@ -136,7 +137,7 @@ async def changed(context):
         await do(context, "refund")
 
 
-def test_changed_data_stop_the_retry_unseen_and_one_child_can_start_anew(quorate_cluster):
+def test_changed_data_stop_the_retry_unseen_and_one_child_can_go_on_as_it_is(quorate_cluster):
     broken.update({"ship book": GiveUp("no van"), "ship pen": GiveUp("no van")})
     handle = started(quorate_cluster, shopping, order)
     pen = descendant(handle, 1)
@@ -145,10 +146,11 @@ def test_changed_data_stop_the_retry_unseen_and_one_child_can_start_anew(quorate
 
     retried(quorate_cluster, handle)
     error, before = handle.task()["error"], list(effects)
-    retried(quorate_cluster, handle, anew=[pen])
+    with BlockingClient() as client:
+        retried(quorate_cluster, client.handle(pen))
 
-    assert (before, f"--anew {pen}" in error) == (["ship book"], True)
-    assert sorted(effects) == ["charge ink", "ship book", "ship ink"]
+    assert (before, f"quorate resume {pen}" in error) == (["ship book"], True)
+    assert sorted(effects) == ["ship book", "ship pen"]
 
 
 def test_a_stop_waits_for_the_other_children_and_interrupts_a_running_parent(quorate_cluster):
@@ -183,7 +185,7 @@ def test_a_stop_waits_for_the_other_children_and_interrupts_a_running_parent(quo
 
     assert (waiting["status"], "cannot go on" in waiting["warnings"][0]) == ("blocked", True)
     assert effects == ["reserve", "release", "ask", "answer"]
-    assert "--anew" in handle.task()["error"]
+    assert "how it can start over" in handle.task()["error"]
 
 
 @pytest.mark.parametrize("data", ["x", "x" * 1_100_000], ids=["small", "large"])
@@ -204,44 +206,3 @@ def test_a_worker_sends_fewer_children_if_too_many_would_resume(quorate_cluster,
     retried(quorate_cluster, handle)
 
     assert (handle.status(), len(effects)) == ("completed", 6)
-
-
-def test_the_command_names_new_keys_and_starts_a_child_anew(quorate_cluster):
-    broken["ship book"] = GiveUp("no van")
-    handle = run(quorate_cluster, 0, "order")
-    said = []
-
-    for options in ([], ["--keep-keys"], ["--anew", descendant(handle, 1)]):
-        command = [sys.executable, "-m", "quorate", "retry", handle.id, *options]
-        command += ["--url", quorate_cluster.url]
-        said.append(subprocess.run(command, capture_output=True, text=True, check=True).stderr)
-        settle(quorate_cluster)
-
-    assert ["new step key: in#1/ship book#1" in each for each in said[:2]] == [True, False]
-    assert (effects, len(keys["ship book"])) == (["charge book"] * 2, 3)
-
-
-def test_only_an_ended_descendant_can_start_anew(quorate_cluster):
-    broken["ship book"] = GiveUp("no van")
-    handle, other = run(quorate_cluster, 0, "order"), order.submit()
-
-    for wrong in (other.id, "nobody", handle.id):
-        with pytest.raises(RequestRefused, match=f"anew.*{wrong}"):
-            handle.retry(anew=[wrong])
-
-
-@pytest.mark.parametrize(
-    ("error", "options", "new_keys", "count"),
-    [
-        (TimeoutError(), {}, [], 1),
-        (ValueError(), {}, ["in#1/in#1/charge book#1"], 2),
-        (ValueError(), {"keep_keys": True}, [], 1),
-    ],
-)
-def test_the_keys_of_a_child_follow_the_same_rule(quorate_cluster, error, options, new_keys, count):
-    broken["charge book"] = error
-    handle = run(quorate_cluster, 1, "order")
-
-    answer = retried(quorate_cluster, handle, **options)
-
-    assert (answer.get("new_keys", []), len(keys["charge book"])) == (new_keys, count)

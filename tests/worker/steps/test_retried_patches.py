@@ -87,7 +87,7 @@ def test_a_cancellation_does_not_erase_a_wait(quorate_cluster, force):
     settle(quorate_cluster)
 
     deployed(quorate_cluster, new)
-    handle.retry()
+    handle.retry(from_step="cancel")
     settle(quorate_cluster)
 
     assert (handle.status(), answers(handle)) == ("blocked", {"patch:signoff": False})
@@ -106,7 +106,7 @@ async def test_a_retry_forgets_only_what_follows_its_step(
     foretold = None if from_step == "ask" else await dry_answer(handle, from_step)
 
     deployed(quorate_cluster, new)
-    handle.retry(from_step=from_step, signals=from_step and "keep")
+    handle.retry(from_step=from_step, keep_keys=not from_step, signals=from_step and "keep")
     settle(quorate_cluster)
 
     assert (bool(foretold), answers(handle)["patch:signoff"]) == (False, is_new)

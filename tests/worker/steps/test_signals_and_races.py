@@ -218,7 +218,7 @@ def test_a_rejected_signal_is_read_by_new_code_but_not_behind_a_compensation(quo
 
     handle.retry()
     assert handle.ended(timeout=30)["error"].startswith("released. To start over")
-    handle.retry(from_step="reserve#1")
+    handle.retry(from_step="reserve#1", keep_keys=False, signals="keep")
 
     assert handle.result(timeout=30) == "one"
 
