@@ -47,7 +47,7 @@ class MendingPromises:
         if isinstance(change.accepted, Cancel) and change.rules >= HELD_CANCEL_FROM:
             self._abandoned.discard(change.accepted.task_id)  # No resume must run it now.
         for event in change.events:
-            if event.kind == "restarted":
+            if event.kind in ("restarted", "submitted"):  # A child that is gone keeps its id.
                 self._forget(event.task_id)
         for task_id, new in change.after.items():
             yield from self._check_keys(change.before.get(task_id, new), new)
