@@ -39,7 +39,10 @@ _OVERRIDES = (
     "THIS WORKFLOW WAS CANCELLED, and this resume does its work after all. Go on only if whoever"
     " cancelled it wants that, and nothing was undone elsewhere."
 )
-_KEEPS_CANCEL = "A workflow that was cancelled only finishes its cancellation."
+_KEEPS_CANCEL = (
+    "A workflow that was cancelled only finishes its cancellation. Going forward or starting over,"
+    " which needs its id, would override the cancel."
+)
 _NEW_KEYS = (
     "The steps that get new keys repeat each effect that was not undone. A step that stays does not"
     " run again, even if it was undone. Quorate cannot know what each compensation has undone."
@@ -153,7 +156,9 @@ class Survey:
         self._counts[task.left_out] += 1
         if task.left_out in (None, "compensated"):
             key = task.type, task.left_out, task.group or frozenset(task.causes)
-            self._groups.setdefault(key, _Group(task)).add(task)
+            is_held = task.cancel and not self._retry.task_id  # No filter overrides a cancel.
+            example = task._replace(group=None, forward_from=None) if is_held else task
+            self._groups.setdefault(key, _Group(example)).add(task)
         elif task.left_out == "skipped" and task.refused is not None:
             self._reason = self._reason or task.refused.detail
         if task.left_out is None:

@@ -44,7 +44,6 @@ from quorate.cluster.state_machine.tasks import (
 )
 from quorate.cluster.state_machine.tasks.child_retries import Path, Relatives
 from quorate.cluster.state_machine.tasks.commands import Retry
-from quorate.cluster.state_machine.workflows import resuming
 
 NAMES_MAX: Final = 50  # In each list that a user sees.
 _TASK_WORK: Final = 50
@@ -309,7 +308,7 @@ def _relatives(task: Task, lost: list[Step], renewed: list[Step]) -> Iterator[Re
 
 
 def _described(one: Relative, task: Task) -> Relative:
-    goes_on = one.step is None or resuming.can_resume(task) or not task.status.is_final
+    goes_on = one.step is None or step_retries.can_resume(task) or not task.status.is_final
     return one._replace(
         action="stay" if one.action == "resume" and not goes_on else one.action,
         status=task.status,

@@ -118,7 +118,8 @@ def resume_obstacle(task: Task, start: Step | None, *, goes_forward: bool) -> st
     return (
         f"task {task.id} cannot go forward from {start.name!r}, because {reason}. "
         f"{_inventory(steps)} From there, --new-keys would repeat "
-        f"{step_retries.format_names(done) or 'no completed step'}. {start_over}"
+        f"{step_retries.format_names(done) or 'no completed step'}, and no earlier step, even if"
+        f" that was undone. {start_over}"
     )
 
 

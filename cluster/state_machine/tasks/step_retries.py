@@ -192,6 +192,13 @@ def is_called_off(task: Task) -> bool:
     return CANCEL in task_steps.by_name or task.status is TaskStatus.CANCELLED
 
 
+def can_resume(child: Task) -> bool:
+    """Whether its parent's resume runs *child* again. Otherwise the step only gets its outcome."""
+    if child.status is TaskStatus.CANCELLED:
+        return not (steps_of(child) or Steps(0)).is_withdrawn
+    return child.status.is_final and child.status is not TaskStatus.COMPLETED
+
+
 def overtakes_failures(state: State, task: Task) -> bool:
     """`cancel_failures` for a run that has failed for good, just as a person has cancelled it."""
     holds = state.machine_version >= HELD_CANCEL_FROM

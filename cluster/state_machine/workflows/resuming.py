@@ -20,7 +20,7 @@ from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import NotLookedUp, Refusal, Refused
 from quorate.cluster.state_machine.memory import quota
-from quorate.cluster.state_machine.model import BLOCKED, COMPLETED, FAILED, PROCESSING, TaskStatus
+from quorate.cluster.state_machine.model import BLOCKED, COMPLETED, FAILED, PROCESSING
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask, spec_as_submitted
 from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.cluster.state_machine.records import disk_use, sizes
@@ -159,7 +159,7 @@ def _plan_safely(
     elif child is None and has_run and (earlier.stake == ERASURE_AT_STAKE or not reruns_gone):
         erased = ", and a descendant of it was erased" * (earlier.stake == ERASURE_AT_STAKE)
         result.stops.append(Stop(new, earlier.task_id, _GONE + erased))
-    elif child is not None and not can_resume(child):
+    elif child is not None and not step_retries.can_resume(child):
         result.resumed[new.name] = child
     elif child is None or not (has_run or _is_alike(child, earlier, new, submitted)):
         result.ids[new.name] = earlier.task_id
@@ -198,13 +198,6 @@ def _plan_formerly(
         result.stops.append(Stop(new, child.id, reason))
     else:
         result.resumed[new.name] = child
-
-
-def can_resume(child: Task) -> bool:
-    """Whether its parent's resume runs *child* again. Otherwise the step only gets its outcome."""
-    if child.status is TaskStatus.CANCELLED:
-        return not (steps_of(child) or Steps(0)).is_withdrawn
-    return child.status.is_final and child.status is not COMPLETED
 
 
 def siblings(state: State, planned: Plan, new_steps: list[NewStep]) -> dict[str, None]:

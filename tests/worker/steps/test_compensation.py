@@ -219,7 +219,7 @@ def test_a_retry_warns_if_an_alert_gets_the_key_of_another_item(quorate_cluster,
     until(lambda: keys)
     handle.signal("too late") if by == "branch" else handle.cancel()
     handle.ended(timeout=30)
-    handle.retry()
+    handle.retry(from_step="work" if by == "cancel" else None)
 
     warned = ["t#1' has the step_key" in each for each in handle.ended(timeout=30)["warnings"]]
     assert (keys[0], any(warned)) == (keys[1], second == "b")

@@ -97,6 +97,7 @@ def test_a_dead_letter_with_a_failed_compensation_remembers_the_cancel(shop):
 
     notice = shop.run("cancel", handle.id).stderr
     assert "stays a dead letter" in notice
+    assert "--from" not in shop.run("resume", "--all", "--dry-run").stdout
     shop.follow(notice)
 
     assert (shop.effects, handle.status()) == ("charge ship refund", "cancelled")

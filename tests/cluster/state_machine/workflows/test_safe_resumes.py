@@ -106,7 +106,7 @@ def test_going_back_renews_a_later_failed_step_that_may_have_been_undone(driver)
     [
         (FAILED_REFUND, Retry.resuming("a", "pay"), "Finish that first: quorate resume a"),
         (REFUND, forward(), "'refund#1' has completed"),
-        (REFUND, forward("pay"), "--new-keys would repeat 'pay#1'. To start over"),
+        (REFUND, forward("pay"), "--new-keys would repeat 'pay#1', and no earlier step"),
         (FAILED_REFUND, forward("pay"), "To finish the compensations"),
     ],
 )

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import uuid
+from inspect import signature
 from types import SimpleNamespace
 
 import msgpack
@@ -29,7 +30,8 @@ from quorate.worker.outcomes import Completed, Failed
 
 RULES = 6  # Those of 0.5.0. Released rules never change.
 PACKED = Format.MSGPACK
-_SERVICE = SimpleNamespace(defaults=SubmitDefaults())
+_SERVICE = SimpleNamespace(defaults=SubmitDefaults(), rules=RULES)
+_OF_RELEASE = {"rules": RULES} if "rules" in signature(submissions.listed_tasks).parameters else {}
 _CALL = SimpleNamespace(headers={}, service=_SERVICE)
 
 
@@ -75,7 +77,9 @@ class DirectCluster:
 
     def submit(self, submission):
         items = [(0, as_sent(submission.body()))]
-        tasks = submissions.listed_tasks(items, {}, _SERVICE.defaults, PACKED, path="")
+        tasks = submissions.listed_tasks(
+            items, {}, _SERVICE.defaults, PACKED, path="", **_OF_RELEASE
+        )
         assert self.apply(Submit(tasks)) is None
 
     def leases(self):

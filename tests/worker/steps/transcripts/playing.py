@@ -40,6 +40,7 @@ _PROPOSED_ID = re.compile(r'(?<=\}), "task_id": "[0-9a-f-]{14}8[0-9a-f-]{21}"')
 _TESTS, _RECORDED_TESTS = "tests.worker.", "tests.node.worker."
 # The advice in errors is no behaviour. These patterns lead to the recorded words.
 _RECORDED_ADVICE = {
+    " --new-keys": "",
     "To start over, use `quorate resume ID --from STEP` with": (
         "A plain retry would fail again: retry with `from` set to"
     ),
@@ -236,6 +237,10 @@ class _Play:
             self._runs[token].drain()
 
     def _call(self, name, body, _extras, on_answer):
+        # The releases marked only some errors, from which they guessed an effect. Now all are.
+        for step in body.get("steps", ()):
+            if not step.get("error", "").startswith(("ConnectionError", "TimeoutError")):
+                step.pop("uncertain", None)
         self._note(f"calls {name}", body)
         answering = self._answer(name, body, on_answer)
         return self._loop.create_task(answering, context=contextvars.Context())
