@@ -41,6 +41,10 @@ ALLOWED = {
         {"child"},
         CANCELS | REPORTS,
     ),
+    "A cancel also reaches a hidden child or parent that has failed": (
+        {"ended child", "ended parent"},
+        CANCELS,
+    ),
     "A callback that another token has given the task is submitted, also to a hidden queue": (
         {"new"},
         CANCELS | REPORTS,
