@@ -62,8 +62,7 @@ def described(url: str) -> dict[str, Any]:
     # Nor that one number is at least another, or that a time is not in the future.
     submission["debounce_max"] = {"enum": [submission["debounce"]["maximum"]]}
     submission["debounce_at"] = {"enum": ["2020-01-31T12:00:00.000001Z"]}
-    for name in ("from", "anew"):
-        del document["components"]["schemas"]["Retry"]["properties"][name]
+    del document["components"]["schemas"]["Resume"]["properties"]["from"]
     # Nor that two lists have the same length.
     del document["components"]["schemas"]["Emission"]["properties"]["steps"]
     # These values of a step need a certain `replay` in the request around it.
