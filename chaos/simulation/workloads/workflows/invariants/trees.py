@@ -63,6 +63,7 @@ class TreePromises:
                 if change.is_retried(task_id):
                     yield from self._check_retry(change, old, new)
                 self._note_reopened(change, old, new)
+                self._hidden -= {old.steps[name].task_id for name in change.overtaken(task_id)}
         for task_id in change.erased:
             self._above_erased.update(self._lineage(change.before[task_id]))
         if isinstance(change.command, AddSteps) and not isinstance(change.reply, Refused):
