@@ -277,13 +277,18 @@ def _workflows(
             for old in change.before.values()
             if old.lease_token is not None and old.id in change.after
         },
-        not_urgent=frozenset(
-            event.lease_token or 0
-            for change in changes
-            for event in change.events
-            if event.kind == "leased" and event.task_id in change.after
-            if not change.after[event.task_id or ""].spec.is_urgent
-        ),
+        not_urgent=_not_urgent(changes),
+    )
+
+
+def _not_urgent(changes: Sequence[Change]) -> frozenset[int]:
+    """The tokens of the leases whose tasks were not urgent."""
+    return frozenset(
+        event.lease_token or 0
+        for change in changes
+        for event in change.events
+        if event.kind == "leased" and event.task_id in change.after
+        if not change.after[event.task_id or ""].spec.is_urgent
     )
 
 
