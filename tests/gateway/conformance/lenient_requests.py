@@ -14,7 +14,7 @@ DIAGNOSTICS = {"error": "text", "exception": {}}
 # For an operation, a part of the error: which tasks exist, and a rule between query parameters.
 INEXPRESSIBLE = {
     "POST /messages/{name}": "a dependency must exist",
-    "GET /tasks/{id}/resume-preview": "discard needs from, and no keep_keys",
+    "GET /tasks/{id}/resume-preview": "discard needs from, and keep_keys: false",
 }
 
 
