@@ -47,7 +47,12 @@ async def test_a_backup_under_load_has_all_that_was_acknowledged_before_it(
 
     http, raft = f"127.0.0.1:{free_port}", f"127.0.0.1:{free_port + 1}"
     done = await asyncio.to_thread(
-        command_line.run, "restore", str(tmp_path / "backup"), "--data", str(tmp_path / "new")
+        command_line.run,
+        "restore",
+        "--no-maintenance",
+        str(tmp_path / "backup"),
+        "--data",
+        str(tmp_path / "new"),
     )
     options = ("--id", "new", "--cluster", f"new={raft}", "--http", http, "--lease-seconds", "1")
     assert done.returncode == 0, done.stderr
@@ -80,7 +85,9 @@ async def test_nodes_that_are_killed_while_a_restored_cluster_forms_lose_nothing
         task = await client.submit("later", delay=1000)
         await client.backup(tmp_path / "backup")
     data = str(tmp_path / "new" / "node1")
-    await asyncio.to_thread(command_line.run, "restore", "backup", "--data", data)
+    await asyncio.to_thread(
+        command_line.run, "restore", "--no-maintenance", "backup", "--data", data
+    )
 
     settings = LocalSettings(
         data=tmp_path / "new", workers=0, http_port=free_port, raft_port=free_port + 5

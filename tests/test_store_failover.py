@@ -44,7 +44,9 @@ async def test_conditional_puts_count_exactly_through_a_killed_leader_and_a_rest
     await cluster.stop()
 
     http, data = f"127.0.0.1:{free_port}", ("--data", str(tmp_path / "new"))
-    await asyncio.to_thread(command_line.run, "restore", str(tmp_path / "backup"), *data)
+    await asyncio.to_thread(
+        command_line.run, "restore", "--no-maintenance", str(tmp_path / "backup"), *data
+    )
     options = ("--id", "new", "--cluster", f"new=127.0.0.1:{free_port + 1}", "--http", http)
     with command_line.running("node", *options, *data):
         async with Client(http) as client:

@@ -186,7 +186,7 @@ def test_a_copy_of_its_directory_becomes_a_backup(command_line):
         handle = client.submit("mail")
         shutil.copytree(folder / "data", folder / "snapshot", ignore=lambda *_: ["reserve.tmp"])
     command_line.run("backup", "saved", "--data", "snapshot")
-    command_line.run("restore", "saved", "--data", "restored")
+    command_line.run("restore", "saved", "--data", "restored", "--no-maintenance")
 
     with running(command_line, port, DATA="restored") as url:
         assert get(f"{url}/tasks/{handle.id}")[0] == 200

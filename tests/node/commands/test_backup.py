@@ -127,7 +127,7 @@ def test_a_restored_backup_can_be_tried_with_a_local_cluster(
     old = ("--url", small_cluster[0])
     task_id = command_line.run("submit", "later", "--delay", "1000", *old).stdout.strip()
     command_line.run("backup", "b", *old)
-    command_line.run("restore", "b", "--data", "practice/node1")
+    command_line.run("restore", "b", "--data", "practice/node1", "--no-maintenance")
 
     options = ("--data", "practice", "--workers", "0", "--port", str(free_port), "--json")
     with command_line.running("up", *options) as process:

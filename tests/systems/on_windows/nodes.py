@@ -86,7 +86,7 @@ def test_a_backup_is_restored(tmp_path):
         task_id = client.submit("kept", "a\n" * 10_000).id
         run(f"quorate backup all.backup --url {old.url}", tmp_path)
 
-    run("quorate restore all.backup --data new", tmp_path)
+    run("quorate restore all.backup --data new --no-maintenance", tmp_path)
 
     with new.running(), BlockingClient(new.url) as client:
         assert client.task(task_id)["data"] == "a\n" * 10_000
