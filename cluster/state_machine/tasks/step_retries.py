@@ -166,16 +166,15 @@ def kept_keys(task_steps: Steps, start: Step) -> dict[str, None]:
     """
     known = task_steps.by_name
     undoing = [step for step in known.values() if _undoes(step) and is_work(step)]
-    undone_at = max(
-        [0, *[step.position for step in undoing if step.status is StepStatus.COMPLETED]]
-    )
+    completed = [step for step in undoing if step.status is StepStatus.COMPLETED]
+    last = max(completed, key=lambda step: step.position, default=None)
     pinned = [name for name in task_steps.discarded or () if name.startswith(RETRIES_FROM)]
     waiting = [*(task_steps.resumable or ()), *[name.removeprefix(RETRIES_FROM) for name in pinned]]
-    kept = {name: None for name in waiting if name and name not in known and not undone_at}
+    kept = {name: None for name in waiting if name and name not in known and last is None}
     for step in known.values():
         name = step.name.removeprefix(BEGUN_PREFIX)
         has_failed = is_work(step) and step.status is not StepStatus.COMPLETED
-        may_be_undone = step.added > start.added and 0 < step.position < undone_at
+        may_be_undone = last and step.added > start.added and _precedes(step, last, start)
         if (has_failed or name not in known) and not may_be_undone:
             kept[name] = None
     kept.pop(start.name.removeprefix(BEGUN_PREFIX), None)
@@ -451,6 +450,19 @@ def _horizon_of(task_steps: Steps, start: Step | None) -> int:
     return task_steps.horizon
 
 
+def _precedes(step: Step, compensation: Step, start: Step) -> bool:
+    """Whether the handler had left *step*, or the step of this trace, before the *compensation*.
+
+    A function that it leaves in its backoff is cancelled only at the end of the task.
+    """
+    if 0 < step.position < compensation.position:
+        return True
+    if step.name.startswith(BEGUN_PREFIX):
+        return start.created_ms <= step.created_ms < compensation.created_ms
+    is_left = step.status is StepStatus.CANCELLED and step.kind is StepKind.FUNCTION
+    return is_left and step.added < compensation.added
+
+
 def _may_run_again(step: Step) -> bool:
     return step.fate != WITHDRAWN and _is_lost(step, 0, None)
 
@@ -714,6 +726,9 @@ def _keep_beginning(state: State, task: Task, task_steps: Steps, lost: Step) -> 
         step = Step(name, StepKind.FUNCTION, state.now.wall_ms)
         step.compensates = None if lost.compensates == CLEANUP else lost.compensates
         is_function = lost.kind is StepKind.FUNCTION
+        is_left = is_function and lost.status is StepStatus.CANCELLED
+        if is_left and is_safe_resume(state, task_steps):  # For `_precedes`.
+            step.created_ms = lost.created_ms
         has_key = is_function and _may_have_had_effect(state, task, task_steps, lost)
         if has_key and state.machine_version >= KEPT_KEYS_FROM:
             step.inputs = lost.inputs

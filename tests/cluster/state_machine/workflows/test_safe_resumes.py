@@ -20,6 +20,7 @@ from quorate.cluster.state_machine.searches.resume_preview import (
 from quorate.cluster.state_machine.step_values import NEWEST_REPLAY
 from quorate.cluster.state_machine.tasks.commands import Cancel, Retry
 from tests.cluster.state_machine.workflows.conftest import DAY_MS, failed, new, saved, sleep
+from tests.cluster.state_machine.workflows.functions import raised
 from tests.cluster.state_machine.workflows.test_child_retries import OWN, archived_or_not
 from tests.cluster.state_machine.workflows.test_forward_resumes import FAILED_REFUND, forward
 from tests.cluster.state_machine.workflows.test_resumes import ALL, REFUND, Shop, undoing
@@ -99,6 +100,22 @@ def test_going_back_renews_a_later_failed_step_that_may_have_been_undone(driver)
     driver.do(Retry.resuming("a", "pay"))
 
     assert driver.renewed("pay#1", "ship") == ["pay#1", "ship"]
+
+
+@pytest.mark.parametrize("was_replayed", [False, True])
+def test_going_back_renews_a_step_that_was_left_in_its_backoff_and_undone(driver, was_replayed):
+    driver.start("a")
+    for step in (saved("pay#1"), raised("fee#1"), RAISED, REFUND):
+        driver.after(1)
+        driver.add("a", step)
+    driver.fail("a", retry=False)
+    if was_replayed:
+        driver.do(PLAIN)
+        driver.give_up("a")
+
+    driver.do(Retry.resuming("a", "pay"))
+
+    assert driver.renewed("fee#1") == ["fee#1"]
 
 
 @pytest.mark.parametrize(
