@@ -120,7 +120,11 @@ def _between(runs, earlier, later):
     has_error = any(
         each.has_own_error for each in runs if earlier.number <= each.number < later.number
     )
-    return _binding(earlier, None if has_error else later.retries)
+    # A cancel wakes a task that has failed, and takes the place of that failure.
+    is_overtaken = later.follows_cancel and any(
+        each.ending == "failed" for each in runs if earlier.number <= each.number < later.number
+    )
+    return _binding(earlier, None if has_error or is_overtaken else later.retries)
 
 
 def _repeats(_runs, calls):
@@ -260,7 +264,9 @@ def _after_ending(ledger, handlers, ending):
         if not any(each.has_transient_error for each in runs):
             yield from _unfinished(calls)
         return
-    if _may_stop_retry(runs) and any("retry_stopped" in e.error for e in ending.with_descendants):
+    if _may_stop_retry(ledger.runs) and any(
+        "retry_stopped" in e.error for e in ending.with_descendants
+    ):
         yield from _unfinished(calls)
         return
     has_alerted = any("alert" in each.work.label for each in calls)

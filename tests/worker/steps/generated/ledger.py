@@ -51,6 +51,7 @@ class Run:
     task_id: str
     turn: int  # How often the workflow had restarted.
     piece: str  # The label of the child whose steps it makes, or whose step it is. "" at the root.
+    follows_cancel: bool = False  # Whether the user had begun to cancel the workflow.
     is_cut_off: bool = False
     has_crashed: bool = False  # Whether it was cut off in a way that uses an attempt.
     is_refused: bool = False  # Whether its version of the code did not fit the saved steps.

@@ -77,8 +77,9 @@ class Probe:
         self._code = self._items = None
         self._groups = {}
         self._behind = {}  # `_paths` at each wait.
-        tries = len(ledger.endings), ledger.fresh_starts
+        tries = len(ledger.endings), _fresh_starts(ledger, context, is_child=is_child)
         self._run = Run(context.lease_token, *tries, is_child, context.task_id, turn, piece)
+        self._run.follows_cancel = ledger.is_cancelled
         ledger.runs.append(self._run)
         ledger.parents[context.task_id] = context.parent
 
@@ -308,6 +309,14 @@ class Probe:
         call.ending = "refusal" if self._user.is_declined(call) else "error"
         self._log(f"{label} raises: {call.ending}")
         raise (GiveUp if call.ending == "refusal" else OSError)(f"<{label}>")
+
+
+def _fresh_starts(ledger, context, *, is_child):
+    """A failed child that a fresh start has kept goes on with its steps, as do its descendants."""
+    if context.parent is None:
+        return ledger.fresh_starts
+    own = [] if is_child else [each for each in ledger.runs if each.task_id == context.task_id]
+    return (own or [e for e in ledger.runs if e.task_id == context.parent])[-1].fresh_starts
 
 
 def is_planned(exc_info):

@@ -49,6 +49,7 @@ _RECORDED_ADVICE = {
     "use `quorate resume ID --from STEP` with (the first step that was undone)": (
         r"retry from \1 (from_step in Python)"
     ),
+    "name ('[^']+') there": r"retry from \1",
     "resume (from '|the task)": r"retry \1",
 }
 _MENDS_GROUPS = any(name.endswith(".steps.interpreter.task_groups") for name in sys.modules)
