@@ -180,7 +180,7 @@ def test_a_retried_workflow_that_waits_for_its_dependency_again_is_no_problem(sh
     run_next(shop.client, "pack", error="no")
     run_next(shop.client, "order", RESERVED, error="a bug")
     quote.retry()
-    order.retry(from_step=f"dependency:{quote.id}")
+    order.retry(from_step=f"dependency:{quote.id}", keep_keys=False)
 
     done = shop.run("check", "shop")
 

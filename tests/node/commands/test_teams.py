@@ -44,14 +44,23 @@ def failed_workflow(admin, child_queue):
     return admin.handle(lease["id"])
 
 
-def test_a_child_that_is_said_to_stay_is_not_cancelled(admin, command_line):
+def test_a_deletion_that_skips_a_workflow_does_not_cancel_its_child(admin, command_line):
     lease, child = workflow(admin, "bank")
     admin.call("suspend", lease | {"until": [["refund#1"]], "replay": 3})
 
     done = command_line.run("delete", "--queue", "shop", "--yes")
 
-    assert "1 task left: children in queues that the token lacks" in done.stderr
+    assert "1 task skipped: a running task or an unfinished workflow" in done.stderr
     assert admin.handle(child).status() == "pending"
+
+
+def test_a_child_in_a_queue_that_the_token_lacks_is_said_to_stay(admin, command_line):
+    failed_workflow(admin, "bank")
+
+    done = command_line.run("delete", "--queue", "shop", "--yes")
+
+    assert "1 task left: children in queues that the token lacks" in done.stderr
+    assert [task["queue"] for task in admin.tasks()] == ["bank"]
 
 
 def test_a_resume_leaves_out_what_the_token_cannot_reach_and_says_so(admin, command_line):
@@ -60,9 +69,9 @@ def test_a_resume_leaves_out_what_the_token_cannot_reach_and_says_so(admin, comm
     dry = command_line.run("resume", "--queue", "shop", "--dry-run")
     done = command_line.run("resume", "--queue", "shop", "--yes")
 
-    assert (
-        "1 task would be resumed; 1 would reach a queue that the token may not use, and is left out"
-    ) in dry.stdout + dry.stderr
+    assert dry.stdout.startswith("1 task would be resumed; ")
+    assert "1 cannot go on, and is left out" in dry.stdout
+    assert "which is in a queue that the token may not use" in dry.stdout
     assert (done.returncode, "1 task skipped" in done.stderr) == (0, True)
     assert (hidden.status(), own.status()) == ("failed", "pending")
 

@@ -108,9 +108,9 @@ def test_a_waiting_task_is_found_and_gets_a_repeated_signal_once(run, client, id
 def test_a_task_is_cancelled_by_force_and_retried_from_a_step(run, client, ids):
     asked = run("cancel", ids.order)
     forced = run("cancel", ids.order, "--force")
-    retried = run("retry", ids.order, "--from", "reserve#1")
+    retried = run("retry", ids.order, "--from", "reserve#1", "--new-keys")
 
-    assert "--force` ends it now" in asked.stderr
+    assert "is being cancelled: its handler decides what is undone" in asked.stderr
     assert (forced.stdout, forced.stderr) == (f"{ids.order}  cancelled\n", "")
     assert retried.stdout == f"{ids.order}  pending\n"
     assert [step["task_id"] for step in client.steps(ids.order)] == [ids.quote]
@@ -120,36 +120,37 @@ def test_a_task_is_cancelled_by_force_and_retried_from_a_step(run, client, ids):
 @pytest.mark.parametrize(
     ("flags", "told"),
     [
-        ((), "reuses signal:ok#1; choose with --signals keep or --signals discard"),
-        (("--signals", "keep"), "reuses signal:ok#1"),
-        (("--signals", "discard"), "has discarded signal:ok#1"),
+        ((), "discarded"),
+        (("--signals", "keep"), "reused"),
+        (("--signals", "discard"), "discarded"),
     ],
 )
 def test_a_retry_from_a_step_names_the_later_signals(run, client, ids, flags, told):
     client.signal(ids.order, "ok")
     client.cancel(ids.order, force=True)
 
-    retried = run("retry", ids.order, "--from", "reserve#1", *flags)
+    retried = run("retry", ids.order, "--from", "reserve#1", "--new-keys", *flags)
 
-    assert "1 completed step runs again" in retried.stderr
-    assert retried.stderr.endswith(f"after its effect\nquorate: {ids.order} {told}\n")
+    assert re.search("with new keys: +reserve#1", retried.stderr)
+    assert re.findall(r"(\w+) signals: +signal:ok#1", retried.stderr) == [told]
 
 
 @pytest.mark.slow
-def test_a_terminal_asks_before_a_retry_reuses_a_signal(quorate_cluster, client, ids):
+def test_a_terminal_asks_before_a_retry_overrides_a_cancel(quorate_cluster, client, ids):
     client.signal(ids.order, "ok")
     client.cancel(ids.order, force=True)
     screen, terminal = pty.openpty()
     os.write(screen, b"n\n")
 
-    arguments = ["retry", ids.order, "--from", "reserve#1", "--url", quorate_cluster.url]
-    command = [sys.executable, "-m", "quorate", *arguments]
+    arguments = ["retry", ids.order, "--from", "reserve#1", "--new-keys"]
+    command = [sys.executable, "-m", "quorate", *arguments, "--url", quorate_cluster.url]
     subprocess.run(command, stdin=terminal, stderr=terminal, timeout=60, check=False)
     shown = os.read(screen, 4_096)
     os.close(screen)
     os.close(terminal)
 
-    assert b"Reuse signal:ok#1?" in shown
+    assert b"THIS WORKFLOW WAS CANCELLED" in shown
+    assert f"Resume {ids.order}?".encode() in shown
     assert client.task(ids.order)["status"] == "cancelled"
 
 
