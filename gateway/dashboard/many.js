@@ -57,7 +57,8 @@ export async function changeAll(action, userFilter) {
 		if (!values) return;
 		const body = { ...filter, ...paceIn(values), id: newId() };
 		const { operation } = await change("POST", `tasks/${action}`, body);
-		follow(operation, ACTIONS[action].past);
+		const mayOwe = action === "cancel" && filter.status === "failed";
+		follow(operation, ACTIONS[action].past, mayOwe ? () => findOwing(filter) : null);
 	} catch (problem) {
 		notifyFailure(problem);
 	}
@@ -67,6 +68,20 @@ const dryRun = (action, filter) =>
 	waiting("Counting the tasks…", () =>
 		change("POST", `tasks/${action}`, { ...filter, dry_run: true }, SEARCH_MS),
 	);
+
+/** After a cancel of failed tasks, a resume takes those that still owe a step. */
+async function findOwing(filter) {
+	const plan = await dryRun("resume", filter).catch(() => null);
+	const groups = plan?.groups.filter(({ cancelled }) => cancelled) ?? [];
+	warnOfOwing(groups.reduce((sum, { count }) => sum + count, 0));
+}
+
+function warnOfOwing(count) {
+	if (!count) return;
+	const which = counted(count, "workflow stays", "workflows stay");
+	const why = "a compensation or a shielded step has failed";
+	notify(`${which} failed, because ${why}. Resume finishes the cancel.`, { stays: true });
+}
 
 async function resumeAll(filter, queue) {
 	const planOf = (options) => dryRun("resume", { ...filter, ...options });
@@ -125,6 +140,8 @@ export async function changeEach(action, ids) {
 	const isError = problems.length > 0 && !(action === "delete" && others >= reach?.tasks);
 	const done = counted(isError ? others : count, ...WERE);
 	notify(`${done} ${past}.${rest}`, { isError, stays: problems.length > 0 });
+	if (action === "cancel")
+		warnOfOwing(outcomes.filter(({ value }) => value?.status === "failed").length);
 	return true;
 }
 
@@ -176,8 +193,11 @@ function confirmAction(action, { matching, reach }, { queue, filter } = {}) {
 	});
 }
 
-/** Show a message when one or more operations have finished. If that takes a while, offer to stop. */
-export function follow(ids, past) {
+/**
+ * Show a message when one or more operations have finished, and then call `afterwards`. If they
+ * take a while, offer to stop.
+ */
+export function follow(ids, past, afterwards) {
 	const paths = [ids].flat().map((id) => `operations/${part(id)}`);
 	const cancel = () => Promise.all(paths.map((path) => change("POST", `${path}/cancel`)));
 	const stop = () => act(cancel, "It has ended.");
@@ -194,6 +214,7 @@ export function follow(ids, past) {
 		if (operation) notify(`${counted(operation.done, ...WERE)} ${past}.${remarks(operation)}`);
 		else notify("The operation has begun, but its outcome cannot be read now.", { stays: true });
 		document.dispatchEvent(new Event("changed"));
+		if (operation) afterwards?.();
 	}, POLL_MS);
 }
 

@@ -102,6 +102,7 @@ const describe = (plan, options, isMany, offer) => [
 /** With filters, `from` takes only workflows that have begun to compensate, and never a cancel. */
 function otherWays(entry, isMany, offer) {
 	const { group, forward_from: step, unfinished_compensations: unfinished } = entry;
+	if (isMany && (!group || entry.cancelled)) return null;
 	const selection = isMany && { group };
 	const goBack = async () => {
 		const from = await chooseStep(entry);
@@ -109,7 +110,6 @@ function otherWays(entry, isMany, offer) {
 	};
 	return [
 		step &&
-			(!isMany || (group && step !== "cancel")) &&
 			offer(`Go forward from ${brief(step, 40)}…`, () => ({
 				from: step,
 				keep_keys: true,

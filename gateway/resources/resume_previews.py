@@ -109,6 +109,7 @@ class _Group:
             "example": first.id,
             "resumed": first.left_out is None,
             "group": first.group,
+            "cancelled": first.cancel is not None,
             "causes": _truncate(first.causes),
             "forward_from": first.forward_from,
             "again": _truncate(steps.again),
@@ -152,7 +153,7 @@ class Survey:
             return
         self._counts[task.left_out] += 1
         if task.left_out in (None, "compensated"):
-            key = task.type, task.left_out, task.group or frozenset(task.causes)
+            key = task.type, task.left_out, task.cancel, task.group or frozenset(task.causes)
             self._groups.setdefault(key, _Group(task)).add(task)
         elif task.left_out == "skipped" and task.refused is not None:
             self._reason = self._reason or task.refused.detail

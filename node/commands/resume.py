@@ -124,8 +124,9 @@ class _Resume:
     """One invocation of `quorate resume`: shows a preview, asks if needed, and resumes."""
 
     def __init__(self, pace: dict[str, Any], *, filters: Any, **options: Any) -> None:
-        self._filters: Any = filters | ({"all": True} if options["all"] else {})
-        self._selection = as_arguments(filters) + (["--all"] if options["all"] else [])
+        # Beside filters, `--all` means all that match.
+        self._filters: Any = filters or {"all": True}
+        self._selection = as_arguments(filters) or (["--all"] if options["all"] else [])
         self._options: Any = {key: options[key] for key in _OPTIONS if options[key]}
         self._options["keep_keys"] = options["keep_keys"]
         self._flags = [f"--{flag}" for flag in ("children", "alone") if options[flag]]
@@ -211,6 +212,10 @@ class _Resume:
         self, selection: list[str], group: types.ResumeGroup, *, is_refused: bool
     ) -> Iterator[str]:
         """Yield other commands that repair *group*. Only the user knows which step was undone."""
+        is_cancelled = group.get("cancelled")  # A node of Quorate 0.9 does not say.
+        if is_cancelled and self._selection:  # Filters never override a cancel.
+            return
+        to = "To DROP THE CANCEL and" if is_cancelled else "To"
         words = [*selection, *self._flags]
         if self._selection:  # The tasks were chosen by filters, not by ids.
             words += ["--group", group["group"] or ""]
@@ -223,12 +228,12 @@ class _Resume:
         step = start if is_forward else group["forward_from"]
         if step and (group["group"] or not self._selection):  # Filters need a group.
             command = advised_resume(*words, "--from", step)
-            yield f"  To go forward instead, if nothing was undone: {command}"
+            yield f"  {to} go forward instead, if nothing was undone: {command}"
         if group["group"] and not (is_forward or group["unfinished_compensations"]):
             if self._options.get("signals") == "keep":
                 words += ["--signals", "keep"]
             command = advised_resume(*words, "--from", "STEP", "--new-keys")
-            yield f"  To start over, if the work is still wanted: {command}"
+            yield f"  {to} start over, if the work is still wanted: {command}"
 
 
 def _waiting_run_lines(runs: types.WaitingRuns) -> Iterator[str]:

@@ -29,7 +29,7 @@ from quorate.node.commands.calls import (
     with_client,
     yes_option,
 )
-from quorate.node.commands.filters import filter_options
+from quorate.node.commands.filters import advised_resume, as_arguments, filter_options
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import Row, as_json
 from quorate.protocol import types
@@ -38,6 +38,7 @@ from quorate.runtime.terminal import echo
 ActionName = Literal["cancel", "run_now", "wake", "delete"]
 
 _PREVIEWED_MAX = 100  # How many ids one preview request takes.
+_OWES = "a compensation or a shielded step has failed"
 
 ids_argument = click.argument("task_ids", metavar="[ID]...", nargs=-1)
 all_option = click.option(
@@ -191,7 +192,7 @@ def _run(
         if dry_run:
             return await _dry_run(client, action, task_ids, filters, wants_json=wants_json)
         operation_id = await action.many(client, **filters, **pace)
-        return await follow_operation(
+        status = await follow_operation(
             client,
             operation_id,
             action.done,
@@ -199,6 +200,9 @@ def _run(
             wants_json=wants_json,
             is_strict=is_strict,
         )
+        if action.name == "cancel" and waits and filters.get("status") == "failed":
+            await _warn_of_owed_steps(client, filters)
+        return status
 
     return with_client(url, patience, work)
 
@@ -310,6 +314,20 @@ async def _warn_of_ended(client: Client, filters: Any) -> None:
             )
 
 
+async def _warn_of_owed_steps(client: Client, filters: Any) -> None:
+    """Warn if a bulk cancel has left workflows failed, because only a resume can finish them."""
+    with suppress(RequestRefused):  # The cancel has succeeded all the same.
+        preview = await client.resume_preview(**filters)
+        if groups := [group for group in preview["groups"] if group["cancelled"]]:
+            count = sum(group["count"] for group in groups)
+            command = advised_resume(*as_arguments(filters))
+            echo(
+                f"quorate: still failed: {number_of_tasks(count)}, such as {groups[0]['example']},"
+                f" because {_OWES}. To finish the cancel: {command}",
+                err=True,
+            )
+
+
 async def _first_match(client: Client, filters: Any, **extra: Any) -> types.Task | None:
     """A task that matches the *extra* filters too, unless the user has given one of those."""
     if filters.keys() & {*extra, "damaged"}:
@@ -342,9 +360,8 @@ async def apply_to(
             advice = f"`quorate cancel --force {task_id}` stops them"
             echo(f"quorate: these compensations go on: {spared}; {advice}", err=True)
         elif task["status"] == "failed" and task.get("cancel_requested"):
-            why = "a compensation or a shielded step has failed"
             advice = f"It remembers the cancel. To finish it: quorate resume {task_id}"
-            echo(f"quorate: {task_id} stays a dead letter, because {why}. {advice}", err=True)
+            echo(f"quorate: {task_id} stays a dead letter, because {_OWES}. {advice}", err=True)
         elif task.get("step_counts") and task["cancel_requested"] and not task["finished_at"]:
             effect = "its handler decides what is undone, which may be nothing"
             echo(f"quorate: {task_id} is being cancelled: {effect}", err=True)

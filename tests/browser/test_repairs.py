@@ -113,6 +113,31 @@ def test_a_dead_letter_is_cancelled(visit, quorate_cluster, client, bank, page, 
     assert bank.settle() == {"reserve": 1, "charge": 1, "refund": 1}
 
 
+@pytest.mark.parametrize("is_selected", [False, True])
+def test_a_cancel_of_many_says_that_a_refund_is_owed_and_only_a_resume_is_offered(
+    visit, quorate_cluster, client, bank, is_selected
+):
+    bank.broken.add("refund")
+    order = client.submit("order")
+    bank.settle()
+    order.cancel()
+    bank.settle()
+    bank.broken = set()
+    opened = visit(quorate_cluster.url)
+    tab = opened.open("tasks?status=failed" if is_selected else "failures")
+    if is_selected:
+        tab.locator(".tasks tbody").get_by_role("checkbox").check()
+
+    press(tab, "Cancel 1" if is_selected else "Cancel all")
+    agree(tab, "1 workflow stays failed")
+
+    tab = opened.open("failures")
+    press(tab, "Resume all")
+    assert offers(tab) == []
+    agree(tab, "resumed")
+    assert (bank.settle()["refund"], order.status()) == (1, "cancelled")
+
+
 @pytest.mark.parametrize("width", [360, 1280])
 def test_a_resume_finishes_a_cancel_and_only_starting_over_overrides_it(
     visit, quorate_cluster, client, bank, width

@@ -213,6 +213,9 @@ class ResumeGroup(TypedDict):
     group: Annotated[
         str | None, "If they have begun to compensate: the value of `group` that selects them."
     ]
+    cancelled: Annotated[
+        bool, "Whether a person has cancelled them. Only a resume by id with `from` drops that."
+    ]
     causes: Annotated[list[str], "In words, the failures, timeouts and cancellations in them."]
     forward_from: Annotated[
         str | None, "If nothing is known to be undone: the step to go forward `from`."

@@ -74,12 +74,13 @@ def test_a_cancelled_booking_is_refunded_and_not_started_over(rental, run):
     rental.wait(minutes=1)
 
     assert rental.calls == ["reserve", "refund", "release"]
-    assert handle.task()["cancel_requested"]
+    assert handle.status() == "cancelled"
     assert "--from" not in run("resume --type book --dry-run")
-    assert "1 was cancelled before failing" in run("resume --type book --from reserve")
+    start_over = "--from reserve --new-keys"
+    assert "1 was cancelled, and is left out" in run(f"resume --status cancelled {start_over}")
     rental.wait(minutes=1)
     assert rental.calls == ["reserve", "refund", "release"]
-    assert "WAS CANCELLED" in run(f"resume {handle.id} --from reserve --dry-run")
+    assert "WAS CANCELLED" in run(f"resume {handle.id} {start_over} --dry-run")
 
 
 def test_all_advice_for_an_unfinished_refund_is_to_resume(rental, run):
@@ -90,6 +91,44 @@ def test_all_advice_for_an_unfinished_refund_is_to_resume(rental, run):
     for selection in (handle.id, "--type book"):
         assert "1 has an unfinished compensation" in run(f"delete {selection} --dry-run")
     assert "If a customer has cancelled" not in run(f"resume {handle.id}")
+
+
+def test_a_cancel_by_filters_says_that_a_refund_is_still_owed(rental, run):
+    handle = rental.fail_to_refund(cancels=False)
+
+    said = run("cancel --status failed --type book --yes")
+
+    assert f"still failed: 1 task, such as {handle.id}" in said
+    run(said.partition("To finish the cancel: quorate ")[2])
+    rental.wait(minutes=1)
+    assert (handle.status(), rental.calls) == ("cancelled", ["reserve", "refund", "release"])
+
+
+def test_only_an_id_is_offered_to_go_forward_and_that_drops_the_cancel(rental, run):
+    handle = rental.fail_to_refund(cancels=True)
+
+    assert "--from" not in run("resume --all --dry-run")
+    shown = run(f"resume {handle.id} --dry-run")
+
+    (advice,) = [line for line in shown.splitlines() if "--from" in line]
+    assert "To DROP THE CANCEL and go forward" in advice
+    run(advice.partition(": quorate ")[2])
+    rental.wait(minutes=1)
+    assert (handle.status(), rental.calls) == ("blocked", ["reserve", "charge"])
+
+
+def test_a_cancelled_workflow_does_not_hide_the_advice_for_the_others(rental, run):
+    rental.broken = {"charge", "refund"}
+    cancelled, other = rental.book.submit(), rental.book.submit()
+    rental.wait(hours=1)
+    cancelled.cancel()
+    rental.broken = set()
+
+    (advice,) = [line for line in run("resume --all --dry-run").splitlines() if "--from" in line]
+    run(advice.partition(": quorate ")[2])
+    rental.wait(minutes=1)
+
+    assert (cancelled.status(), other.status()) == ("failed", "blocked")
 
 
 def test_a_failed_payout_shows_no_timeout_and_explains_its_note(rental, run):
@@ -110,7 +149,8 @@ def test_a_cancel_promises_no_compensation(rental, run):
     assert "what is undone, which may be nothing" in run(f"cancel {handle.id}")
 
 
-def test_the_advice_for_a_dead_letter_lets_it_compensate(quorate_cluster, run):
+@pytest.mark.parametrize("selection", ["{}", "--status failed --yes"])
+def test_a_cancel_lets_a_dead_letter_compensate(quorate_cluster, run, selection):
     calls = []
 
     @task("order", max_attempts=1)
@@ -125,11 +165,6 @@ def test_the_advice_for_a_dead_letter_lets_it_compensate(quorate_cluster, run):
     quorate_cluster.serve(order)
     handle = order.submit()
     handle.ended()
-    assert "pause its queue, resume it by its id, cancel it" in run(f"cancel {handle.id}")
 
-    run("queues pause default")
-    handle.resume()
-    handle.cancel()
-    run("queues resume default")
-
+    assert "resume" not in run(f"cancel {selection.format(handle.id)}")
     assert (handle.ended()["status"], calls) == ("cancelled", ["charge", "ship", "refund"])

@@ -17,7 +17,6 @@ from quorate import (
     InvalidRequest,
     RequestRefused,
     StepFailed,
-    TaskEnded,
     task,
 )
 from tests.waiting import until
@@ -98,48 +97,48 @@ def test_the_advice_of_errors_resumes_with_the_old_keys_and_names_the_rest(shop,
 def test_the_preview_has_all_steps_compensations_and_signals(shop, run):
     (handle,) = shop.fail(["refund", "release"])
 
-    shown = run(f"quorate resume {handle.id} --from pay --dry-run").stdout
+    shown = run(f"quorate resume {handle.id} --from pay --new-keys --dry-run").stdout
 
-    assert shown.splitlines()[:9] == [
+    assert shown.splitlines()[:10] == [
         "1 task would be resumed from 'pay'",
         "",
         f"checkout: {handle.id}",
         "  cause:              ship has failed",
         "  run again:          pay#1, ship#1",
+        "  with new keys:      pay#1, ship#1",
         "  stay:               reserve#1",
         "  compensations:      refund#1, release#1",
         "  discarded signals:  signal:confirmed#1",
         "",
     ]
-    assert "an effect that was not undone happens twice" in shown
+    assert "repeat each effect that was not undone" in shown
     assert shop.statuses([handle]) == ["failed"]
-    assert (
-        json.loads(run(f"quorate resume {handle.id} --dry-run --json").stdout)["compensated"] == 1
-    )
+    assert json.loads(run("quorate resume --all --dry-run --json").stdout)["compensated"] == 1
 
 
 def test_an_id_that_has_compensated_needs_a_step_and_stops_no_other(shop, run):
     undone, other = handles = shop.fail(["refund"], [])
     assert (
-        "`quorate resume ID --from STEP` with the first step that was undone"
+        "`quorate resume ID --from STEP --new-keys` with the first step that was undone"
         in undone.task()["error"]
     )
 
     done = run(f"quorate resume {undone.id} {other.id}")
 
-    assert done.returncode == 1
-    assert commands_in(done.stderr)[0] == f"quorate resume {undone.id} --from STEP"
+    assert "finishes that, and does not go forward" in done.stderr
+    assert commands_in(done.stderr) == [f"quorate resume {undone.id} --from STEP --new-keys"]
     assert shop.statuses(handles) == ["failed", "completed"]
+    assert [name for name, _key in shop.calls].count("refund") == 1
 
 
 def test_different_compensations_get_a_command_for_each_group(shop, run):
     handles = shop.fail(["refund"], ["refund"], ["refund", "release"], [])
 
-    refused = run("quorate resume --type checkout --from pay")
+    refused = run("quorate resume --type checkout --from pay --new-keys")
 
     assert (refused.returncode, shop.statuses(handles)) == (1, ["failed"] * 4)
     with pytest.raises(RequestRefused, match="in 2 groups") as raised:
-        BlockingClient().resume_tasks(type="checkout", from_step="pay")
+        BlockingClient().resume_tasks(type="checkout", from_step="pay", keep_keys=False)
     assert raised.value.code == "compensations_differ"
     refunded, _released = commands_in(refused.stderr)
     assert run(refunded.replace("STEP", "pay")).stdout == "2 tasks resumed\n"
@@ -162,6 +161,15 @@ def test_a_terminal_starts_no_resume_if_the_preview_is_empty(quorate_cluster):
 
 
 @pytest.mark.parametrize("verb", ["resume", "retry", "dlq retry"])
+def test_all_beside_a_filter_takes_all_that_match(shop, run, verb):
+    handles = shop.fail([])
+
+    assert run(f"quorate {verb} --all --type other").stdout == "0 tasks resumed\n"
+    assert run(f"quorate {verb} --all --type checkout").stdout == "1 task resumed\n"
+    assert shop.statuses(handles) == ["completed"]
+
+
+@pytest.mark.parametrize("verb", ["resume", "retry", "dlq retry"])
 def test_a_pace_begins_with_one_task(shop, run, verb):
     first, *others = shop.fail([], [], [])
 
@@ -181,7 +189,7 @@ def test_a_pace_begins_with_one_task(shop, run, verb):
         ("run-now --all --over 1,000", "'1,000' is not a time from 1 to 604,800 seconds"),
         ("retry --all --over 8d", "'8d' is not a time from 1 to 604,800 seconds"),
         ("resume --all --group 12345678", "--group requires --from"),
-        ("resume ID --from a --keep-keys --signals discard", "without --keep-keys"),
+        ("resume ID --from a --keep-keys --signals discard", "requires --new-keys"),
     ],
 )
 def test_a_wrong_command_line_is_named(run, line, error):
@@ -203,15 +211,13 @@ def test_a_wrong_field_is_named(quorate_cluster):
 
 def test_the_user_learns_which_signals_to_send_again(shop, run):
     stuck, undone = shop.fail([], ["refund", "release"])
-    with pytest.raises(TaskEnded, match="again when the task has been resumed"):
-        stuck.signal("confirmed")
 
     plain = run(f"quorate resume {stuck.id} --dry-run").stdout
-    anew = run(f"quorate resume {undone.id} --from reserve --dry-run").stdout
+    anew = run(f"quorate resume {undone.id} --from reserve --new-keys --dry-run").stdout
 
-    assert ("refuses signals" in plain, "WAITS AGAIN" in plain) == (True, False)
+    assert "WAITS AGAIN" not in plain
     assert "WAITS AGAIN for each discarded signal" in anew
-    assert "If a customer has cancelled since the failure" in anew
+    assert "send them again with new ids" in anew
 
 
 def test_the_printed_command_goes_forward_after_a_failed_compensation(shop, run):
@@ -221,7 +227,7 @@ def test_the_printed_command_goes_forward_after_a_failed_compensation(shop, run)
     (go_forward,) = commands_in(run("quorate resume --type checkout --dry-run").stdout)
     done = run(go_forward)
 
-    assert go_forward.endswith("--from 'ship#1' --keep-keys")
+    assert go_forward.endswith("--from 'ship#1'")
     assert "A FAILED COMPENSATION MAY HAVE HAD ITS EFFECT" in done.stderr
     assert shop.statuses(handles) == ["completed"] * 2
     assert Counter(name for name, _key in shop.calls)["refund"] == 2  # Only those that failed.
@@ -242,7 +248,7 @@ def test_going_forward_by_id_is_refused_once_something_was_undone(shop, run):
 def test_the_signals_can_be_kept(shop, run, selection):
     (handle,) = shop.fail(["refund"])
 
-    done = run(f"quorate resume {selection.format(handle.id)} --from pay --signals keep")
+    done = run(f"quorate resume {selection.format(handle.id)} --from pay --new-keys --signals keep")
 
     assert re.search("reused signals: +signal:confirmed#1", done.stderr)
     assert shop.statuses([handle]) == ["completed"]
@@ -267,7 +273,7 @@ def test_each_failed_step_has_its_own_row_group_and_command(shop, run):
 
 
 @pytest.mark.parametrize("selection", ["{}", "--meta order=1"])
-def test_the_printed_command_brings_back_the_cancelled_dependants(quorate_cluster, run, selection):
+def test_a_resume_brings_back_the_cancelled_dependants(quorate_cluster, run, selection):
     is_broken = True
     confirm = task("confirm", max_attempts=1)(lambda: 1 / (not is_broken))
     label = task("label")(lambda: None)
@@ -279,26 +285,23 @@ def test_the_printed_command_brings_back_the_cancelled_dependants(quorate_cluste
     quorate_cluster.run_until_idle(raise_failures=False)
     is_broken = False
 
-    (bring_back,) = commands_in(run(f"quorate resume {selection.format(first.id)}").stderr)
-    done = run(bring_back)
+    done = run(f"quorate resume {selection.format(first.id)}")
     quorate_cluster.run_until_idle(raise_failures=False)
 
-    assert (bring_back, commands_in(done.stderr)) == (
-        f"quorate resume {printed.id} {posted.id}",
-        [],
-    )
+    assert "2 cancelled dependants follow" in done.stderr
     assert (posted.status(), unrelated.status()) == ("completed", "cancelled")
 
 
 def test_the_other_failed_runs_of_a_schedule_are_listed(quorate_cluster, run):
-    client, ids = BlockingClient(), []
+    client = BlockingClient()
     report = task("report", max_attempts=1)(lambda: 1 / 0)
-    client.set_schedule("yearly", report.submission(), cron="0 0 1 1 *")
+    client.set_schedule("hourly", report.submission(), every=3_600)
     quorate_cluster.serve(report)
     for _ in range(3):
-        ids.append(client.run_schedule("yearly")["id"])
+        quorate_cluster.advance(3_601)
         quorate_cluster.run_until_idle(raise_failures=False)
     quorate_cluster.stop_workers()
+    ids = [each["id"] for each in sorted(client.tasks(), key=lambda each: each["created_at"])]
 
     done = run("quorate resume --all")
 
