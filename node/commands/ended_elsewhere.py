@@ -62,7 +62,10 @@ _OPEN_CHILD = (
 )
 _TWICE = "completed in the source AND here; look for double effects"
 _UNWANTED = "cancelled in the source, but completed here; undo the effects if you must"
-_NEEDLESS = "completed or cancelled in the source, but failed here; do not retry"
+_NEEDLESS = (
+    "completed or cancelled in the source, but failed here; do not resume them, and cancel them"
+    " only with --force, because a plain cancel would compensate"
+)
 _DEAD = "failed in the source, and unknown here; --failed submits these dead letters"
 _DONE = "completed or cancelled in the source, and unknown here; do not submit again"
 _EXPIRED = "expired in the source, and unknown here; submit anew what you still need"
@@ -71,7 +74,7 @@ _CHILD = "completed in the source as children; a parent that runs here runs them
 _FURTHER = (
     "with steps or signals that only the source has; send any such signals again, in maintenance"
     " mode with --in-maintenance. Any such steps and children RUN AGAIN here, unless"
-    " you cancel or delete the task"
+    " you end the task with `quorate cancel --force ID`"
 )
 _STALE = (
     "undone or started over in the source, but here AS THEY WERE BEFORE THAT; replace them with"

@@ -28,13 +28,14 @@ _IF_HELD = (
     "  to list them:                  {listing}",
     "  if it has ended or was undone: quorate cancel --force ID",
     "  if you still owe its work:     then quorate resume ID --from STEP --new-keys",
+    "  if it was undone only in part: quorate cancel ID",
     "  else, if its signal had come:  quorate signal ID NAME JSON --in-maintenance --id SIGNAL_ID",
     "With an old data directory, this finds them instead, and prints the commands:",
     "  quorate resubmit DIRECTORY --workflows --failed --dry-run",
     'The manual has the details: "Disaster recovery", under "Check the unfinished workflows".',
 )
 _FURTHER_ADVICE = (
-    "Look up a dead letter too before you resume it: it may have been repaired after the backup.",
+    "Look up a dead letter too before you resume or cancel it: it may have been repaired since.",
     "Workflows that began after the backup are missing. Submit one again only if it had not ended.",
     "Do that after the maintenance mode, which refuses submissions.",
     "Give it its old id: with an idempotency key alone it gets new step keys, and charges again.",
