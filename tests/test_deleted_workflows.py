@@ -109,7 +109,8 @@ async def test_each_customer_is_charged_once(command_line, tmp_path, count):
             await until_counts(client, **stuck)
             waiting = [each["id"] async for each in client.tasks(type="bill", status="blocked")]
             mistake = datetime.now(UTC).isoformat()
-            await quorate("delete", "--status", "blocked", "--yes")
+            await quorate("cancel", "--force", handle.id)
+            await quorate("delete", handle.id)
             await cluster.kill("node1")
             await quorate("backup", "b", "--data", "data/node1", "--until", mistake)
             await cluster.start_node("node1")
@@ -122,16 +123,16 @@ async def test_each_customer_is_charged_once(command_line, tmp_path, count):
             parts = list(whole_workflows.parts(state, state.task(handle.id)))
             for part in parts[: len(parts) // 2]:  # As a command that is interrupted.
                 await client.call("resubmit", {"id": handle.id, "part": codec.pack_command(part)})
-            assert "repeat `quorate resubmit" in await quorate("retry", handle.id, status=1)
+            assert "repeat `quorate resubmit" in await quorate("resume", handle.id, status=1)
             assert f"with {count:,} descendants" in await quorate("resubmit", "b", "--workflows")
-            await quorate("retry", handle.id)
+            await quorate("resume", handle.id)
             await until_counts(client, **stuck)
 
             bank.is_mended = True
             for each in waiting:
                 await client.signal(each, "go")
             await until_counts(client, failed=tenth + 1, completed=9 * tenth)
-            await quorate("retry", handle.id)
+            await quorate("resume", handle.id)
             assert await handle.result(timeout=300) == count
 
     assert Counter(bank.customers_by_key.values()) == Counter(range(count))
@@ -152,7 +153,7 @@ def test_a_charge_that_is_newer_than_the_backup_has_the_same_key(quorate_cluster
     command_line.run("delete", handle.id, "--url", quorate_cluster.url)
 
     command_line.run("resubmit", "b", "--workflows", "--url", quorate_cluster.url)
-    handle.retry()
+    handle.resume()
     quorate_cluster.run_until_idle()
 
     assert (bank.calls, list(bank.customers_by_key.values())) == (2, [0])
@@ -186,10 +187,11 @@ def test_large_values_of_a_scheduled_run_come_back_and_its_dependant_waits(
         dependant = copy.using(depends_on=[handle.id]).submit("after")
         quorate_cluster.run_until_idle()
         quorate("backup", "b")
+        quorate("cancel", "--force", dependant.id, handle.id)
         quorate("delete", "--all", "--yes")
 
-        assert "waits for its retry" in quorate("resubmit", "b", "--workflows").stderr
-        handle.retry()
+        assert "waits for its resume" in quorate("resubmit", "b", "--workflows").stderr
+        handle.resume()
         assert quorate("resubmit", "b", "--workflows").stdout.split() == [dependant.id]
         handle.signal("go")
 
@@ -198,7 +200,7 @@ def test_large_values_of_a_scheduled_run_come_back_and_its_dependant_waits(
 
 
 @pytest.mark.slow
-def test_a_tenant_that_is_erased_again_is_charged_by_no_retry(quorate_cluster, command_line):
+def test_a_tenant_that_is_erased_again_is_charged_by_no_resume(quorate_cluster, command_line):
     def quorate(*arguments):
         done = command_line.run(*arguments, "--url", quorate_cluster.url)
         assert done.returncode == 0, done.stderr
@@ -214,17 +216,18 @@ def test_a_tenant_that_is_erased_again_is_charged_by_no_retry(quorate_cluster, c
     handle = month.submit()
     quorate_cluster.run_until_idle()
     quorate("backup", "b")
+    quorate("cancel", "--force", handle.id)
     quorate("delete", handle.id)
     quorate("resubmit", "b", "--workflows")
 
     quorate("tenants", "erase", "t3", "--yes")
     quorate_cluster.serve(bill)
     for _ in range(2):
-        handle.retry()
+        handle.resume()
         quorate_cluster.run_until_idle(raise_failures=False)
 
     assert list(bank.customers_by_key.values()) == [4]
-    assert "--anew" not in handle.task()["error"]
+    assert handle.status() == "failed"
 
 
 @pytest.mark.slow
@@ -261,15 +264,16 @@ def test_only_what_the_deletion_has_undone_runs_again(quorate_cluster, command_l
     quorate_cluster.run_until_idle()
     stays, leaves = (each["task_id"] for each in handle.steps())
     quorate("backup", "b")
-    assert "may then compensate" in quorate("delete", handle.id, "--dry-run")
+    assert "cancel it first" in quorate("delete", handle.id, "--dry-run")
+    quorate("cancel", handle.id)
     quorate("delete", handle.id)
     quorate("resubmit", "b", "--workflows")
     assert "`quorate cancel --force CHILD`" in handle.task()["error"]
 
     quorate("queues", "pause", "default")
-    quorate("retry", handle.id)
+    quorate("resume", handle.id)
     quorate("cancel", "--force", stays, leaves)
-    quorate("retry", stays, leaves, "--from", "charge")
+    quorate("resume", stays, leaves, "--from", "charge", "--new-keys")
     quorate("queues", "resume", "default")
     quorate("signal", stays, "go")
     assert handle.status() == "blocked"
@@ -280,7 +284,7 @@ def test_only_what_the_deletion_has_undone_runs_again(quorate_cluster, command_l
 
 
 @pytest.mark.slow
-def test_the_advice_mends_children_that_were_retried_after_the_backup(
+def test_the_advice_mends_children_that_were_resumed_after_the_backup(
     quorate_cluster, command_line
 ):
     def quorate(*arguments):
@@ -322,23 +326,28 @@ def test_the_advice_mends_children_that_were_retried_after_the_backup(
     sleeps, untaxed, refunded = (each["task_id"] for each in steps)
     quorate("backup", "b")
     bugs.clear()
-    quorate("retry", untaxed)
-    quorate("retry", refunded, "--from", "charge")
+    quorate("resume", untaxed)
+    quorate("resume", refunded, "--from", "charge", "--new-keys")
+    quorate("cancel", handle.id)
     quorate("delete", handle.id)
     quorate("resubmit", "b", "--workflows")
     assert "also the failed ones" in handle.task()["error"]
-    assert "may get the same step keys" in quorate("retry", handle.id, "--dry-run")
+    assert "A workflow from a backup" in quorate("resume", handle.id, "--dry-run")
 
     quorate("queues", "pause", "default")
-    quorate("retry", handle.id)
+    quorate("resume", handle.id)
     quorate("cancel", "--force", sleeps)
-    quorate("retry", sleeps, "--from", "notice")
-    quorate("retry", refunded, "--from", "charge")
-    quorate("retry", untaxed)
+    quorate("resume", sleeps, "--from", "notice", "--new-keys")
+    quorate("resume", refunded, "--from", "charge", "--new-keys")
+    quorate("resume", untaxed)
     quorate("queues", "resume", "default")
-    assert [list(booked.values())[-1] for booked in books.values()] == ["refund"] * 3
-    quorate("cancel", "--force", untaxed, refunded)
-    quorate("retry", untaxed, refunded, "--from", "charge")
+    assert [list(booked.values())[-1] for booked in books.values()] == [
+        "refund",
+        "refund",
+        "charge",
+    ]
+    quorate("cancel", "--force", untaxed)
+    quorate("resume", untaxed, "--from", "charge", "--new-keys")
     quorate_cluster.advance(3_601)
     quorate("cancel", sleeps)
 

@@ -82,7 +82,7 @@ async def test_a_scheduled_run_after_the_backup_charges_nobody_twice(tmp_path, c
             await old.client.backup(tmp_path / "backup")
         await old.stop("node1")
         await run_schedule(old, handlers)
-        arguments = "restore", "backup", "--data", str(new.data / "node1")
+        arguments = "restore", "backup", "--data", str(new.data / "node1"), "--no-maintenance"
         restored = await asyncio.to_thread(command_line.run, *arguments)
         await run_schedule(new, handlers)
 

@@ -113,7 +113,7 @@ async def test_the_commands_of_resubmit_settle_each_order(tmp_path, command_line
         await old.open()
         async with old.client:
             ids, url = await lose_two_hours(old, tmp_path), old.url
-        restored = await run(f"quorate restore backup --data {new.data / 'node1'} --maintenance")
+        restored = await run(f"quorate restore backup --data {new.data / 'node1'}")
         await new.start("node1", host=TwoHoursLater())
         url, calls = new.urls["node1"], {}
         new.url, new.client = url, Client(url)
@@ -128,13 +128,15 @@ async def test_the_commands_of_resubmit_settle_each_order(tmp_path, command_line
             await run("quorate maintenance off")
             async with working(new, checkout_with(calls, is_broken=False)):
                 await until_all(new, ids, "cancelled", "failed", "failed", "completed", "failed")
-            with pytest.raises(QuorateError, match="has compensated"):
-                await new.client.resume(ids["refunded"])
-            unpaid = await run(f"quorate resume {ids['completed']} --dry-run")
+                await new.client.resume(ids["refunded"])  # It only fails again.
+                await until_all(new, ids, "cancelled", "failed", "failed", "completed", "failed")
+            with pytest.raises(QuorateError, match="its compensation 'refund#1' has completed"):
+                await new.client.resume(ids["refunded"], from_step="ship")
+            with pytest.raises(QuorateError, match="was cancelled"):
+                await new.client.resume(ids["completed"])
 
     undone = ["refund", "release"]
     assert calls == {"half refunded": ["release"], "only paid": ["ship"], "unpaid": undone}
-    assert "resume it from that step instead" in unpaid.stdout
     assert "unfinished workflows: 5; with an overdue wait: 0" in restored.stdout
     assert re.search(r"checkout +blocked +the signal paid +5 +0", restored.stdout)
 
@@ -156,7 +158,7 @@ async def test_keys_that_a_lost_repair_has_used_are_not_used_again(tmp_path, com
         async def is_waiting():
             return (await side.client.task(order))["status"] == "blocked"
 
-        await side.client.resume(order, from_step="charge")
+        await side.client.resume(order, from_step="charge", keep_keys=False)
         async with working(side, saga):
             await wait_until(is_waiting)
 
@@ -175,6 +177,7 @@ async def test_keys_that_a_lost_repair_has_used_are_not_used_again(tmp_path, com
         async with new.client:
             await new.client.maintenance()
             before = await asyncio.to_thread(compare, "disk")
+            await new.client.end_maintenance()
             await start_over(new)
             after = await asyncio.to_thread(compare, "backup")
 
@@ -224,7 +227,7 @@ async def test_an_undone_workflow_is_replaced_with_its_children(
             await handle.signal("paid")
             await handle.ended(timeout=60)
             await old.client.backup(tmp_path / "disk")
-        restore = ("restore", "backup", f"--data={new.data}/node1", "--maintenance")
+        restore = ("restore", "backup", f"--data={new.data}/node1")
         await asyncio.to_thread(command_line.run, *restore)
         await new.start("node1")
         run = partial(asyncio.to_thread, command_line.run, QUORATE_URL=new.urls["node1"])
@@ -235,8 +238,8 @@ async def test_an_undone_workflow_is_replaced_with_its_children(
                 done = await run(*shlex.split(line))
                 assert done.returncode == 0, done.stderr
 
-            with pytest.raises(QuorateError, match="has compensated"):
-                await client.resume(handle.id)
+            with pytest.raises(QuorateError, match="its compensation 'refund#1' has completed"):
+                await client.resume(handle.id, from_step="check")
 
 
 async def test_a_resubmit_in_maintenance_mode_leaves_no_keys_behind(tmp_path, command_line):
@@ -283,4 +286,4 @@ def test_a_restore_counts_the_overdue_waits(quorate_cluster, tmp_path):
 
     assert lines[0] == "unfinished workflows: 2; with an overdue wait: 1"
     assert re.search(r"checkout +pending +a worker +1 +0", "\n".join(lines))
-    assert lines[-6].endswith("restore again with --maintenance.")
+    assert lines[-6].endswith("restore again without --no-maintenance.")

@@ -219,6 +219,7 @@ async def test_a_workflow_that_came_further_on_the_old_side_is_listed(sides, res
     await old.client.backup(tmp_path / "b")
 
     before = (await resubmit(new, "--workflows")).stderr
+    await new.client.cancel(handle.id, force=True)
     await new.client.delete_task(handle.id)
     after = (await resubmit(new, "--workflows")).stderr
 
