@@ -93,7 +93,9 @@ async def test_large_results_of_a_process_are_encrypted_and_come_back_from_a_bac
     assert (b"plain-marker" in backup, b"secret-marker" in backup) == (True, False)
 
     data = tmp_path / "new"
-    await asyncio.to_thread(command_line.run, "restore", "backup", "--data", str(data / "node1"))
+    await asyncio.to_thread(
+        command_line.run, "restore", "--no-maintenance", "backup", "--data", str(data / "node1")
+    )
     ports = {"http_port": free_port, "raft_port": free_port + 5}
     async with LocalCluster(LocalSettings(data=data, nodes=1, workers=0, **ports)) as restored:
         await restored.start()
