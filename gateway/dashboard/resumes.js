@@ -102,7 +102,7 @@ const describe = (plan, options, isMany, offer) => [
 /** With filters, `from` takes only workflows that have begun to compensate, and never a cancel. */
 function otherWays(entry, isMany, offer) {
 	const { group, forward_from: step, unfinished_compensations: unfinished } = entry;
-	if (isMany && (!group || entry.cancelled)) return null;
+	if (isMany && !group) return null;
 	const selection = isMany && { group };
 	const goBack = async () => {
 		const from = await chooseStep(entry);

@@ -212,10 +212,8 @@ class _Resume:
         self, selection: list[str], group: types.ResumeGroup, *, is_refused: bool
     ) -> Iterator[str]:
         """Yield other commands that repair *group*. Only the user knows which step was undone."""
-        is_cancelled = group.get("cancelled")  # A node of Quorate 0.9 does not say.
-        if is_cancelled and self._selection:  # Filters never override a cancel.
-            return
-        to = "To DROP THE CANCEL and" if is_cancelled else "To"
+        # A node of Quorate 0.9 sends no `cancelled`.
+        to = "To DROP THE CANCEL and" if group.get("cancelled") else "To"
         words = [*selection, *self._flags]
         if self._selection:  # The tasks were chosen by filters, not by ids.
             words += ["--group", group["group"] or ""]
