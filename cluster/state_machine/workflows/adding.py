@@ -293,7 +293,7 @@ def _add(
     command: AddSteps,
     new_steps: list[NewStep],
     ancestors: list[Task],
-    resumed: dict[str, Task],
+    resumed: dict[str, Task | None],
 ) -> None:
     run = transitions.run_of(state, task)
     was_workflow = task.spec.has_steps
