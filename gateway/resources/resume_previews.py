@@ -112,6 +112,7 @@ class _Group:
             "example": first.id,
             "resumed": first.left_out is None,
             "group": first.group,
+            "cancelled": first.cancel is not None,
             "causes": _truncate(first.causes),
             "forward_from": first.forward_from,
             "again": _truncate(steps.again),
@@ -155,7 +156,7 @@ class Survey:
             return
         self._counts[task.left_out] += 1
         if task.left_out in (None, "compensated"):
-            key = task.type, task.left_out, task.group or frozenset(task.causes)
+            key = task.type, task.left_out, task.cancel, task.group or frozenset(task.causes)
             is_held = task.cancel and not self._retry.task_id  # No filter overrides a cancel.
             example = task._replace(group=None, forward_from=None) if is_held else task
             self._groups.setdefault(key, _Group(example)).add(task)
