@@ -382,11 +382,11 @@ def test_a_bulk_retry_keeps_the_order_and_skips_what_has_changed(driver, monkeyp
 
 def test_a_retried_dependant_learns_how_its_archived_dependencies_ended(driver):
     driver.submit("a", "b")
-    driver.submit("c", depends_on=("a", "b"))
+    driver.submit("c", "c2", depends_on=("a", "b"))  # Kept tasks fill a block of their own.
     driver.fail("a", retry=False, error="long " * 600)
     driver.complete("b")
-    end(driver, "d", "e", "f", fails=True)
-    end(driver, "g", "h", "i")
+    end(driver, "d", fails=True)
+    end(driver, "e")
     assert [driver.is_archived(id_) for id_ in "abc"] == [True] * 3
 
     driver.entry(looked_up(driver, Retry("c")))

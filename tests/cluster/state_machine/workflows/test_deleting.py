@@ -238,8 +238,8 @@ def test_a_child_that_has_gone_since_the_search_is_left_out(driver):
 
 
 @deletes_unfinished
-def test_a_task_that_has_taken_the_id_of_a_child_since_the_search_stays():
-    driver = Leader()
+def test_a_task_that_has_taken_the_id_of_a_child_since_the_search_stays(rules):
+    driver = Leader(rules)
     driver.do(SetArchive(TINY._replace(block_rows=1)))
     driver.block("a", new("b"), new("c"))
     driver.succeed("b")

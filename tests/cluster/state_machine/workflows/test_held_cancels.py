@@ -9,7 +9,7 @@ from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.resubmitting import exporting
 from quorate.cluster.state_machine.searches.reach import CountReach
-from quorate.cluster.state_machine.tasks.commands import Cancel, Retry
+from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Retry
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep
 from tests.cluster.state_machine.workflows.conftest import failed, new, saved, sleep
 from tests.cluster.state_machine.workflows.test_child_retries import archived_or_not
@@ -300,3 +300,65 @@ def test_a_backup_has_the_keys_that_going_back_has_kept(driver):
     from_backup(driver)
 
     assert driver.renewed("charge", "mail") == ["mail"]
+
+
+def test_the_cancel_of_a_replaced_child_leaves_its_parent_alone(driver):
+    driver.fail_both()
+    driver.then(Retry.resuming("a", "b"))
+
+    driver.then(Cancel("b"))
+
+    assert driver.status(driver.replay_child()) == "pending"
+
+
+def test_a_cancel_does_not_reach_a_compensation_that_waits_for_its_resume(driver):
+    token = driver.start("a").token
+    step = NewStep("b", task=0, compensates="failure")
+    driver.do(AddSteps("a", token, (step,), (new("b"),), replay=driver.replay))
+    driver.suspend("a", "b")
+    driver.give_up("b")
+    driver.give_up("a")
+    driver.then(PLAIN)
+
+    driver.then(Cancel("a"))
+
+    assert driver.status("b") == "failed"
+
+
+def test_a_child_that_was_cancelled_first_stays_so_when_the_parent_goes_forward(driver):
+    driver.block("a", new("b"), new("c"))
+    driver.succeed("c")
+    driver.then(Cancel("b"))
+    driver.give_up("a")
+    driver.then(Cancel("a"))
+    obey(driver, "a")
+
+    assert driver.relatives(forward("cancel")) == {"b": "cancelled stay"}
+
+
+def test_a_cancel_reaches_the_child_of_a_parent_that_has_gone_since(driver):
+    driver.fail_both()
+
+    driver.entry(Cancel("a"), Cancel("a", force=True), DeleteTask("a"))
+
+    assert (driver.left_after(0), driver.find("a")) == ("b", None)
+
+
+def test_the_preview_of_a_workflow_from_a_backup_has_its_interrupted_children(driver):
+    driver.block("a", new("b"))
+    from_backup(driver)
+
+    assert (driver.preview().is_from_backup, driver.relatives()) == (
+        True,
+        {"b": "cancelled resume"},
+    )
+
+
+def test_the_preview_leaves_out_a_child_that_was_erased_during_a_resume(driver):
+    driver.fail_child(tenant="acme")
+    driver.give_up("a")
+    driver.then(PLAIN)
+    driver.erase()
+    driver.give_up("a")
+
+    assert driver.relatives() == {}

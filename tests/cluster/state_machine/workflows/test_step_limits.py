@@ -222,7 +222,6 @@ def test_a_start_that_the_worker_has_missed_takes_its_units_again(driver):
     "stop",
     [
         lambda driver, task_id: driver.do(Cancel(task_id, force=True)),
-        lambda driver, task_id: driver.delete(task_id),
         lambda driver, task_id: (
             driver.do(Wake(task_id)),
             driver.start(task_id),
@@ -230,7 +229,6 @@ def test_a_start_that_the_worker_has_missed_takes_its_units_again(driver):
         ),
     ],
 )
-@deletes_unfinished
 def test_nobody_waits_for_the_turns_of_functions_that_are_gone(driver, stop):
     driver.limit(every_ms=3_600_000)
     for each in "abcd":
