@@ -17,7 +17,7 @@ from quorate.cluster.state_machine.tasks import (
     step_retries,
     steps,
 )
-from quorate.cluster.state_machine.workflows import adding, dependants, resuming, signals
+from quorate.cluster.state_machine.workflows import adding, dependants, signals
 from quorate.cluster.state_machine.workflows.records import KeptChildren
 
 # Keys and ids.
@@ -70,7 +70,7 @@ def _dead_cancels_lost(original: Any, state: Any, task: Any) -> Any:
     return (task.status is FAILED and compensations.owes_steps(task)) or original(state, task)
 
 
-@bug_in(resuming, "can_resume", "cancelled-children-run", "a cancelled child stays so", "trees")
+@bug_in(step_retries, "can_resume", "cancelled-children-run", "a cancelled child stays so", "trees")
 def _cancelled_children_run(_original: Any, child: Any) -> bool:
     return child.status in retries.RETRYABLE
 
