@@ -45,5 +45,5 @@ NEWEST = _RULES[NEWEST_REPLAY]
 
 
 def rules_of(lease: Object) -> Rules:
-    """The rules for the run of this *lease*."""
-    return _RULES.get(lease["replay"], NEWEST)
+    """The rules for the run of this *lease*. It is empty in the process of a run without steps."""
+    return _RULES.get(lease.get("replay", FIRST_REPLAY), NEWEST)
