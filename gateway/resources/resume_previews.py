@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
 
+from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations import resumes
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.rule_versions import SAFE_RESUME_FROM
@@ -50,6 +51,10 @@ _NEW_KEYS = (
 _FORWARD = (
     "The unfinished compensations are given up, but A FAILED COMPENSATION MAY HAVE HAD ITS EFFECT,"
     " for example if only its response was lost. Check that nothing was undone."
+)
+_OF_CANCELLED = (
+    "SOMEBODY MAY HAVE CANCELLED THESE TASKS ON PURPOSE. A workflow that was cancelled before its"
+    " first step counts as a plain task, and runs too."
 )
 _FINISHES = "A workflow that has begun to compensate finishes that, and does not go forward."
 _OF_CHILDREN = (
@@ -129,10 +134,10 @@ class _Group:
 class Survey:
     """Collects the candidates of a resume with the options of *retry*. Add ancestors first."""
 
-    def __init__(self, retry: Retry) -> None:
+    def __init__(self, retry: Retry, *, is_of_cancelled: bool = False) -> None:
         self.excluded: dict[str, int] = {}  # Task id -> number: see `exclude`.
         self.arrival = 0  # For `ActOnTasks.ended_by`.
-        self._retry = retry
+        self._retry, self._is_of_cancelled = retry, is_of_cancelled
         self._parents: set[str] = set()  # The ids of resumed tasks that have children.
         self._counts = Counter[str | None]()  # By `Candidate.left_out`; None means resumed.
         self._groups: dict[tuple[object, ...], _Group] = {}
@@ -213,6 +218,7 @@ class Survey:
         is_plain, goes_forward = self._retry.from_step is None, self._retry.goes_forward
         applies = {
             _OVERRIDES: task.cancel == "overridden",
+            _OF_CANCELLED: self._is_of_cancelled and not task.cancel,
             _KEEPS_CANCEL: task.cancel == "kept",
             _OF_BACKUP: task.is_from_backup,
             _NEW_KEYS: not (is_plain or goes_forward),
@@ -253,7 +259,8 @@ async def survey_task(service: Service, retry: Retry, *, is_preview: bool) -> Su
 async def survey_matches(service: Service, command: ActOnTasks, *, is_preview: bool) -> Survey:
     """Examine all tasks that match."""
     query, retry = ListResumable(command), resumes.retry_of(command, "")
-    survey, until = Survey(retry), end_of_search()
+    survey = Survey(retry, is_of_cancelled=command.filter.status is TaskStatus.CANCELLED)
+    until = end_of_search()
     result = await service.read(query, queries.FRESH)
     survey.arrival = result.value.arrival
     while True:

@@ -95,8 +95,8 @@ def _error(root: Task, time: str) -> str:
     sentences = (
         f"this workflow is from a backup of {time}, which lacks all that came later.",
         (
-            "Later steps run again, later children do so under new ids and step keys, and an"
-            " overdue timeout fires at once."
+            "Later steps and children run again with the same step keys, and an overdue timeout"
+            " fires at once."
         ),
         _OF_CHILDREN if steps.children or steps.resumable else "",
         _OF_TENANTS if root.spec.tenant or steps.children else "",

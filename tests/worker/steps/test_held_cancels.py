@@ -61,6 +61,7 @@ def test_a_cancelled_plain_dead_letter_is_resumed_only_on_request(shop):
     assert handle.cancel()["status"] == "cancelled"
 
     assert shop.run("resume", "--all").stdout == "0 tasks resumed\n"
+    assert "ON PURPOSE" in shop.client.resume_preview(status="cancelled")["warning"]
     assert shop.run("resume", "--status", "cancelled").stdout == "1 task resumed\n"
     assert shop.status(handle) == "completed"
 
