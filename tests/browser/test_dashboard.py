@@ -27,12 +27,9 @@ from tests.intervals import DECADE
 from tests.ports import next_base
 from tests.waiting import wait_until
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.skipif(
-        not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
-    ),
-]
+pytestmark = pytest.mark.skipif(
+    not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
+)
 
 PAGES = (
     *("", "queues", "failures", "tasks", "types", "tenants", "schedules", "workflows"),
@@ -125,7 +122,7 @@ def test_a_task_shows_its_error_and_data_as_they_are(
 @pytest.mark.parametrize(
     ("scheme", "width"),
     [
-        pytest.param(*look, marks=() if look in LOOKS_IN_THE_GATE else pytest.mark.integration)
+        pytest.param(*look, marks=pytest.mark.slow if look in LOOKS_IN_THE_GATE else ())
         for look in itertools.product(SCHEMES, WIDTHS)
     ],
 )

@@ -15,12 +15,9 @@ from quorate.testing.cluster import MemoryCluster
 from tests.browser.patience import PATIENCE_MS
 from tests.browser.visits import HOSTILE, take_picture
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.skipif(
-        not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
-    ),
-]
+pytestmark = pytest.mark.skipif(
+    not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
+)
 expect.set_options(timeout=PATIENCE_MS)
 
 

@@ -13,7 +13,7 @@ from quorate import BlockingClient, Context, RequestRefused
 from tests.manual.examples import follow_sessions
 from tests.manual.pages import block, code
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.integration
 
 DEBUGGING = "docs/guide/dashboard.md"
 ORDERS = """

@@ -17,7 +17,7 @@ from quorate import pydantic_ai as adapter
 from tests.manual.pages import block
 from tests.pydantic_ai.scripted import Script
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.integration
 
 
 def exchange(prompt, result="fine"):

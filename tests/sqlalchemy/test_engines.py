@@ -169,7 +169,7 @@ async def test_a_connector_is_used_on_the_application_s_loop(engine, client):
     assert orders(client) == [1, 2]
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 @on_sqlite
 async def test_blocking_methods_do_not_wait_for_the_loop_that_they_block(engine, client):
     unbound = connected_by_connector(engine, is_bound=False)
@@ -183,7 +183,7 @@ async def test_blocking_methods_do_not_wait_for_the_loop_that_they_block(engine,
     await unbound.dispose()
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 @on_sqlite
 def test_a_worker_shares_a_connector_with_its_handlers(engine, quorate_cluster, client):
     bound = connected_by_connector(engine)

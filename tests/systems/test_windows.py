@@ -104,7 +104,7 @@ def linux_url(command_line, tmp_path):
         yield url
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_the_copied_tests_find_their_fixtures(tmp_path):
     windows_alone.copy_tests(tmp_path)
     plan = [sys.executable, "-m", "pytest", "--asyncio-mode=auto", "--setup-plan"]

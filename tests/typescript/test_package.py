@@ -126,6 +126,7 @@ def test_both_clients_give_what_the_scenarios_expect(runtime, client, tmp_path):
     assert in_typescript == in_python
 
 
+@pytest.mark.integration
 def test_a_released_client_gives_what_the_scenarios_expect(released, client, tmp_path):
     test_both_clients_give_what_the_scenarios_expect(released, client, tmp_path)
 

@@ -17,7 +17,7 @@ from tests.gateway.access.test_grants import ALLOWS, CONTENT, TASK, World
 from tests.gateway.access.test_monitor import arguments
 from tests.marked_cluster import Marked, marker, places_in
 
-pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.slow]
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.integration]
 
 SHARED = SharedSettings(audit_reads_by=("recorded",))
 OWN = marker("queue")

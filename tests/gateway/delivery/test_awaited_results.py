@@ -13,7 +13,7 @@ from tests.node.working import working
 from tests.served_nodes import ServedNodes
 from tests.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.integration
 
 
 class Scene:

@@ -135,7 +135,7 @@ async def test_a_poll_that_gets_the_leases_of_a_failed_one_ends_its_offer(cluste
     assert node.machine.answer(GetTask(second.id)).status == "pending"
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 async def test_an_offer_is_withdrawn_once_there_is_a_quorum_again(cluster):  # noqa: F811
     nodes = await cluster(3)
     node = nodes.follower()
@@ -163,7 +163,7 @@ async def test_an_offer_is_withdrawn_once_there_is_a_quorum_again(cluster):  # n
     assert answer.status == 504  # The old connection no longer gets tasks.
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 async def test_a_refused_registration_changes_no_options(cluster):  # noqa: F811
     node = await one_node(cluster, lease_seconds=0.2)
     worker_id = await registered(node)

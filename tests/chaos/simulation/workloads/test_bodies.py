@@ -82,7 +82,7 @@ def test_only_high_seeds_draw_large_bodies_by_themselves():
     assert min(drawn) >= ALL_FEATURES_FROM
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_erased_tenants_leave_the_state_and_the_disks():
     report = simulate(draw(6, profile="erased"))
 

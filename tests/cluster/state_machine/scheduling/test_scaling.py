@@ -26,7 +26,7 @@ def steps_of_a_task(case, size):
     return steps.total / tasks
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("name", "size"),
     [
