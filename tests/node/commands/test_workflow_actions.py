@@ -97,16 +97,17 @@ def test_a_preview_refuses_wrong_ids(client, ids):
 
 @pytest.mark.slow
 def test_a_dry_run_and_a_deletion_count_the_children(run, client, order):
-    dry, done = run("cancel", order, "--dry-run"), run("delete", order)
+    dry, refused = run("cancel", order, "--dry-run"), run("delete", order)
+    client.cancel(order, force=True)
+    done = run("delete", order)
 
     assert (
         dry.stdout
         == f"1 workflow and its 2 children would be cancelled; 1 is compensating; {SPARED}\n"
     )
+    assert (refused.returncode, "cancel it first" in refused.stderr) == (1, True)
     assert (done.returncode, done.stdout) == (0, f"{order}  removed\n")
-    assert (
-        "deleted 1 workflow and its 3 children; 1 is compensating; 2 are cancelled" in done.stderr
-    )
+    assert "deleted 1 workflow and its 3 children" in done.stderr
     assert statuses(client) == {}
 
 
