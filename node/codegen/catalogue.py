@@ -28,7 +28,6 @@ from quorate.node.codegen.defaults import default_sources, is_public_field, publ
 from quorate.node.codegen.unions import mark_tags
 from quorate.worker.handler import Handler
 from quorate.worker.loading.imports import referred_to_by, values_in, with_imported
-from quorate.worker.readings import ambiguity_warning
 from quorate.worker.tasks import options_of
 
 ENCRYPTED = "x-encrypted"
@@ -40,9 +39,6 @@ log = logging.getLogger(__name__)
 def catalogue_of(handlers: Mapping[str, Handler[..., Any]]) -> Schema:
     """Describe the handlers. Former names of task types are included, for the tasks that exist."""
     handlers = dict(sorted(handlers.items()))
-    for handler in dict.fromkeys(handlers.values()):
-        if handler.open_parameter:
-            log.warning("%s", ambiguity_warning(handler.name, handler.open_parameter))
     # The keys are the task type, the kind of value, and the name of the argument or signal. For
     # the kinds with a single value, such as the result, that name is empty.
     annotations = {

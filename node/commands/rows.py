@@ -22,7 +22,7 @@ from quorate.node.commands import cells
 from quorate.node.commands.cells import Notation
 from quorate.protocol.wire.encoding import INTEGER_MAX, INTEGER_MIN, Format, decode
 from quorate.worker.handler import Handler
-from quorate.worker.readings import Reading, may_be_object
+from quorate.worker.readings import may_be_object
 
 _NOT_IN_NAMES = re.compile(r"[\s_-]+")
 
@@ -40,34 +40,8 @@ class Rows:
     """Converts CSV rows to the data of one handler's tasks."""
 
     def __init__(self, handler: Handler[..., Any], notation: Notation) -> None:
-        # A handler's first parameter is *open* if it may get either the context or data. In the
-        # widest reading it gets data. That reading applies if a row names that parameter, or if
-        # the handler has no others.
-        self._usual = _Columns(handler.name, handler.reading, notation)
-        self._widest = _Columns(handler.name, handler.widest, notation)
-        self._open = self._widest.parameters[:1] if handler.open_parameter else []
-        self._has_others = bool(handler.parameters)
-
-    def is_column(self, header: str) -> bool:
-        """Whether *header* names a known column, which shows that its line is the header."""
-        return self._usual.knows(header) or self._widest.knows(header)
-
-    def data_of(self, row: Mapping[str, str]) -> dict[str, Any]:
-        """Return the task's data.
-
-        Raises:
-            ValueError: a column is unknown, or a cell is not clear. The message names the column.
-        """
-        names_open = any(_find_column(header, self._open) for header in row)
-        columns = self._usual if self._has_others and not names_open else self._widest
-        return columns.data_of(row)
-
-
-class _Columns:
-    """Converts rows for one `Reading`, which is one way to map data to a handler's parameters."""
-
-    def __init__(self, name: str, reading: Reading, notation: Notation) -> None:
-        self._name = name
+        reading = handler.reading
+        self._name = handler.name
         self._notation = notation
         shapes = {key: shape_of(reading.annotation_of(key).hint) for key in reading.names}
         self.parameters = [
@@ -81,6 +55,11 @@ class _Columns:
             self._take_whole(shapes[reading.object_parameter])
 
     def data_of(self, row: Mapping[str, str]) -> dict[str, Any]:
+        """Return the task's data.
+
+        Raises:
+            ValueError: a column is unknown, or a cell is not clear. The message names the column.
+        """
         columns, takes_any = self.parameters, self._has_var_keyword
         # As in a worker, one parameter gets the whole row, unless a column names a parameter.
         if self._fields is not None and not self._names_parameter(row):
@@ -101,7 +80,8 @@ class _Columns:
                 data[key] = self._cell(header, text.strip(), column.options)
         return dict.fromkeys(column.key for column in columns if column.needs_none) | data
 
-    def knows(self, header: str) -> bool:
+    def is_column(self, header: str) -> bool:
+        """Whether *header* names a known column, which shows that its line is the header."""
         if self._takes_any or self._has_var_keyword:  # Then any first line may be the header.
             return False
         return any(_find_column(header, group) for group in (self.parameters, self._fields or []))

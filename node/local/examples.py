@@ -70,7 +70,7 @@ def _data_for(handler: Handler[..., Any]) -> Iterator[object]:
     params = handler.parameters
     needed = [param.name for param in params if is_single or param.default is param.empty]
     try:
-        if handler.takes_encrypted or handler.open_parameter:
+        if handler.takes_encrypted:
             return
         hints = handler.annotations
         fields = {name: _sample(hints[name].hint, _DEPTH_MAX) for name in needed}

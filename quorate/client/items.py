@@ -46,8 +46,6 @@ class Items:
                 )
         if shared := getattr(task, "options", {}).keys() & {"id", "idempotency_key"}:
             raise TypeError(f"{self.name}: many tasks cannot share the option {min(shared)}")
-        if check := getattr(task, "_check_iterables", None):  # A type's name has no such check.
-            check(len(iterables))
         self._task, self._iterables = task, iterables
         self._zipped: Any = None  # The zipped iterables, from the first `take` on.
         self._batch: list[Submission[Any]] = []  # The batch that was taken last.

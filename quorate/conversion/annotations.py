@@ -133,10 +133,6 @@ class Annotation:
         """Stop `read` from warning about values, because the caller knows that it would mislead."""
         self._warned.add(_READING)
 
-    def mute_writing(self) -> None:
-        """Stop `write` from warning about values."""
-        self._warned.add(None)  # `write` names no owner, so None is the key of its warnings.
-
     def note(self, text: str) -> str:
         """Return a warning about data, and log it once. *text* continues the parameter's name."""
         if once.mark(self._warned, text):

@@ -11,9 +11,7 @@ from pydantic_ai import FunctionToolset, ModelRetry, Tool, ToolDefinition, UserE
 
 from quorate.conversion.annotations import short_repr
 from quorate.pydantic_ai.steps import workflow_context
-from quorate.runtime.mistakes import warn
 from quorate.worker.handler import Handler
-from quorate.worker.readings import ambiguity_warning
 from quorate.worker.steps.errors import StepFailed
 
 _MODEL_RETRY = f"{ModelRetry.__module__}.{ModelRetry.__name__}"
@@ -36,8 +34,6 @@ def task_tool(handler: Handler[..., Any], /, **options: Any) -> Tool[Any]:
     if not isinstance(handler, Handler):
         raise TypeError(f"task_tool needs a @task handler, not {short_repr(handler)}")
     name = handler.function.__name__
-    if handler.open_parameter:
-        warn(ambiguity_warning(handler.name, handler.open_parameter))
 
     async def call(*given: Any, **arguments: Any) -> Any:
         args, kwargs = handler.reading.as_call(arguments)
@@ -48,9 +44,7 @@ def task_tool(handler: Handler[..., Any], /, **options: Any) -> Tool[Any]:
 
     hints = {key: annotation.declared for key, annotation in handler.annotations.items()}
     call.__annotations__ = {
-        parameter: hint
-        for parameter, hint in hints.items()
-        if hint is not inspect.Parameter.empty and parameter != handler.open_parameter
+        parameter: hint for parameter, hint in hints.items() if hint is not inspect.Parameter.empty
     }
     call.__name__, call.__doc__ = name, handler.function.__doc__
     call.__signature__ = inspect.Signature(handler.parameters)  # type: ignore[attr-defined]
@@ -93,7 +87,5 @@ def _clear_parts(handler: Handler[..., Any]) -> list[str]:
     return [
         "the result" if name == "return" else name
         for name, annotation in handler.annotations.items()
-        if name != handler.open_parameter
-        and not annotation.is_encrypted
-        and annotation.hint not in (None, NoneType)
+        if not annotation.is_encrypted and annotation.hint not in (None, NoneType)
     ]

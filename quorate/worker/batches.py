@@ -38,7 +38,7 @@ from quorate.worker.exceptions import log_failure
 from quorate.worker.handler import Handler
 from quorate.worker.kept_values import kept_result
 from quorate.worker.outcomes import UnreportableError, failure
-from quorate.worker.signatures import default_name, role_of_first
+from quorate.worker.signatures import default_name, takes_context
 from quorate.worker.tasks import check_options
 
 T = TypeVar("T")
@@ -332,7 +332,7 @@ def batch_task(
     def decorate(function: Callable[..., Any]) -> Any:
         type_ = default_name(function) if name is None else name
         signature = signature_of(function)
-        has_context = len(signature.parameters) > 1 and role_of_first(signature) != "data"
+        has_context = len(signature.parameters) > 1 and takes_context(signature)
         handler: BatchHandler[Any, Any, Any] = BatchHandler(
             type_,
             function,
@@ -345,7 +345,7 @@ def batch_task(
         if [parameter.default for parameter in handler.parameters] != [inspect.Parameter.empty]:
             raise TypeError(
                 f"the batch handler of {type_!r} must take one list without a default, optionally"
-                " after the context: put the values of an item into a dataclass"
+                " after `context`: put the values of an item into a dataclass"
             )
         for hint, what in (
             (handler.parameters[0].annotation, handler.parameters[0].name),

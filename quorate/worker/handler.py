@@ -46,12 +46,13 @@ from quorate.worker.inbox import Inbox
 from quorate.worker.many_items import ManyItems
 from quorate.worker.other_verbs import explain_missing
 from quorate.worker.outcome_options import OutcomeOptions, RetryOn
-from quorate.worker.readings import Mismatch, Reading, TwoReadings
+from quorate.worker.readings import Mismatch, Reading
 from quorate.worker.renames import checked_steps, checked_types
 from quorate.worker.signatures import (
-    First,
     advice_for_decorated,
     annotations_for,
+    is_first_vague,
+    takes_context,
     wrapper_signature,
 )
 
@@ -86,8 +87,7 @@ class Handler(ManyItems[R], Generic[P, R]):
         *,
         in_process: bool = False,
         new_thread: bool = False,
-        has_context: bool = True,
-        first: First | None = None,
+        has_context: bool | None = True,
         match_steps: MatchSteps | None = None,
         former_names: Sequence[str] = (),
         renamed_steps: Mapping[str, str] | None = None,
@@ -124,44 +124,38 @@ class Handler(ManyItems[R], Generic[P, R]):
                 f"the handler of {name!r} does not run on a thread: new_thread=True needs a plain"
                 " function without process=True"
             )
-        self._read_signature(first or ("context" if has_context else "data"))
+        self._read_signature(has_context)
         update_wrapper(self, function)
         new_handlers.get([]).append(self)
         self._evaluated: dict[str, Annotation] = {}  # The copies that `using` makes share it.
 
-    def _read_signature(self, first: First) -> None:
-        """Set how data is assigned to parameters. `First` in `signatures.py` explains *first*."""
+    def _read_signature(self, has_context: bool | None) -> None:
+        """Set how data is assigned to parameters. If *has_context* is None, the signature says."""
         signature = signature_of(self.function)
-        self.has_context = first in ("context", "open")  # Unless `open_parameter` gets data.
+        self.has_context = takes_context(signature) if has_context is None else has_context
+        is_stated = self.has_context or has_context is not None
+        is_vague = not is_stated and is_first_vague(signature)
+        first = next(iter(signature.parameters), "")
+        self._advice_for_first = ""  # For a call or data without a value for that parameter.
+        if is_vague or (not is_stated and first.startswith("_")):
+            self._advice_for_first = f". If {first!r} is for the context, write @task(context=True)"
         if self.has_context and all(p.kind is p.VAR_KEYWORD for p in signature.parameters.values()):
             raise TypeError(
                 f"the handler of {self.name!r} has no parameters: the first one must be the context"
             )
-        read = partial(
-            Reading,
+        self.reading = Reading(
             signature,
+            has_context=self.has_context,
             annotation_of=self._annotation_of,
             write=self._serialize_argument,
             wrapper=wrapper_signature(self.function),
+            is_first_vague=is_vague,
         )
-        self.reading = read(has_context=self.has_context)  # The default, if no call decides.
         self.parameters = self.reading.parameters
-        # The parameter that gets the context or data, and the reading in which it gets data.
-        self.open_parameter = next(iter(signature.parameters)) if first == "open" else None
-        self.widest = read(has_context=False) if first == "open" else self.reading
-        self._binding: Reading | TwoReadings = self.reading
-        if first in ("open", "data now"):
-            self._binding = TwoReadings(
-                self.name,
-                released=read(has_context=True),
-                whole=self.widest,
-                is_open=first == "open",
-                advice=advice_for_decorated(self.function),
-            )
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
         # The context may be passed as `context=`, whatever the function calls it.
-        if self.has_context and not args and "context" in kwargs.keys() - self.widest.names:
+        if self.has_context and not args and "context" in kwargs.keys() - self.reading.names:
             args = (kwargs.pop("context"),)
         if not (args and isinstance(args[0], Context)):
             return self.function(*args, **kwargs)
@@ -268,19 +262,14 @@ class Handler(ManyItems[R], Generic[P, R]):
             TypeError: the arguments do not match the parameters or their annotations.
         """
         try:
-            return self._submission(*self._binding.encode(args, kwargs))
+            return self._submission(*self.reading.encode(args, kwargs))
         except Mismatch as error:
             raise TypeError(f"{self.name}{error}{self._hint_at_mistake(args, kwargs)}") from None
 
-    def _check_iterables(self, count: int) -> None:
-        """Unlike `submit`, `map` has no old callers, so it need not guess who gets the context."""
-        if isinstance(self._binding, TwoReadings):
-            self._binding.check_unambiguous(count)
-
     def submission_by_name(self, arguments: Mapping[str, Any]) -> Submission[R]:
         """Like `submission`, for arguments that `check` accepts."""
-        bound = self._binding.bind_fields(dict(arguments))
-        return self._submission(*self._binding.encode_arguments(bound))
+        bound = self.reading.bind_fields(dict(arguments))
+        return self._submission(*self.reading.encode_arguments(bound))
 
     def _submission(self, data: Any, argument: str) -> Submission[R]:
         submission: Submission[R] = Submission(self.name, data)
@@ -316,7 +305,7 @@ class Handler(ManyItems[R], Generic[P, R]):
         imported when `@task` runs.
         """
         if not self._evaluated:
-            by_name = annotations_for(self.name, self.function, self.widest.declared)
+            by_name = annotations_for(self.name, self.function, self.reading.declared)
             if self._ignores_result:
                 by_name["return"] = Annotation(NoneType, owner="an ignored result", is_result=True)
             self._evaluated.update(by_name)
@@ -331,7 +320,7 @@ class Handler(ManyItems[R], Generic[P, R]):
     @cached_property
     def takes_encrypted(self) -> bool:
         """Whether a parameter, or a part of one, is `Encrypted`."""
-        return any(self.annotations[name].is_encrypted for name in self.widest.names)
+        return any(self.annotations[name].is_encrypted for name in self.reading.names)
 
     def encode(self, /, *args: P.args, **kwargs: P.kwargs) -> Any:
         """Convert a call's arguments to the task's data. `bind` and `read` convert it back.
@@ -340,7 +329,7 @@ class Handler(ManyItems[R], Generic[P, R]):
             TypeError: the arguments do not match the parameters or their annotations.
         """
         try:
-            return self._binding.encode(args, kwargs)[0]
+            return self.reading.encode(args, kwargs)[0]
         except Mismatch as error:
             raise TypeError(f"{self.name}{error}{self._hint_at_mistake(args, kwargs)}") from None
 
@@ -355,10 +344,11 @@ class Handler(ManyItems[R], Generic[P, R]):
         """
         try:
             if argument not in (ALL_ARGUMENTS, None) or not is_marked(payload):
-                return self._binding.bind(payload, argument)
-            arguments = self._binding.bind(*unmarked(payload))
+                return self.reading.bind(payload, argument)
+            arguments = self.reading.bind(*unmarked(payload))
         except Mismatch as error:
-            raise NotStarted(f"{self.name}{error}") from None
+            fields = payload if argument in (ALL_ARGUMENTS, None) else {argument: payload}
+            raise self._not_started(error, fields) from None
         for name, value in arguments.items():
             if not self.annotations[name].is_encrypted and has_envelope(value):
                 raise NotStarted(f"{self.name}: {name} is encrypted, but not annotated Encrypted")
@@ -415,7 +405,7 @@ class Handler(ManyItems[R], Generic[P, R]):
             function = partial(self._outcome_options.call, function, context)
         if self._report_hints or context.last_checkpoint is not None:
             self._prepare_reports(context)
-        reading = self.widest if self.open_parameter in arguments else self.reading
+        reading = self.reading
         context_args: tuple[Context, ...] = ()
         if reading.has_context:
             context_args = (context,)
@@ -470,28 +460,34 @@ class Handler(ManyItems[R], Generic[P, R]):
             NotStarted: the function does not accept them.
         """
         try:
-            self._binding.bind_fields(arguments)
+            self.reading.bind_fields(arguments)
         except Mismatch as error:
-            raise NotStarted(f"{self.name}{error}") from None
+            raise self._not_started(error, arguments) from None
+
+    def _not_started(self, error: Mismatch, data: Any) -> NotStarted:
+        names_first = isinstance(data, dict) and any(p.name in data for p in self.parameters[:1])
+        return NotStarted(f"{self.name}{error}{'' if names_first else self._advice_for_first}")
 
     def _hint_at_mistake(self, args: tuple[object, ...], named: Mapping[str, object]) -> str:
         """Return a hint if the caller passed an option, or a value for the context's parameter."""
-        option_names = SubmitOptions.__annotations__.keys() - self.widest.names
+        option_names = SubmitOptions.__annotations__.keys() - self.reading.names
         if options := [name for name in named if name in option_names]:
             example = f"{self.function.__name__}.using({options[0]}=…)"
             return f". {options[0]!r} is an option of the submission: submit `{example}` instead"
         first = next(iter(signature_of(self.function).parameters), None)
-        is_one_more = len(args) == len(self.widest.positional) + 1
-        if self.widest.has_context and (is_one_more or first in named):
+        is_one_more = len(args) == len(self.reading.positional) + 1
+        if self.reading.has_context and (is_one_more or first in named):
             return f". {first!r} gets the context: if it is for data, write @task(context=False)"
-        unknown = named.keys() - self.widest.names
-        if hint := suggestion(unknown, self.widest.names):
+        unknown = named.keys() - self.reading.names
+        if hint := suggestion(unknown, self.reading.names):
             return hint
         if equivalents := our_options(unknown):
             return f"{equivalents}. Set options with `{self.function.__name__}.using(…)`"
         if hint := suggestion(unknown, option_names):
             return f"{hint} Set options with `{self.function.__name__}.using(…)`"
-        return advice_for_decorated(self.function)
+        fits_with_context = self.reading.fits(len(args) + 1, named)
+        advice = self._advice_for_first if fits_with_context else ""
+        return advice + advice_for_decorated(self.function)
 
     def _annotation_of(self, name: str) -> Annotation:
         return self.annotations[name]

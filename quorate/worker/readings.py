@@ -1,13 +1,10 @@
 """Turns a call of a handler into a task's data, and back (docs/reference/parameters.md).
 
-A *reading* is one interpretation of a signature: with the context as first parameter, or without.
 This module only decides which parameter gets which value; `Annotation` converts the values.
 """
 
 from __future__ import annotations
 
-import logging
-import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from contextvars import ContextVar
@@ -26,7 +23,6 @@ from quorate.client.submissions import ALL_ARGUMENTS
 from quorate.conversion.annotations import Annotation, Misfit
 from quorate.conversion.dropped_fields import declares_key, drops_key
 from quorate.conversion.encryption.envelopes import is_envelope
-from quorate.runtime.mistakes import warn
 from quorate.worker.kept_values import kept
 from quorate.worker.signatures import all_have_names
 
@@ -40,9 +36,6 @@ _SINGLE_VALUES = (
     *(date, time, timedelta, UUID, PurePath),
 )
 _ANY = (Any, object, Parameter.empty)
-_MENTIONS_CONTEXT = re.compile(r"context|ctx", re.IGNORECASE)
-
-log = logging.getLogger(__name__)
 
 # If it is set, `bind` adds a warning whenever it has chosen between two meanings of the data.
 ambiguities: ContextVar[list[str]] = ContextVar("quorate.doubts")
@@ -53,7 +46,7 @@ class Mismatch(Exception):
 
 
 class Reading:
-    """One reading of a signature: the parameters that get data, with or without a context.
+    """The parameters of a signature that get data, which are all but that of the context.
 
     An only parameter gets the task's data unchanged. If there are several, the fields of an object
     are passed by name. Other data goes to the *main* parameter, so that a new parameter with a
@@ -68,8 +61,13 @@ class Reading:
         annotation_of: Callable[[str], Annotation],
         write: Callable[[str, Any], Any],
         wrapper: Signature | None,
+        is_first_vague: bool,
     ) -> None:
-        """*write* gives the plain form of the value for a parameter. *wrapper* gets the calls."""
+        """*write* gives the plain form of the value for a parameter. *wrapper* gets the calls.
+
+        If *is_first_vague*, the first parameter has no type that tells data from the context. It is
+        then sent by its name even if it is the only one, and a task without data does not fill it.
+        """
         declared = list(signature.parameters.values())
         pops_context = has_context and declared[0].kind is not Parameter.VAR_POSITIONAL
         self._context = declared.pop(0) if pops_context else None
@@ -78,6 +76,7 @@ class Reading:
         self.write = write
         self.declared = tuple(declared)
         self._wrapper = wrapper
+        self._is_first_vague = is_first_vague
         have_names = all_have_names(declared)
         self.is_called_by_name = have_names and wrapper is None  # If not, a call needs `as_call`.
         self.parameters = tuple(declared if have_names else map(_as_field, declared))
@@ -99,14 +98,14 @@ class Reading:
         """Convert a call to what is sent. Raises `Mismatch`, and what `write` raises."""
         names = self.positional
         if args and not kwargs and len(args) == len(names) == len(self.parameters):  # Most calls.
-            if self.only:
+            if self.only and not self._is_first_vague:
                 return self.write(self.only, args[0]), self.only
             return {n: self.write(n, args[at]) for at, n in enumerate(names)}, ALL_ARGUMENTS
         return self.encode_arguments(self.arguments_of(args, kwargs))
 
     def encode_arguments(self, arguments: Arguments) -> Sent:
         """Like `encode`, for arguments that are known to fit."""
-        if self.only and (arguments or self._sends_default):
+        if self.only and not self._is_first_vague and (arguments or self._sends_default):
             value = arguments.get(self.only, self.parameters[0].default)
             return self.write(self.only, value), self.only
         return self.fields_for(arguments) or None, ALL_ARGUMENTS
@@ -278,8 +277,8 @@ class Reading:
         if argument is not None:  # The parameter was renamed.
             return True
         if type(data) is dict and len(data) == 1 and only in data:
-            return self._takes_whole(only, data)
-        return data is not None or bool(self._required)
+            return not self._is_first_vague and self._takes_whole(only, data)
+        return data is not None or (bool(self._required) and not self._is_first_vague)
 
     def _takes_whole(self, only: str, data: dict[str, Any]) -> bool:
         """Decide for an object whose only key names the only parameter. Warn if in doubt."""
@@ -314,156 +313,6 @@ class Reading:
         # Such a list is meant as arguments by position, and `Annotation` would let it pass.
         takes_no_list = hint in (str, int, float, bool) or (self.var_positional and hint in _ANY)
         return not (isinstance(data, list) and takes_no_list)
-
-
-class TwoReadings:
-    """Chooses a reading if the first parameter may get data, but got the context up to 0.5.0.
-
-    In the *released* reading that parameter gets the context, and in the *whole* one it gets data.
-    A call without a value for it is sent as the old releases sent it. Any other call is sent as an
-    object that names the parameter, which their workers refuse.
-    """
-
-    def __init__(
-        self, name: str, *, released: Reading, whole: Reading, is_open: bool, advice: str
-    ) -> None:
-        """Without data, the parameter gets the context if it *is_open*, and else its default.
-
-        *advice* is appended to the warning that it has got the context.
-        """
-        self._name = name
-        self._released = released
-        self._whole = whole
-        self._is_open = is_open
-        self._first = whole.parameters[0].name
-        self._can_both_fit = any(p.default is not p.empty for p in whole.parameters)
-        # If so, a call that fits only with the context has probably left out an argument.
-        self._looks_like_data = not _MENTIONS_CONTEXT.search(str(whole.parameters[0]))
-        self._ambiguity = ambiguity_warning(name, self._first) + advice
-        self._warns_caller = self._warns_worker = is_open  # Each is cleared by its first warning.
-
-    def check_unambiguous(self, count: int) -> None:
-        """Raise `TypeError` if so many positional arguments fit both readings."""
-        if self._is_open and self._released.fits(count, ()) and self._whole.fits(count, ()):
-            raise TypeError(self._ambiguity)
-
-    def encode(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Sent:
-        """As `Reading.encode`."""
-        if self._is_open and self._released.fits(len(args), kwargs):
-            if self._warns_caller and (
-                self._looks_like_data or self._whole.fits(len(args), kwargs)
-            ):
-                warn(self._ambiguity)
-                self._warns_caller = False
-                for annotation in self._displaced():
-                    annotation.mute_writing()
-            return self._released.encode(args, kwargs)
-        try:
-            arguments = self._whole.arguments_of(args, kwargs)
-        except Mismatch as error:
-            if not self._is_open or self._first in kwargs:
-                raise
-            released_error = _mismatch(self._released.declared, args, kwargs)
-            raise self._join_errors(error, released_error) from None
-        return self.encode_arguments(arguments)
-
-    def encode_arguments(self, arguments: Arguments) -> Sent:
-        """As `Reading.encode_arguments`."""
-        if self._first not in arguments:
-            return self._released.encode_arguments(arguments)
-        if self._released.only and self._released.only not in arguments:
-            arguments = arguments | self._second_default
-        return self._whole.fields_for(arguments), ALL_ARGUMENTS
-
-    def bind(self, data: Any, argument: str | None) -> Arguments:
-        """As `Reading.bind`."""
-        if argument == self._first:
-            return self._whole.bind(data, argument)
-        names_first = type(data) is dict and self._first in data
-        if names_first and argument == ALL_ARGUMENTS:
-            return self._whole.bind_fields(data)
-        if names_first and argument is None:
-            with suppress(Mismatch):
-                return self._whole.bind_fields(data)
-        if not self._is_open:
-            return self._whole.bind(data, argument)
-        try:
-            arguments = self._released.bind(data, argument)
-        except Mismatch as released_error:
-            try:
-                return self._whole.bind(data, argument)
-            except Mismatch as error:
-                raise error if names_first else self._join_errors(error, released_error) from None
-        if self._may_mean_first(data, argument, arguments):
-            self._note_ambiguity()
-        return arguments
-
-    def bind_fields(self, data: Arguments) -> Arguments:
-        """As `Reading.bind_fields`."""
-        return (self._whole if self._first in data else self._released).bind_fields(data)
-
-    def _note_ambiguity(self) -> None:
-        ambiguities.get([]).append(self._ambiguity)
-        if self._warns_worker:
-            self._warns_worker = False
-            log.warning("%s", self._ambiguity)
-            for annotation in self._displaced():
-                annotation.mute_reading()
-
-    def _displaced(self) -> list[Annotation]:
-        """Annotations that may get a neighbour's value, so that type warnings would mislead."""
-        annotations = map(self._released.annotation_of, self._released.positional)
-        return [annotation for annotation in annotations if not annotation.is_encrypted]
-
-    def _may_mean_first(self, data: Any, argument: str | None, arguments: Arguments) -> bool:
-        """Whether data that fits the released reading may be meant for the first parameter."""
-        if self._looks_like_data:
-            return True
-        if argument is not None:  # The data does not tell which arguments were passed by position.
-            if not self._can_both_fit:
-                return False
-            leading = [*takewhile(arguments.__contains__, self._released.positional)]
-            return self._whole.fits(len(leading), arguments.keys() - leading)
-        try:
-            self._whole.bind(data, argument)
-        except Mismatch:
-            if type(data) is list:  # It may be meant as arguments by position.
-                return self._whole.fits(len(data), ())
-            return type(data) is dict and self._first in data
-        return True
-
-    @cached_property
-    def _second_default(self) -> Arguments:
-        """What to add to data that names only the first of two parameters.
-
-        Without it, a released worker would pass the whole object to the second one.
-        """
-        (second,) = self._released.parameters
-        annotation = self._whole.annotation_of(second.name)
-        if not may_be_object(annotation.hint):
-            return {}
-        with suppress(TypeError, ValueError, OverflowError):
-            arrived = annotation.read(kept(self._whole.write(second.name, second.default)))
-            if type(arrived) is type(second.default) and arrived == second.default:
-                return {second.name: second.default}
-        raise TypeError(
-            f"{self._name}: a worker of Quorate 0.5 would pass the context as {self._first!r}:"
-            " write @task(context=False)"
-        )
-
-    def _join_errors(self, whole: Mismatch, released: Mismatch) -> Mismatch:
-        if whole.args == released.args:
-            return whole
-        other = str(released).lstrip(": ")
-        return Mismatch(f"{whole} (or, if {self._first!r} is for the context: {other})")
-
-
-def ambiguity_warning(name: str, first: str) -> str:
-    """The warning that the parameter *first* of the handler *name* has two meanings."""
-    return (
-        f"{name}: the parameter {first!r} gets the context, but may be meant for data. If it is for"
-        " data, write @task(context=False); if not, write @task(context=True)"
-    )
 
 
 def may_be_object(hint: Any) -> bool:

@@ -5,9 +5,7 @@ Only `annotations_for` may import for an annotation: `@task` runs while its modu
 
 from __future__ import annotations
 
-import builtins
 import inspect
-import keyword
 import re
 import sys
 from collections.abc import Callable, Iterable, Sequence
@@ -33,11 +31,7 @@ from quorate.conversion.hints import module_of
 from quorate.runtime.mistakes import warn
 from quorate.worker.context import Context
 
-# What a function's first parameter gets. If it is "open", each call decides. "data now" is data
-# too, but got the context up to 0.5.0.
-First = Literal["context", "data", "data now", "open"]
-
-_CONTEXT_NAMES = ("context", "ctx")
+_CONTEXT_NAMES = ("context", "ctx", "_", "_context", "_ctx")
 _CONTEXT_WORD = re.compile(r"\bContext\b")
 _INSTANCE_NAMES = ("self", "cls")
 _VARIADIC = {Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD}
@@ -66,24 +60,20 @@ def default_name(function: Callable[..., Any]) -> str:
     return f"{_import_name(function.__module__)}.{name}"
 
 
-def role_of_first(signature: inspect.Signature) -> First:
-    """What the first parameter gets, unless `context=` says it."""
-    if not signature.parameters:
-        return "data"
-    first, *others = signature.parameters.values()
-    if first.kind in (first.KEYWORD_ONLY, *_VARIADIC):
-        return "data"
+def takes_context(signature: inspect.Signature) -> bool:
+    """Whether the first parameter gets the context, unless `context=` says it."""
+    first = _first_positional(signature)
+    return first is not None and (
+        first.name in _CONTEXT_NAMES or bool(_CONTEXT_WORD.search(_text_of(first.annotation)))
+    )
+
+
+def is_first_vague(signature: inspect.Signature) -> bool:
+    """Whether the first parameter's annotation, if it has one, would also suit the context."""
+    if (first := _first_positional(signature)) is None:
+        return False
     text = "Any" if first.annotation is first.empty else _text_of(first.annotation)
-    # A leading underscore marks an unused parameter, which is taken to be the context.
-    if first.name in _CONTEXT_NAMES or first.name[0] == "_" or _CONTEXT_WORD.search(text):
-        return "context"
-    if "Context" not in text and not _ANYTHING.fullmatch(text):
-        return "data"
-    # The annotation does not decide. Older releases passed the context here, and programs may rely
-    # on that, unless those releases refused the other parameters.
-    if not all_have_names(others):
-        return "context" if first.name in _INSTANCE_NAMES else "data"
-    return "open" if first.default is None or first.default is first.empty else "data now"
+    return "Context" in text or bool(_ANYTHING.fullmatch(text))
 
 
 def all_have_names(parameters: Iterable[Parameter]) -> bool:
@@ -92,10 +82,11 @@ def all_have_names(parameters: Iterable[Parameter]) -> bool:
 
 
 def check_definition(name: str, function: Callable[..., Any]) -> None:
-    """Warn of a method, whose `self` would be the context, and of misleading annotations.
+    """Warn of a method, and of a `Context` that is not the first parameter.
 
     Raises:
-        TypeError: a decorator hides the parameters, which may be the context or `Encrypted`.
+        TypeError: a decorator hides the parameters, which may be the context or `Encrypted`. Or the
+            first parameter looks like the context, but its annotation excludes that.
     """
     parameters = signature_of(function).parameters
     if _hides_parameters(function):
@@ -167,40 +158,31 @@ def annotations_for(
 
 
 def _check_annotations(name: str, function: Callable[..., Any]) -> None:
-    """Warn if the context goes to a parameter for data, or not to the one annotated for it."""
     signature = signature_of(function)
-    role = role_of_first(signature)
+    has_context = takes_context(signature)
     for index, param in enumerate(signature.parameters.values()):
         text = _text_of(param.annotation)
-        if index == 0 and role == "context":
-            kinds = _kinds_of(param.annotation, function)
-            if kinds and all(map(_excludes_context, kinds)):
-                warn(
-                    f"{name}: the parameter {param.name!r} gets the context, but is annotated"
-                    f" {text}. If it is for data, write @task(context=False); if not, annotate it"
-                    " with quorate.Context"
-                )
-            elif param.annotation is param.empty and _escapes_keyword(param.name):
-                warn(
-                    f"{name}: the parameter {param.name!r} gets the context, because its name"
-                    " begins with `_`. If it is for data, write @task(context=False); if not,"
-                    " context=True"
-                )
-        elif role != "context" and _CONTEXT_WORD.search(text):
-            kinds = _kinds_of(param.annotation, function)
-            if not (kinds and all(map(_excludes_context, kinds))):
-                warn(
-                    f"{name}: the parameter {param.name!r} does not get the context: make it the"
-                    " first positional parameter. If it needs none, write @task(context=False)"
-                )
+        if has_context and index == 0 and _is_for_data(param, function):
+            raise TypeError(
+                f"{name}: the parameter {param.name!r} would get the context, but is annotated"
+                f" {text}. If it is for data, write @task(context=False); if not, annotate it with"
+                " quorate.Context"
+            )
+        if not has_context and _CONTEXT_WORD.search(text) and not _is_for_data(param, function):
+            warn(
+                f"{name}: the parameter {param.name!r} does not get the context: make it the"
+                " first positional parameter. If it needs none, write @task(context=False)"
+            )
 
 
-def _escapes_keyword(name: str) -> bool:
-    """Whether the underscore only escapes a keyword or builtin, as in `_id`, not "unused"."""
-    word = name[1:]
-    return (
-        name[0] == "_" and word.isalpha() and (keyword.iskeyword(word) or hasattr(builtins, word))
-    )
+def _first_positional(signature: inspect.Signature) -> Parameter | None:
+    first = next(iter(signature.parameters.values()), None)
+    return None if first is None or first.kind in (first.KEYWORD_ONLY, *_VARIADIC) else first
+
+
+def _is_for_data(parameter: Parameter, function: Callable[..., Any]) -> bool:
+    kinds = _kinds_of(parameter.annotation, function)
+    return bool(kinds) and all(map(_excludes_context, kinds))
 
 
 def _kinds_of(annotation: object, function: Callable[..., Any]) -> list[Any]:

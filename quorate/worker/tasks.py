@@ -24,11 +24,10 @@ from quorate.worker.handler import (
 )
 from quorate.worker.outcome_options import RetryOn
 from quorate.worker.signatures import (
-    First,
     check_definition,
     check_wrapping_object,
     default_name,
-    role_of_first,
+    takes_context,
 )
 
 if TYPE_CHECKING:
@@ -225,8 +224,8 @@ def task(
 
     Args:
         name: the name of the task type; by default `module.function`.
-        context: whether the function's first parameter gets the `Context`. By default, its name,
-            annotation and default decide, and then the arguments of each task.
+        context: whether the function's first parameter gets the `Context`. By default, it does if
+            it is annotated so, or is called `context`, `ctx`, `_`, `_context` or `_ctx`.
         process: run a synchronous function in a separate process.
         new_thread: give each run of a synchronous function a new thread. Use it if the function
             leaves state that the operating system or a C library keeps for each thread.
@@ -267,17 +266,16 @@ def task(
     def decorate(function: Callable[..., Any]) -> Any:
         check_wrapping_object(function)
         type_ = default_name(function) if name is None else name
-        first: First = "context" if context else "data"
         if context is None:
             check_definition(type_, function)
-            first = role_of_first(signature_of(function))
-        return _class_for(function, first)(
+        has_context = takes_context(signature_of(function)) if context is None else context
+        return _class_for(function, has_context=has_context)(
             type_,
             function,
             cast("SubmitOptions", options),
             in_process=process,
             new_thread=new_thread,
-            first=first,
+            has_context=context,
             match_steps=match_steps,
             former_names=former_names,
             renamed_steps=renamed_steps,
@@ -314,8 +312,7 @@ def check_options(owner: str, options: Mapping[str, object], extra_names: Sequen
         raise TypeError(f"unknown options for {owner}: {', '.join(unknown)}{advice}")
 
 
-def _class_for(function: Callable[..., Any], first: First) -> type[Handler[..., Any]]:
-    has_context = first in ("context", "open")
+def _class_for(function: Callable[..., Any], *, has_context: bool) -> type[Handler[..., Any]]:
     if inspect.iscoroutinefunction(function):
         return AsyncHandler if has_context else AsyncHandlerWithoutContext
     return PlainHandler if has_context else PlainHandlerWithoutContext

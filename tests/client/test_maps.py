@@ -322,7 +322,6 @@ def test_a_map_before_the_first_step_gives_a_warning(quorate_cluster, has_step):
         (divide.map, "one iterable for each parameter"),
         (lambda: divide.map([1], 2), "not 2. To give every task"),
         (lambda: hold.submit_each("abc"), "not 'abc'"),
-        (lambda: task("power")(lambda x, p=2: x**p).map([1]), r"write @task\(context=False\)"),
         (lambda: divide.map([1], b=2), "no option 'b'"),
         (lambda: divide.map([1], in_flight=0), "from 1 up, not 0"),
         (lambda: divide.using(idempotency_key="a").map([1]), "cannot share the option"),

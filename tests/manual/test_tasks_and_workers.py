@@ -109,8 +109,6 @@ def test_the_first_tasks_print_their_results(read, shop):
 
     for part in ("add.submit", "due_date.submit", "remove.submit"):
         page.run(part)
-    with pytest.warns(UserWarning, match="context"):
-        page.run("ban.submit")
 
     assert shop.send_receipt.submit(7).ended(WAIT_SECONDS)["queue"] == "mail"
     for name, value in (("mail.welcome", "ann"), ("shop.send_bill", 7)):

@@ -363,11 +363,10 @@ def test_the_model_names_parameters_of_all_kinds(start):
     assert handle.result(timeout=30) == "1 7"
 
 
-def test_a_tool_warns_that_the_model_does_not_see_a_first_parameter_without_a_type():
-    with pytest.warns(UserWarning, match="'x' gets the context"):
-        seen = task_tool(task("add")(lambda x, y: x + y)).tool_def
+def test_the_model_sees_a_first_parameter_without_a_type():
+    seen = task_tool(task("add")(lambda x, y: x + y)).tool_def
 
-    assert list(seen.parameters_json_schema["properties"]) == ["y"]
+    assert list(seen.parameters_json_schema["properties"]) == ["x", "y"]
 
 
 def test_the_model_sees_a_task_without_its_context():

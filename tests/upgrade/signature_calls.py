@@ -1,4 +1,4 @@
-"""Submits and runs generated functions without a cluster. It must also work with 0.5.0's code."""
+"""Submits and runs generated functions without a cluster. The last release runs it too."""
 
 from __future__ import annotations
 
@@ -6,14 +6,11 @@ import json
 import sys
 from datetime import date
 from functools import cache
-from importlib import import_module
 from typing import Any, TypedDict
 
 from quorate import Context, task
-
-WORKER = task.__module__.rpartition(".")[0]  # Up to 0.6.0, the package had another name.
-NotStarted = import_module(f"{WORKER}.context").NotStarted
-kept = import_module(f"{WORKER}.kept_values").kept
+from quorate.worker.context import NotStarted
+from quorate.worker.kept_values import kept
 
 
 class Filter(TypedDict, total=False):
@@ -35,8 +32,8 @@ def function_with(parameters):
 
 
 @cache
-def handler_with(parameters):
-    return task("generated")(function_with(parameters))
+def handler_with(parameters, context=None):
+    return task("generated", context=context)(function_with(parameters))
 
 
 def called(function, arguments):
@@ -53,10 +50,10 @@ def sent(parameters, arguments):
     return made and json.dumps([kept(made.data), made.argument])
 
 
-def run(parameters, text):
+def run(parameters, text, context=None):
     """The arguments that the function gets for what was `sent`, or None if it is not started."""
     try:
-        handler = handler_with(parameters)
+        handler = handler_with(parameters, context)
     except TypeError:
         return None
     try:

@@ -23,7 +23,7 @@ from tests.worker.plain_handlers import add, chat, lengths, multiply, years
 
 CONTEXT = Context()
 DAY, TEXT = date(2030, 1, 31), "2030-01-31"
-DOUBT = r"'user_id' gets the context, .* write @task\(context=False\)"
+REMEDY = r"If '\w+' is for the context, write @task\(context=True\)"
 
 
 @dataclass
@@ -74,7 +74,10 @@ def submit(handler, *args, **kwargs):
         ("dry_run=False", (), {}),
         ("payload: Any", ({"payload": 1},), {}),
         ("mail: EmailContext", (EmailContext("ann"),), {}),
+        ("user_id, for_ever=False", (7,), {}),
         ("user_id, for_ever=False", (), {"user_id": 7}),
+        ("_id, force=False", (7,), {}),
+        ("mail: EmailContext, urgent: bool = False", (EmailContext("ann"),), {}),
         ("text, *values", ("a", 1), {}),
         ("*args: date, **kwargs: date", (DAY,), {"args": DAY, "kwargs": DAY}),
         ("*args: Unknown, **kwargs: Unknown", (1,), {"a": 2}),
@@ -92,7 +95,8 @@ def test_a_task_gets_the_arguments_of_a_direct_call(parameters, args, kwargs):
     ("parameters", "data", "expected"),
     [
         ("x, y", {"x": 1, "y": 2}, {"x": 1, "y": 2}),
-        ("job_ctx, y", 2, {"job_ctx": CONTEXT, "y": 2}),
+        ("_ctx, y", 2, {"_ctx": CONTEXT, "y": 2}),
+        ("user_id, for_ever=False", 7, {"user_id": 7, "for_ever": False}),
         ("x", 1, {"x": 1}),
         ("x", {"x": 1}, {"x": 1}),
         ("it: str", {"it": "a"}, {"it": "a"}),
@@ -127,10 +131,13 @@ def test_data_from_http_finds_its_parameters_without_a_warning(parameters, data,
         ("a, *rest", [1, 2], "takes an object with a, rest, not list"),
         ("a, **more", {"a": 1, "more": {"a": 2}}, "multiple values for argument 'a'"),
         ("ctx, **more", {"ctx": 1}, "multiple values for argument 'ctx'"),
-        ("a, b, c", {"b": 1}, "'a' .or, if 'a' is for the context: missing .* 'c'"),
+        ("job, url", "text", REMEDY),
+        ("job, url", {"url": "text"}, REMEDY),
+        ("job", None, REMEDY),
+        ("x, y", {"x": 1}, "argument: 'y'$"),
     ],
 )
-def test_data_that_fits_no_reading_is_refused(parameters, data, reason):
+def test_data_that_does_not_fit_is_refused(parameters, data, reason):
     with pytest.raises(NotStarted, match=reason):
         run(handler_with(parameters), data)
 
@@ -145,63 +152,27 @@ def test_an_object_that_may_be_the_argument_or_name_it_stays_whole_with_one_warn
     assert ["send only the member's value" in each for each in caplog.messages] == [True]
 
 
-def test_if_both_readings_fit_the_caller_and_the_worker_each_warn_once(caplog):
-    remove = handler_with("user_id, for_ever=False")
-
-    with pytest.warns(UserWarning, match=DOUBT) as warned:
-        results = [submit(remove.using(delay=1), 7) for _ in range(2)]
-
-    assert results == [{"user_id": CONTEXT, "for_ever": 7}] * 2
-    assert [str(each.message) for each in warned] == caplog.messages
-    assert [each.filename for each in warned] == [__file__]
+@pytest.mark.parametrize(("parameters", "args"), [("job, url", ["a"]), ("_run: Run", [])])
+def test_a_call_that_leaves_out_the_first_parameter_is_refused_with_the_remedy(parameters, args):
+    with pytest.raises(TypeError, match=REMEDY):
+        handler_with(parameters).submission(*args)
+    assert CONTEXT in submit(handler_with(parameters, context=True), *args).values()
 
 
 @pytest.mark.parametrize(
-    ("parameters", "data"), [("x, y=0", 7), ("x, y", {"x": 1, "z": 2}), ("x, y", [1, 2])]
+    "parameters",
+    ["context: str, question: str = 'x'", "ctx: dict[str, Any]", "it: decimal.Context"],
 )
-def test_the_worker_warns_of_data_that_may_be_for_the_first_parameter(parameters, data, caplog):
-    run(handler_with(parameters), data)
-
-    assert "@task(context=False)" in caplog.text
-
-
-@pytest.mark.parametrize(
-    ("parameters", "value"),
-    [
-        ("to, text", "ann"),
-        ("pk, *, notify=True", 1),
-        ("mail: EmailContext, urgent: bool = False", EmailContext("ann")),
-    ],
-)
-def test_a_value_that_the_context_displaces_causes_one_warning_on_each_side(
-    parameters, value, caplog
-):
-    handler = handler_with(parameters)
-
-    with pytest.warns(UserWarning, match="may be meant for data") as warned:
-        results = [submit(handler, value) for _ in range(2)]
-
-    assert CONTEXT in results[0].values()
-    assert len(warned) == len(caplog.messages) == 1
-
-
-@pytest.mark.parametrize(
-    ("parameters", "message"),
-    [
-        ("context: str, question: str = 'x'", "'context' gets the context, but is annotated str"),
-        ("_id: int | None, reason='none'", "'_id' gets the context"),
-        ("ctx: dict[str, Any]", "annotate it with quorate.Context"),
-        ("context: EmailContext", "is annotated EmailContext"),
-        ("n: int, context: Context = None", "'context' does not get the context: make it the"),
-        ("*, run: Context", "'run' does not get the context"),
-    ],
-)
-def test_an_annotation_that_contradicts_the_rule_warns_unless_the_option_decides(
-    parameters, message
-):
-    with pytest.warns(UserWarning, match=message):
+def test_an_annotation_that_excludes_the_context_is_refused_unless_the_option_decides(parameters):
+    with pytest.raises(TypeError, match=r"would get the context, but is annotated .*=False"):
         handler_with(parameters)
-    handler_with(parameters, context=False)
+    assert not handler_with(parameters, context=False).has_context
+
+
+@pytest.mark.parametrize("parameters", ["n: int, run: Context = None", "*, run: Context"])
+def test_a_context_that_is_not_the_first_parameter_causes_a_warning(parameters):
+    with pytest.warns(UserWarning, match="'run' does not get the context: make it the first"):
+        handler_with(parameters)
 
 
 @pytest.mark.parametrize(
@@ -211,7 +182,6 @@ def test_an_annotation_that_contradicts_the_rule_warns_unless_the_option_decides
         "ctx: HasAttempt",
         "_: object",
         "ctx: Unknown",
-        "task_context",
         "n: int = 0, context: decimal.Context = None",
     ],
 )
@@ -226,12 +196,6 @@ def test_a_context_that_is_used_as_a_dict_names_its_attributes():
         CONTEXT["job_try"]
     with pytest.raises(TypeError, match=r"no dict.*`attempt`"):
         CONTEXT.get("job_try")
-
-
-@pytest.mark.parametrize("name", ["_id", "_from"])
-def test_a_name_whose_underscore_avoids_a_word_of_python_causes_a_warning(name):
-    with pytest.warns(UserWarning, match=f"'{name}' gets the context, because its name"):
-        handler_with(f"{name}, force=False")
 
 
 def decorated(parameters):
@@ -281,24 +245,6 @@ def test_an_object_that_hides_an_async_function_is_refused_with_advice(decorate)
 
     with pytest.raises(TypeError, match=r"AsyncToSync hides .* directly on the `async def`"):
         decorate(async_to_sync(fetch))
-
-
-def test_tasks_that_wait_still_run_after_the_doubt_has_been_ended():
-    submission = handler_with("x").submission(1)
-
-    assert run(handler_with("x", context=False), submission.data, submission.argument) == {"x": 1}
-
-
-def test_a_call_that_a_released_worker_would_misread_is_refused():
-    with pytest.raises(TypeError, match=r"write @task\(context=False\)"):
-        handler_with("days=30, store=object()").submission(7)
-
-
-def test_a_catalogue_keeps_the_released_reading_and_warns(caplog):
-    catalogue = catalogue_of({"any": handler_with("user_id, y")})
-
-    assert catalogue["properties"]["any"]["properties"]["arguments"]["required"] == ["y"]
-    assert "'user_id' gets the context" in caplog.text
 
 
 def test_a_catalogue_has_a_list_and_an_object_for_further_arguments():

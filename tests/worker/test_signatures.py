@@ -64,15 +64,16 @@ def test_a_nested_function_needs_a_name():
 @pytest.mark.parametrize(
     ("name", "annotation", "has_context"),
     [
-        ("first", inspect.Parameter.empty, True),
-        *(("first", each, True) for each in (Any, object, "Any", "typing.Any", "'object'")),
+        ("first", inspect.Parameter.empty, False),
+        *(("first", each, False) for each in (Any, object, "Any", "typing.Any", "'object'")),
         *(("first", each, True) for each in (Context, Run, Context | None, "quorate.Context")),
         ("first", Annotated[Context, "a note"], True),
-        *((each, "Unknown", True) for each in ("context", "ctx", "_", "_run")),
+        *((each, "Unknown", True) for each in ("context", "ctx", "_", "_context", "_ctx")),
+        *((each, inspect.Parameter.empty, False) for each in ("_run", "job_ctx", "self")),
         *(("first", each, False) for each in (int, "Unknown", dict[str, Any], "list[object]")),
     ],
 )
-def test_the_first_parameter_is_the_context_unless_it_is_clearly_data(
+def test_the_first_parameter_is_the_context_only_by_its_name_or_annotation(
     name, annotation, has_context
 ):
     def function(first): ...
@@ -100,9 +101,9 @@ def test_the_option_context_overrides_the_rule():
 
 def test_an_argument_for_the_parameter_of_the_context_is_explained():
     @task("a")
-    def add(_left, right): ...
+    def add(_, right): ...
 
-    with pytest.raises(TypeError, match=r"'_left' gets the context: .* @task\(context=False\)"):
+    with pytest.raises(TypeError, match=r"'_' gets the context: .* @task\(context=False\)"):
         add.submission(1, 2)
 
 

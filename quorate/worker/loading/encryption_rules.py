@@ -43,7 +43,7 @@ async def apply_encryption_rules(
 
 def _rule_of(type_: str, handler: Handler[..., Any]) -> dict[str, Any]:
     owner = f"{handler.name} has require_encryption"
-    names = sorted(handler.widest.names)
+    names = sorted(handler.reading.names)
     if not handler.takes_encrypted:
         raise ConfigurationError(f"{owner}, but none of its parameters is Encrypted")
     places = (place for name in names for place in handler.annotations[name].clear_places(name))
@@ -55,5 +55,4 @@ def _rule_of(type_: str, handler: Handler[..., Any]) -> dict[str, Any]:
         raise ConfigurationError(
             f"{owner}, but more than {CLEAR_PLACES_MAX:,} places in its data are not Encrypted"
         )
-    only = handler.reading.only or handler.widest.only
-    return {"type": type_, "parameter": only, "clear": clear}
+    return {"type": type_, "parameter": handler.reading.only, "clear": clear}

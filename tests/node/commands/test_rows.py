@@ -177,7 +177,7 @@ def test_whole_tasks_are_checked_too(task_, message):
         Application([invoicing.__name__]).whole_tasks([("line 1", task_)])
 
 
-@pytest.mark.parametrize("function", [lambda x, y: (x, y), lambda _run, x, **more: (x, more["y"])])
+@pytest.mark.parametrize("function", [lambda x, y: (x, y), lambda _ctx, x, **more: (x, more["y"])])
 def test_columns_reach_a_first_parameter_without_a_type_and_further_keywords(function):
     handler = task("any")(function)
 
