@@ -22,13 +22,13 @@ from quorate.client.schedules import schedule_body, times_of
 from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.access.roles import Role, queues_with
+from quorate.node.type_owners import TypeOwners, application_of, type_options_for
 from quorate.worker.loading.declared import (
     Declared,
     Key,
     Modules,
     declared_in,
     handlers_of,
-    type_options_in,
 )
 from quorate.worker.loading.encryption_rules import apply_encryption_rules
 from quorate.worker.loading.modules import covers
@@ -92,8 +92,14 @@ async def apply_declarations(
         plan.declare(key, declaration, is_change=is_change)
     steps = plan.finish()
     await _check_token(client, steps)
-    # First, because the data of a changed schedule must fit the rule of its type.
     handlers = handlers_of(modules)
+    type_owners = TypeOwners(client, handlers, options.application, [*modules], options.taken_over)
+    shared = await type_owners.check()
+    if not options.dry_run:
+        await type_owners.claim(prune=options.prune)
+    for name, owner in shared.items():
+        yield Change("type", name, "unchanged", f"belongs to {owner}")
+    # Before the schedules, because the data of a changed one must fit the rule of its type.
     for name, change in await apply_encryption_rules(client, handlers, dry_run=options.dry_run):
         yield Change("encryption", name, change)
     for step in steps:
@@ -105,9 +111,10 @@ async def apply_declarations(
 async def apply_types(client: Client, modules: Modules, options: ApplyOptions) -> list[Change]:
     """Make the handlers' options the defaults of their types, and return what that changes.
 
+    Call `apply_declarations` first, which checks that no other application owns them.
     A refusal is only logged, because most workers set these options when they register.
     """
-    type_options = type_options_in(modules)
+    type_options = await type_options_for(client, handlers_of(modules))
     try:
         body = {"options": type_options, "dry_run": options.dry_run}
         reply = await client.call("set_type_options", body)
@@ -115,10 +122,6 @@ async def apply_types(client: Client, modules: Modules, options: ApplyOptions) -
         if any(type_options.values()):
             log.warning("the options of @task were not applied: %s", error)
         return []
-    try:
-        await _declare_types(client, list(type_options), options)
-    except RequestRefused as error:
-        log.warning("the application of the task types was not recorded: %s", error)
     notes: dict[str, list[str]] = {name: [] for name in reply["changed"]}
     for change in reply["options"]:
         old, new = (_format_value(change[side]) for side in ("old", "new"))
@@ -126,34 +129,8 @@ async def apply_types(client: Client, modules: Modules, options: ApplyOptions) -
     return [Change("type", name, "updated", ", ".join(notes[name]) or None) for name in notes]
 
 
-async def _declare_types(client: Client, types: list[str], options: ApplyOptions) -> None:
-    """Record the application's types, and warn of those that other applications have declared."""
-    former = {_application_of(owner) for owner in options.taken_over} - {options.application, ""}
-    body: Object = {"types": types, "prune": options.prune, "dry_run": options.dry_run}
-    named = {"application": options.application} if options.application else {}
-    for other, shared in (await client.call("declare_types", body | named))["shared"].items():
-        if other in former:
-            release: Object = {"application": other, "types": [], "prune": True}
-            await client.call("declare_types", body | release)
-            continue
-        log.warning(
-            "the application %s has declared these task types too: %s. A type's name holds for the"
-            " whole cluster, so both applications overwrite each other's options. Rename yours, as"
-            ' in @task("%s.%s"), and then apply with --prune',
-            other,
-            ", ".join(shared),
-            options.application or "myapp",
-            shared[0].rpartition(".")[2],
-        )
-
-
 def _format_value(value: object) -> str:
     return "unset" if value is None else json.dumps(value, ensure_ascii=False)
-
-
-def _application_of(owner: str) -> str:
-    """The application in the name of an owner. It is empty if there is none."""
-    return owner.rpartition(":")[0]
 
 
 def renamed_schedules(
@@ -307,7 +284,7 @@ class _Plan:
         if type_ not in self._new_names:
             return owners & self._ours
         application = self._options.application or ""
-        same_application = {owner for owner in owners if _application_of(owner) == application}
+        same_application = {owner for owner in owners if application_of(owner) == application}
         return (owners & self._ours) | same_application
 
     def _owners(self, key: Key) -> set[str]:

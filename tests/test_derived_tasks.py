@@ -148,7 +148,7 @@ def test_each_tenant_has_its_own_debounced_keys(quorate_cluster, client, depth):
         {"debounce": 600},
         {"debounce": 600, "unique_key": "sitemap", "tenant": "all"},
         {"unique": "unfinished"},
-        {"unique": 600, "unique_key": "sitemap"},
+        {"unique": 600, "unique_key": "sitemap", "tenant": "all"},
         {"idempotency_key": "sitemap"},
     ],
     ids="+".join,

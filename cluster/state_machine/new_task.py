@@ -191,8 +191,9 @@ class Batching(NamedTuple):
 class TypeOptions(NamedTuple):
     """A worker's default options for tasks of a type. None: no default.
 
-    Each option has the name of the field of `TaskSpec` or `Policy` that it replaces. Only
-    `batch` replaces none: it says how many slots the tasks need, also while there is no worker.
+    Each option has the name of the field of `TaskSpec` or `Policy` that it replaces. Two
+    replace none: `batch` says how many slots the tasks need, also while there is no worker, and
+    `aliases` are the other names of a renamed type.
     """
 
     type: str
@@ -208,6 +209,7 @@ class TypeOptions(NamedTuple):
     limits: tuple[tuple[str, int], ...] | None = None
     notify: Notify | None = None
     batch: Batching | None = None
+    aliases: tuple[str, ...] | None = None
 
     @classmethod
     def of_plain(cls, values: tuple[Any, ...]) -> TypeOptions:
@@ -229,7 +231,9 @@ class TypeOptions(NamedTuple):
 
 # The bit of each option in `TaskSpec.left_out`.
 LEFT_OUT_BITS: Final = {
-    name: 1 << position for position, name in enumerate(TypeOptions._fields[1:]) if name != "batch"
+    name: 1 << position
+    for position, name in enumerate(TypeOptions._fields[1:])
+    if name not in ("batch", "aliases")
 }
 TYPE_OPTIONS_FIELDS_V3: Final[int] = 11  # The number of fields that state machine version 3 has.
 _NO_TYPE_OPTIONS: Final = TypeOptions("")
@@ -252,7 +256,7 @@ class Unique(NamedTuple):
     digest: bytes  # A hash computed by the gateway. Tasks that count as equal have the same hash.
     among: UniqueAmong
     period_ms: int = 0  # For `UniqueAmong.RECENT`.
-    in_queue: bool = True  # If true, only tasks in the same queue can be equal.
+    in_queue: bool = True  # False for a `unique_key`, whose digest leaves out the type.
 
 
 class Debounce(NamedTuple):

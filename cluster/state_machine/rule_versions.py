@@ -303,5 +303,8 @@ KEPT_DEPENDANTS_FROM: Final = 11
 RESUMED_RUNS_FROM: Final = 11
 # An unfinished workflow is not deleted, unless it is damaged or erased (`operations/deleting.py`).
 UNDELETED_WORKFLOWS_FROM: Final = 11
+# A `unique_key` counts within one type, queue and tenant, and a type can have aliases
+# (`unique/duplicates.py`, `messages/sending.py`).
+SCOPED_KEYS_FROM: Final = 11
 # Workflows can have the fourth version of replays. `step_values.py` says what it changes.
 FOURTH_REPLAY_FROM: Final = 11

@@ -34,6 +34,7 @@ from quorate.cluster.state_machine.resubmitting.commands import (
 )
 from quorate.cluster.state_machine.resubmitting.exporting import RECORDS_MAX
 from quorate.cluster.state_machine.resubmitting.keys import CopyKeys, SavedKey
+from quorate.cluster.state_machine.rule_versions import SCOPED_KEYS_FROM
 from quorate.cluster.state_machine.step_values import (
     CANCEL,
     DEPENDENCY_PREFIX,
@@ -231,12 +232,21 @@ def _check_key(key: SavedKey) -> None:
 
 KEYS = Field("keys", field_types.Check(_read_keys, {}), "Their packed digests.", is_required=True)
 DRY_RUN = Field("dry_run", field_types.boolean, "Whether to store nothing.", is_required=True)
-_KEYS_BODY = Shape("SavedKeys", KEYS, DRY_RUN)
+TYPES = Field(
+    "types",
+    field_types.list_of(check_type, items_max=RECORDS_MAX),
+    "The type of each key's task. A `unique_key` needs it.",
+)
+_KEYS_BODY = Shape("SavedKeys", KEYS, DRY_RUN, TYPES)
 
 
 def _copy_of(body: Body) -> CopyKeys:
     fields = problems.parse(_KEYS_BODY, body.value)
-    return CopyKeys(fields[KEYS], fields[DRY_RUN])
+    task_types = tuple(fields.get(TYPES, ()))
+    if task_types and len(task_types) != len(fields[KEYS]):
+        fields.refuse(TYPES.name, f"must have {len(fields[KEYS])} items, one for each key")
+    problems.raise_errors(fields)
+    return CopyKeys(fields[KEYS], fields[DRY_RUN], task_types)
 
 
 @resource.route(
@@ -247,9 +257,12 @@ def _copy_of(body: Body) -> CopyKeys:
     retry=RetrySafety.ALWAYS,
     is_audited=False,
     body=BodyParser(_KEYS_BODY, _copy_of, is_slow=True),
+    problems=["upgrade_pending"],
 )
 async def copy_keys(call: Call, command: CopyKeys) -> Reply[types.TaskIds]:
     """Store keys from a backup, and name the tasks that have them already."""
+    if command.types:
+        await call.service.check_rules(SCOPED_KEYS_FROM, "a key with a type")
     committed = await call.service.propose(command)
     ids = list(committed.reply)
     return Reply({"task_ids": ids, "count": len(ids)}, 200, write_headers(committed))

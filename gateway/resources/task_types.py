@@ -84,12 +84,8 @@ CLEAR = Field(
 async def set_type_options(call: Call, body: FieldValues) -> Reply[types.TypeChanges]:
     """Replace the default options of task types. They apply when a submission omits an option."""
     service = call.service
-    options = (
-        type_options_of(type_, fields, service.defaults)
-        for type_, fields in body[OPTIONS].items()
-        if fields.values
-    )
-    command = SetTypeOptions(tuple(body[OPTIONS]), tuple(options))
+    await service.learn_rules()
+    command = type_options_of(body[OPTIONS], service.defaults, service.rules)
     stored = (await service.replica.read(GetTypeOptions(command.types))).value
     old = {entry.type: entry for entry in stored}
     new = {entry.type: entry for entry in command.options}
@@ -105,7 +101,8 @@ async def set_type_options(call: Call, body: FieldValues) -> Reply[types.TypeCha
 
 def _differences(old: TypeOptions, new: TypeOptions) -> Iterator[types.OptionChange]:
     formatters = {option.name: (option.attribute, option.show) for option in OF_TYPE}
-    for name, (attribute, show) in (formatters | {"batch": ("batch", _serialize_batching)}).items():
+    formatters |= {"batch": ("batch", _serialize_batching), "aliases": ("aliases", list)}
+    for name, (attribute, show) in formatters.items():
         old_value, new_value = getattr(old, attribute), getattr(new, attribute)
         if old_value != new_value:
             before = None if old_value is None else show(old_value)

@@ -153,13 +153,10 @@ LARGE = Field(
 LARGE_AGAIN = Field(LARGE.name, LARGE.check, "Repeats `large`, like `steps`.", default=False)
 OPTIONS = Field(
     "options",
-    # PHP sends `[]` for what it has not set. As `{}`, that would remove the stored defaults.
-    field_types.Check(
-        lambda value: None if value == [] else _check_options(value), _check_options.schema
-    ),
-    "Default options for each task type. They apply when a submission omits an option. If a type "
-    "is listed in `types` but not here, its stored defaults are removed, also by `{}`. To keep "
-    "them, omit this field, or give null for the type. `[]` counts as omitted.",
+    _check_options,
+    "Default options for task types. They apply when a submission omits an option. They replace "
+    "the stored ones of each type that is named here, so `{}` for a type removes them. Other types "
+    "keep theirs.",
 )
 REGISTRATION = Shape(
     "Registration",
@@ -267,7 +264,9 @@ class Registration(NamedTuple):
     options: SetTypeOptions | None
 
 
-def registration_of(body: object, defaults: SubmitDefaults, *, node: str) -> Registration:
+def registration_of(
+    body: object, defaults: SubmitDefaults, *, node: str, rules: int
+) -> Registration:
     """The session and type options that a worker registers."""
     fields = problems.parse(REGISTRATION, body)
     worker_id = fields.get(WORKER_ID, "") or new_id()
@@ -287,19 +286,13 @@ def registration_of(body: object, defaults: SubmitDefaults, *, node: str) -> Reg
         replay=fields[REPLAY],
         is_round_robin=fields[ROUND_ROBIN],
     )
-    by_type = fields.get(OPTIONS, None)
-    if by_type is None:
-        return Registration(session, None)
-    # See `OPTIONS`: a type keeps its stored options only if it is given as null.
-    non_null = {type_: values for type_, values in by_type.items() if values is not None}
-    options = tuple(type_options_of(type_, values, defaults) for type_, values in non_null.items())
-    replaced = tuple(type_ for type_ in types if type_ in non_null or type_ not in by_type)
-    return Registration(session, SetTypeOptions(replaced, options))
+    command = type_options_of(fields.get(OPTIONS, {}), defaults, rules)
+    return Registration(session, command if command.types else None)
 
 
 def _registration_of(body: Body) -> Registration:
     service = body.call.service
-    return registration_of(body.value, service.defaults, node=service.node_id)
+    return registration_of(body.value, service.defaults, node=service.node_id, rules=service.rules)
 
 
 def poll_of(body: object) -> PollRequest:

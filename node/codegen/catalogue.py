@@ -122,8 +122,9 @@ def _task(handler: Handler[..., Any], parts: Mapping[str, dict[str, Schema]]) ->
         **{kind: parts.get(kind, {}).get("", {}) for kind in ("result", "output", "progress")},
         "signals": _closed_object(parts.get("signals", {}), []),
     }
-    options = options_of({"": handler}).get("", {})  # Any key would do.
-    options.pop("batch", None)  # It is for Python's workers.
+    options = options_of({handler.name: handler})[handler.name]
+    for name in ("batch", "aliases"):  # They are no options of a submission.
+        options.pop(name, None)
     described = {"type": "object", "properties": properties, OPTIONS: plain(options)}
     summary = inspect.cleandoc(handler.function.__doc__ or "").partition("\n\n")[0]
     return {"description": summary, **described} if summary else described

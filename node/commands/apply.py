@@ -19,8 +19,7 @@ application_option = option(
     "--application",
     variable="QUORATE_APPLICATION",
     metavar="NAME",
-    help="Name of your application, if several share the cluster. It separates their modules, but"
-    " not their task types, whose names hold for the whole cluster.",
+    help="Name of your application, if several share the cluster. It owns what you apply.",
 )
 
 

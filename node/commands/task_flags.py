@@ -54,8 +54,7 @@ _HELP: Mapping[str, str] = {
     "unique": "Submit nothing if an equal task is waiting, is unfinished, or was submitted in the "
     "last SECONDS, and print that task's id. Equal tasks have the same type, queue, tenant and "
     "data. The period ends early if that task is cancelled or deleted.",
-    "unique_key": "With --unique: compare this text instead of type, queue, tenant and data, in "
-    "the queues that the token may see. With --debounce: compare it instead of the data.",
+    "unique_key": "With --unique or --debounce: compare this text instead of the data.",
     "debounce_max": "With --debounce: the longest wait in seconds after the first submission.",
     "debounce_version": "With --debounce: a number that grows with each change. Only a higher "
     "version replaces data that has a version.",

@@ -22,9 +22,10 @@ from quorate.cluster.state_machine.archive.records import KEYS, Archive
 from quorate.cluster.state_machine.idempotency.records import KeyRecord, Keys
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import DIGEST_BYTES, NO_EXTRAS
-from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.records.tasks import Task, tenant_of
 from quorate.cluster.state_machine.resubmitting.exporting import RECORDS_MAX
 from quorate.cluster.state_machine.resubmitting.keys import SavedKey
+from quorate.cluster.state_machine.rule_versions import SCOPED_KEYS_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.protocol.wire.ids import wall_ms
 from quorate.protocol.wire.timestamps import format_ms
@@ -54,8 +55,8 @@ class Twins:
 
     async def find(self, tasks: list[Task]) -> None:
         """Add the twins of *tasks* to `ids`."""
-        keys = [*self._unique_keys(tasks), *self._idempotency_keys(tasks)]
-        await self._send(keys, is_dry_run=True)
+        await self.copy_unique(tasks, is_dry_run=True)
+        await self._send(self._idempotency_keys(tasks), is_dry_run=True)
         for task in tasks:
             if task.spec.schedule is not None and not task.spec.is_child:
                 await self._find_occurrence(task, task.spec.schedule)
@@ -64,9 +65,17 @@ class Twins:
         """Reserve the idempotency keys for *tasks*. This too adds to `ids`."""
         await self._send(self._idempotency_keys(tasks))
 
-    async def copy_unique(self, tasks: list[Task]) -> None:
+    async def copy_unique(self, tasks: list[Task], *, is_dry_run: bool = False) -> None:
         """Make *tasks* unique again, after their submission."""
-        await self._send(self._unique_keys(tasks))
+        keys = list(self._unique_keys(tasks))
+        has_named = any(not key.in_queue for key in keys)
+        if not has_named or (await self._client.cluster())["rules"] < SCOPED_KEYS_FROM:
+            await self._send(keys, is_dry_run=is_dry_run)
+            return
+        by_id = {task.id: task for task in tasks}
+        keys = [k if k.in_queue else k._replace(tenant=tenant_of(by_id[k.task_id])) for k in keys]
+        types = {task.id: task.spec.type for task in tasks}
+        await self._send(keys, is_dry_run=is_dry_run, types=types)
 
     async def copy_keys_of_removed(self, queues: Iterable[str], *, is_dry_run: bool) -> list[str]:
         """Copy the keys that have outlived their tasks in the backup. Return the twins' ids."""
@@ -86,11 +95,19 @@ class Twins:
         """The queues that have keys."""
         return {key.queue for keys in self._keys.values() for key in keys if key.queue}
 
-    async def _send(self, keys: Iterable[SavedKey], *, is_dry_run: bool = False) -> None:
+    async def _send(
+        self,
+        keys: Iterable[SavedKey],
+        *,
+        is_dry_run: bool = False,
+        types: dict[str, str] | None = None,
+    ) -> None:
         """Copy the keys, and update `ids` and `remembered` from their owners in the cluster."""
         rest = iter(keys)
         while batch := list(islice(rest, RECORDS_MAX)):
             body = {"keys": msgspec.msgpack.encode(batch), "dry_run": is_dry_run}
+            if types is not None:
+                body["types"] = [types[key.task_id] for key in batch]
             owners = (await self._client.call("copy_keys", body))["task_ids"]
             for key, owner in zip(batch, owners, strict=True):
                 self._record_twin(key.task_id, owner)

@@ -112,8 +112,8 @@ def send_signal(
 )
 @click.option(
     "--unique-key",
-    help="Send the message to the unfinished task with this key, instead of one with the same "
-    "type, queue, tenant and data. It matches only in the queues that the token may see.",
+    help="Send the message to the unfinished task of this type, queue and tenant that has this "
+    "key, instead of one with the same data.",
 )
 @flags_except({*NOT_OF_RECIPIENT, "unique", "unique_key"})
 @client_options

@@ -297,12 +297,13 @@ def queues_of(handlers: Mapping[str, Handler[..., Any]]) -> tuple[str, ...]:
 def options_of(handlers: Mapping[str, Handler[..., Any]]) -> dict[str, dict[str, Any]]:
     """Map each task type to its options. Options for a single task, such as `id`, are left out."""
     shared = TaskOptions.__annotations__.keys()
-    options = {
-        type_: requested({k: v for k, v in handler.options.items() if k in shared})
-        | ({"batch": handler.batching} if handler.batching else {})
-        for type_, handler in handlers.items()
-    }
-    return {type_: of_type for type_, of_type in options.items() if of_type}
+    options = {}
+    for type_, handler in handlers.items():
+        of_type = requested({k: v for k, v in handler.options.items() if k in shared})
+        aliases = [name for name in (handler.name, *handler.former_names) if name != type_]
+        others = {"batch": handler.batching, "aliases": aliases}
+        options[type_] = of_type | {name: value for name, value in others.items() if value}
+    return options
 
 
 def check_options(owner: str, options: Mapping[str, object], extra_names: Sequence[str]) -> None:

@@ -546,8 +546,8 @@ class _Runner(SessionDriver):
 
 def _describe(handlers: Mapping[str, Handler[..., Any]], settings: WorkerSettings) -> Description:
     # A program declares no options, so its type keeps those that are stored.
-    programs = dict.fromkeys(type_ for type_, handler in handlers.items() if handler.is_program)
-    has_only_programs = 0 < len(programs) == len(handlers)
+    declaring = {type_: handler for type_, handler in handlers.items() if not handler.is_program}
+    programs = dict.fromkeys(handlers.keys() - declaring.keys())  # Older nodes need the null.
     return Description(
         name=settings.name,
         slots=settings.slots,
@@ -555,7 +555,7 @@ def _describe(handlers: Mapping[str, Handler[..., Any]], settings: WorkerSetting
         types=tuple(sorted(handlers)),
         tags=tuple(settings.tags),
         code_version=settings.code_version,
-        options=None if has_only_programs else options_of(handlers) | programs,
+        options=options_of(declaring) | programs,
         has_child_processes=all(h.in_process or h.is_program for h in handlers.values()),
         takes_large=True,
         lease_ahead=settings.lease_ahead,

@@ -200,6 +200,5 @@ def test_several_applications_have_their_own_types(save, enter):
     own, other = enter(applying), enter(applying.replace("blog", "shop"))
 
     assert 'queue: unset -> "blog.mail"' in own.stdout
-    assert "has declared" not in own.stderr
-    assert "the application blog has declared these task types too: blog.send_email" in other.stderr
+    assert "belongs to blog:tasks" in other.stdout
     assert (own.returncode, other.returncode) == (0, 0)

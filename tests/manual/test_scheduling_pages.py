@@ -173,10 +173,10 @@ def test_the_second_report_is_the_first(duplicates, quorate_cluster):
     assert (second.id, second.is_duplicate) == (first.id, True)
 
 
-def test_a_unique_key_counts_across_types_and_tenants(duplicates):
-    charge = duplicates.charge.using(unique="unfinished", unique_key="report:acme", tenant="zenith")
+def test_a_unique_key_counts_within_one_type(duplicates):
+    charge = duplicates.charge.using(unique="unfinished", unique_key="acme")
 
-    assert charge.submit(1).is_duplicate
+    assert not charge.submit(1).is_duplicate
 
 
 @pytest.mark.slow

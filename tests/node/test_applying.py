@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 
 import pytest
 
@@ -181,17 +180,15 @@ def mail(**options):
     return {"tasks": [task("tasks.send_email", **options)(lambda: None)]}
 
 
-async def apply_mail(client, caplog, modules, **options):
-    """The notes of the changed types, and the applications that the warnings name."""
-    caplog.clear()
-    changes = await apply_types(client, modules, ApplyOptions(**options))
-    return [each.note for each in changes], re.findall(r"application (\S+) has", caplog.text)
+async def apply_mail(client, modules):
+    """The notes of the changed types."""
+    return [each.note for each in await apply_types(client, modules, ApplyOptions())]
 
 
-async def test_each_changed_option_is_printed(client, caplog):
-    await apply_mail(client, caplog, mail(queue="shop", ttl=60, limits=[crm()], priority=7))
+async def test_each_changed_option_is_printed(client):
+    await apply_mail(client, mail(queue="shop", ttl=60, limits=[crm()], priority=7))
 
-    (note,), _ = await apply_mail(client, caplog, mail(queue="blog", priority=7, timeout=0.5))
+    (note,) = await apply_mail(client, mail(queue="blog", priority=7, timeout=0.5))
 
     assert note == (
         'queue: "shop" -> "blog", timeout: unset -> 0.5, ttl: 60 -> unset,'
@@ -199,49 +196,17 @@ async def test_each_changed_option_is_printed(client, caplog):
     )
 
 
-async def test_every_option_of_a_type_can_be_printed(client, caplog):
+async def test_every_option_of_a_type_can_be_printed(client):
     options = {"queue": "q", "priority": 7, "max_attempts": 2, "backoff": {"initial": 3}}
     options |= {"timeout": 1, "ttl": 2, "retention": 0, "requires": ["gpu"], "meta": {"a": "b"}}
     options |= {"limits": {"crm": 2}, "notify": {"type": "done"}, "batch": {"size": 5}}
+    options |= {"aliases": ["old"]}
     await client.call("set_type_options", {"options": {"tasks.send_email": options}})
 
-    (note,), _ = await apply_mail(client, caplog, mail())
+    (note,) = await apply_mail(client, mail())
 
     assert note.count("-> unset") == len(options) == len(TypeOptions._fields) - 1
     assert 'batch: {"size": 5, "wait": 0, "per_tenant": false} -> unset' in note
-
-
-@pytest.mark.parametrize("options", [{}, {"ttl": 60}], ids=["without options", "with options"])
-async def test_a_type_of_another_application_gives_a_warning(client, caplog, options):
-    async def others(**given):
-        return (await apply_mail(client, caplog, mail(**options), **given))[1]
-
-    assert await others(application="trial", dry_run=True) == []
-    assert await others(application="shop") == await others(application="shop") == []
-    assert await others(application="blog", dry_run=True) == ["shop"]
-    assert 'Rename yours, as in @task("blog.send_email")' in caplog.text
-    assert await others(application="blog") == await others(application="blog") == ["shop"]
-    assert await others(application="shop") == ["blog"]
-    assert await others() == ["blog", "shop"]
-
-
-async def test_the_warning_ends_when_the_type_is_renamed_and_pruned(client, caplog):
-    renamed = {"tasks": [task("blog.send_email")(lambda: None)]}
-    await apply_mail(client, caplog, mail(), application="blog")
-
-    await apply_mail(client, caplog, renamed, application="blog", prune=True)
-
-    assert await apply_mail(client, caplog, mail(), application="shop") == ([], [])
-
-
-async def test_a_renamed_application_takes_its_types_over(client, caplog):
-    await apply_mail(client, caplog, mail(), application="old")
-    taking = {"application": "new", "taken_over": ("old:tasks",)}
-
-    assert await apply_mail(client, caplog, mail(), **taking, dry_run=True) == ([], [])
-    assert await apply_mail(client, caplog, mail(), dry_run=True) == ([], ["old"])
-    assert await apply_mail(client, caplog, mail(), **taking) == ([], [])
-    assert await apply_mail(client, caplog, mail()) == ([], ["new"])
 
 
 async def test_the_same_times_in_another_queue_are_no_rename(client):
@@ -287,6 +252,7 @@ async def test_former_names_replace_no_schedule_of_others(client, theirs, ours):
     await client.put_schedule("customer-7", Submission("report"), every=DECADE)
     renamed = {"tasks": [scheduled("blog.report", former_names=["report"])]}
 
-    await apply(client, renamed, application=ours, prune=True)
+    with pytest.raises(ConfigurationError, match="the task type report belongs to"):
+        await apply(client, renamed, application=ours, prune=True)
 
-    assert [*await owners(client)] == ["blog.report", "customer-7", "report"]
+    assert [*await owners(client)] == ["customer-7", "report"]

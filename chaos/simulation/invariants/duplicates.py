@@ -16,6 +16,7 @@ from quorate.cluster.state_machine.idempotency.records import Keys
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.new_task import Idempotency, NewTask
+from quorate.cluster.state_machine.rule_versions import SCOPED_KEYS_FROM
 from quorate.cluster.state_machine.tasks.commands import (
     SetKeyRetention,
     Submit,
@@ -51,6 +52,7 @@ class DuplicatePromises:
         self._archived = 0
         # The tenant of each task that was added, by id.
         self._tenants: dict[str, str | None] = {}
+        self._types: dict[str, str] = {}
         self._queues: dict[str, str | None] = {}
         self._withdrawn: set[str] = set()  # Those of them that are cancelled or deleted.
         self._cancelling: set[str] = set()  # Running tasks that were asked to cancel.
@@ -83,6 +85,7 @@ class DuplicatePromises:
         for task, submitted in zip(command.tasks, reply.tasks, strict=True):
             if not submitted.is_duplicate:
                 self._tenants[task.id] = task.spec.tenant
+                self._types[task.id] = task.spec.type
             elif submitted.task_id != task.id and submitted.task_id in self._queues:
                 yield from self._check_duplicate(task, submitted.task_id, command.visible)
             if task.idempotency is not None:
@@ -100,6 +103,10 @@ class DuplicatePromises:
             return
         if unique.in_queue and self._tenants[earlier] != task.spec.tenant:
             yield "tasks of different tenants are no duplicates", what
+        owner = self._types[earlier], self._tenants[earlier]
+        is_alike = owner == (task.spec.type, task.spec.tenant)
+        if not (unique.in_queue or is_alike) and self._machine.version >= SCOPED_KEYS_FROM:
+            yield "a unique key counts within one type and tenant", what
         if earlier in self._withdrawn:
             yield "a cancelled or deleted task has no duplicates", what
 

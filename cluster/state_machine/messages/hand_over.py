@@ -68,9 +68,11 @@ def equal_task(state: State, task: Task, unread: list[Step]) -> Task | None:
     """
     spec, unique = task.spec, (task.extras or NO_EXTRAS).unique
     assert unique is not None, "only a unique task gets messages"
+    is_scoped = duplicates.is_scoped(state, task, unique)
     unfinished = unique._replace(among=UniqueAmong.UNFINISHED)
-    other = state.task(duplicates.find_equal(state, spec.plain, unfinished, (spec.queue,)) or "")
-    if other is None or other.spec.tenant != spec.tenant:
+    like = NewTask(task.id, b"", spec.plain, extras=task.extras)
+    other = state.task(duplicates.find_equal(state, like, unfinished, (spec.queue,)) or "")
+    if other is None or (other.spec.tenant != spec.tenant and not is_scoped):
         return None
     size = sum([len(step.name) + outcome_size(step.outcome) for step in unread])
     is_full = signals.excess(state, other.id, steps_of(other) or Steps(0), len(unread), size)

@@ -6,28 +6,45 @@ The message's id is the submission's idempotency key, so it is still known after
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any, ClassVar, NamedTuple
+from typing import Any, ClassVar, Final, NamedTuple
 
+from quorate.cluster.state_machine.archive import lookups
+from quorate.cluster.state_machine.archive.terms import KEY_PREFIX
 from quorate.cluster.state_machine.commands import Command, Refusal, Refused, too_early
 from quorate.cluster.state_machine.descriptions import summarized, task_fields
 from quorate.cluster.state_machine.idempotency import idempotency_keys
+from quorate.cluster.state_machine.idempotency.records import slot_of
 from quorate.cluster.state_machine.maintenance.records import Maintenance
-from quorate.cluster.state_machine.new_task import NO_EXTRAS, UNKNOWN_CONTENT_TYPE, NewTask
+from quorate.cluster.state_machine.new_task import (
+    NO_EXTRAS,
+    UNKNOWN_CONTENT_TYPE,
+    Idempotency,
+    NewTask,
+    Unique,
+)
 from quorate.cluster.state_machine.queue_patterns import Patterns
 from quorate.cluster.state_machine.records.steps import StepOutcome, Steps
-from quorate.cluster.state_machine.records.tasks import steps_of
+from quorate.cluster.state_machine.records.tasks import steps_of, tenant_of
 from quorate.cluster.state_machine.registry import SUBMISSION, handles
 from quorate.cluster.state_machine.rule_versions import MESSAGES_FROM
 from quorate.cluster.state_machine.scope import new_tasks
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import THIRD_REPLAY
-from quorate.cluster.state_machine.submitting import submissions
+from quorate.cluster.state_machine.submitting import origins, submissions
 from quorate.cluster.state_machine.submitting.triage import require_looked_up
 from quorate.cluster.state_machine.tasks import steps
 from quorate.cluster.state_machine.tasks.commands import Submit
 from quorate.cluster.state_machine.type_options.records import OptionsByType
 from quorate.cluster.state_machine.unique import duplicates
 from quorate.cluster.state_machine.workflows import signals
+
+# A second task would silently split the conversation if the sender has meant the first.
+_FOREIGN: Final = {
+    "tenant": "a task of another tenant has this unique_key: give that task's tenant to reach it,"
+    " or else put the tenant into the key",
+    "type": "a task of another type has this unique_key: put the type into the key or, if you have"
+    " renamed the type, list its former_names and run `quorate apply`",
+}
 
 
 class Sent(NamedTuple):
@@ -64,7 +81,7 @@ def _describe(command: Send) -> dict[str, Any]:
 def send(state: State, command: Send) -> Sent | Refused:
     """Submit the task unless an equal one is unfinished, and store the message as its signal.
 
-    Refused: as `Submit` and `Signal`, and ID_CONFLICT if the task is another tenant's.
+    Refused: as `Submit` and `Signal`, and ID_CONFLICT if only another type or tenant has the key.
     """
     if state.machine_version < MESSAGES_FROM:
         return too_early(state.machine_version, "a message", MESSAGES_FROM)
@@ -74,14 +91,17 @@ def send(state: State, command: Send) -> Sent | Refused:
     require_looked_up(state, command.tasks, command.visible)
     (new,) = state.of(OptionsByType).apply(command.tasks)
     visible = None if command.visible is None else (*command.visible, new.spec.queue)
-    key = new.idempotency
-    if key is not None and (earlier := idempotency_keys.find_key(state, key, visible)):
-        return Sent(earlier.task_id, has_started=False, is_duplicate=True)
+    (new,) = origins.recorded(state, (new,), visible)
+    keys = _keys_of(state, new, submitted.spec.queue)
+    for key in keys:
+        if earlier := idempotency_keys.find_key(state, key, visible):
+            return Sent(earlier.task_id, has_started=False, is_duplicate=True)
     if refused := _refusal(state, new, visible, command.payload):
         return refused
 
     # Workers with earlier versions of replays do not say which messages they have read.
-    submitted = submitted._replace(spec=submitted.spec._replace(replay=THIRD_REPLAY))
+    spec = submitted.spec._replace(replay=THIRD_REPLAY)
+    submitted = submitted._replace(spec=spec, idempotency=keys[0] if keys else None)
     reply = submissions.submit(state, Submit((submitted,), command.visible))
     if isinstance(reply, Refused):
         return reply
@@ -93,14 +113,41 @@ def send(state: State, command: Send) -> Sent | Refused:
     return Sent(task.id, has_started=not reply.tasks[0].is_duplicate, is_duplicate=False)
 
 
-def _refusal(state: State, new: NewTask, visible: Patterns, content: bytes) -> Refused | None:
-    """Refuse now if storing the message would fail, so that no task is submitted without it."""
+def _unique_of(new: NewTask) -> Unique:
     unique = (new.extras or NO_EXTRAS).unique
     assert unique is not None, "the gateway makes the task of a message unique"
-    task = state.task(duplicates.find_equal(state, new.spec, unique, visible) or "")
+    return unique
+
+
+def _keys_of(state: State, new: NewTask, named_queue: str) -> list[Idempotency]:
+    """The keys under which the message's id may be stored. A new id is stored under the first.
+
+    An id counts where its `unique_key` does. The gateway's key, which older rules have stored,
+    lacks the type, the queue and a derived tenant.
+    """
+    key = new.idempotency
+    if key is None or not duplicates.is_scoped(state, new, _unique_of(new)):
+        return [] if key is None else [key]
+    scope = f"{key.key} {named_queue} {tenant_of(new) or ''}"
+    names = state.of(OptionsByType).names_of(new.spec.type)
+    scoped = [key._replace(key=f"{scope}\n{name}") for name in names]
+    slots = [slot_of(each.key) for each in scoped]
+    lookups.require(state, [KEY_PREFIX + slot for slot in slots])
+    known = [record.task_id for slot in slots for record in lookups.known_keys(state, slot)]
+    lookups.require(state, known)
+    return [*scoped, key]
+
+
+def _refusal(state: State, new: NewTask, visible: Patterns, content: bytes) -> Refused | None:
+    """Refuse now if storing the message would fail, so that no task is submitted without it."""
+    unique = _unique_of(new)
+    task = state.task(duplicates.find_equal(state, new, unique, visible) or "")
+    if duplicates.is_scoped(state, new, unique):
+        part = None if task else duplicates.foreign_part(state, new, unique, visible)
+    else:
+        part = "tenant" if task and task.spec.tenant != new.spec.tenant else None
+    if part is not None:
+        return Refused(Refusal.ID_CONFLICT, _FOREIGN[part])
     if task is None:
         return signals.lack_of_space(state, new.id, Steps(0), content)
-    if task.spec.tenant != new.spec.tenant:
-        detail = "a task of another tenant has this unique_key: put the tenant into the key"
-        return Refused(Refusal.ID_CONFLICT, detail)
     return signals.lack_of_space(state, task.id, steps_of(task) or Steps(0), content)

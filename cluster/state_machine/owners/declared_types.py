@@ -1,4 +1,4 @@
-"""Which applications declare which task types, so that `quorate apply` can warn of a shared name.
+"""Which applications own which task types, so that `quorate apply` can refuse another's type.
 
 No rule depends on these records, and no worker's registration changes them.
 """

@@ -6,7 +6,7 @@ cluster that has the same queue and key, but another id.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, ClassVar, Final, NamedTuple
 
 from quorate.cluster.state_machine.archive import lookups
@@ -15,19 +15,17 @@ from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.idempotency import idempotency_keys
 from quorate.cluster.state_machine.idempotency.records import KeyRecord, Keys
 from quorate.cluster.state_machine.memory import quota
-from quorate.cluster.state_machine.new_task import NO_EXTRAS, TaskSpec, Unique, UniqueAmong
+from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask, TaskSpec, Unique, UniqueAmong
 from quorate.cluster.state_machine.records import sizes
-from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.records.tasks import Task, tenant_of
 from quorate.cluster.state_machine.registry import SUBMISSION, handles
-from quorate.cluster.state_machine.rule_versions import RESUBMIT_FROM
+from quorate.cluster.state_machine.rule_versions import RESUBMIT_FROM, SCOPED_KEYS_FROM
 from quorate.cluster.state_machine.scope import Scope, UsesQueue
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.unique import duplicates
 from quorate.cluster.state_machine.unique.records import (
     RecentSubmission,
     UniqueTasks,
-    scope_of,
-    unique_key,
 )
 
 _KEY_BYTES_MAX: Final = sizes.KEY_BYTES + sizes.EXTRAS_BYTES + sizes.UNIQUE_BYTES
@@ -59,6 +57,8 @@ class CopyKeys(Command[tuple[str, ...] | Refused]):
     op: ClassVar[str] = "copy_keys"
     keys: tuple[SavedKey, ...]
     is_dry_run: bool = False
+    # The type of each key's task, if any is a `unique_key`. `tenant` may then be a derived one.
+    types: tuple[str, ...] = field(default=(), metadata={"since": SCOPED_KEYS_FROM})
 
 
 def _scope(command: CopyKeys) -> Scope:
@@ -78,7 +78,8 @@ def copy_keys(state: State, command: CopyKeys) -> tuple[str, ...] | Refused:
     Refused: IDEMPOTENCY_FULL and CLUSTER_FULL.
     """
     lookups.require(state, [KEY_PREFIX + key.slot for key in command.keys if key.slot])
-    owners = tuple([_owner(state, key) for key in command.keys])
+    typed = list(zip(command.keys, command.types or ("",) * len(command.keys), strict=True))
+    owners = tuple([_owner(state, key, type_) for key, type_ in typed])
     if command.is_dry_run:
         return owners
     count = owners.count("")
@@ -88,43 +89,46 @@ def copy_keys(state: State, command: CopyKeys) -> tuple[str, ...] | Refused:
     )
     if refused is not None:
         return refused
-    for key in command.keys:
-        if _owner(state, key):  # Ask again, because the command may have the same key twice.
+    for key, type_ in typed:
+        if _owner(state, key, type_):  # Ask again: the command may have the same key twice.
             continue
         if key.slot:
             now_ms = state.now.wall_ms
             state.of(Keys).add(KeyRecord(key.slot, key.digest, key.task_id, now_ms, key.queue))
             state.bytes_used += sizes.KEY_BYTES
         else:
-            _add_unique(state, key)
+            _add_unique(state, key, type_)
     return owners
 
 
-def _owner(state: State, key: SavedKey) -> str:
+def _owner(state: State, key: SavedKey, type_: str) -> str:
     """The id of the task that has *key* in this cluster, or "" if there is none."""
     if not key.slot:
-        spec, unique = _unique_of(key)
-        return duplicates.find_equal(state, spec, unique, (key.queue,)) or ""
+        new, unique = _unique_of(key, type_)
+        return duplicates.find_equal(state, new, unique, (key.queue,)) or ""
     for known in lookups.known_keys(state, key.slot):
         if known.queue == key.queue or (known.queue is None and known.body == key.digest):
             return known.task_id
     return ""
 
 
-def _unique_of(key: SavedKey) -> tuple[TaskSpec, Unique]:
+def _unique_of(key: SavedKey, type_: str) -> tuple[NewTask, Unique]:
     unique = Unique(key.digest, UniqueAmong(key.among), key.period_ms, key.in_queue)
-    return TaskSpec("", "", queue=key.queue, tenant=key.tenant), unique
+    spec = TaskSpec(type_, "", queue=key.queue, tenant=key.tenant)
+    return NewTask(key.task_id, b"", spec), unique
 
 
-def _add_unique(state: State, key: SavedKey) -> None:
-    spec, unique = _unique_of(key)
+def _add_unique(state: State, key: SavedKey, type_: str) -> None:
+    new, unique = _unique_of(key, type_)
     task, created_ms = state.task(key.task_id), state.now.wall_ms
-    if task is not None and (task.spec.queue, task.spec.tenant) == (key.queue, key.tenant):
-        created_ms = task.created.wall_ms
-        _make_unique(state, task, unique)
+    if task is not None and task.spec.queue == key.queue:
+        is_scoped = duplicates.is_scoped(state, new, unique)
+        if (tenant_of(task) if is_scoped else task.spec.tenant) == key.tenant:
+            created_ms = task.created.wall_ms
+            _make_unique(state, task, unique)
     if key.left_ms:
         index = state.of(UniqueTasks)
-        name, scope = unique_key(spec, unique), scope_of(spec, unique)
+        name, scope = duplicates.period_of(state, new, unique)
         if index.find(name, scope) is None:
             state.bytes_used += sizes.KEY_BYTES
         until_ms = state.now.wall_ms + key.left_ms

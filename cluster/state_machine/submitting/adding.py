@@ -124,7 +124,7 @@ def _join(state: State, new: NewTask, visible: Patterns) -> str:
         return new.id
     if extras.unique is None:
         return new.id if extras.debounce is None else debouncing.merge(state, new)
-    return duplicates.find_equal(state, new.spec, extras.unique, visible) or new.id
+    return duplicates.find_equal(state, new, extras.unique, visible) or new.id
 
 
 def _add(state: State, new_tasks: tuple[NewTask, ...]) -> list[Task]:
@@ -212,6 +212,6 @@ def _new_task(state: State, new: NewTask, spec: SharedSpec) -> Task:
 def _remember(state: State, new: NewTask, task: Task, extras: Extras) -> None:
     """Let later submissions find a new task that is unique or debounced."""
     if extras.unique is not None and extras.unique.among is UniqueAmong.RECENT:
-        duplicates.remember_unique(state, new.spec, task.id, extras.unique)
+        duplicates.remember_unique(state, new, extras.unique)
     elif extras.debounce is not None:
         debouncing.begin(state, new, task)

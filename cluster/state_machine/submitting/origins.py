@@ -1,6 +1,6 @@
 """Records from which tenant a task is derived, so that it is found and deleted with that tenant.
 
-Scheduling, limits, statistics and `unique` must not read it.
+Scheduling, limits, statistics and `unique` without a `unique_key` must not read it.
 
 A task without a tenant gets that of its parent, or else that of its `origin`, or else the only
 tenant among its dependencies. `Extras.origin_tenant` keeps it, because those tasks may be removed

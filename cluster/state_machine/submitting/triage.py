@@ -22,11 +22,10 @@ from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.rule_versions import ERASING_FROM
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.submitting import same_id
+from quorate.cluster.state_machine.submitting import origins, same_id
 from quorate.cluster.state_machine.tasks import dependencies, uploads
 from quorate.cluster.state_machine.type_options.records import OptionsByType
 from quorate.cluster.state_machine.unique import duplicates
-from quorate.cluster.state_machine.unique.records import UniqueKey
 
 
 def require_looked_up(state: State, new_tasks: Sequence[NewTask], visible: Patterns) -> None:
@@ -34,6 +33,7 @@ def require_looked_up(state: State, new_tasks: Sequence[NewTask], visible: Patte
     if not state.of(Archive).blocks:
         return
     names = []
+    has_scoped = False
     for new in new_tasks:
         ids = [new.id]
         if new.idempotency is not None:
@@ -45,13 +45,31 @@ def require_looked_up(state: State, new_tasks: Sequence[NewTask], visible: Patte
             if new.extras.origin is not None and state.machine_version >= ERASING_FROM:
                 ids.append(new.extras.origin)
             if new.extras.unique is not None:
-                spec = state.of(OptionsByType).apply((new,))[0].spec
-                seen = None if visible is None else (*visible, spec.queue)
-                ids.append(duplicates.find_equal(state, spec, new.extras.unique, seen) or new.id)
+                (applied,) = state.of(OptionsByType).apply((new,))
+                seen = None if visible is None else (*visible, applied.spec.queue)
+                ids.append(duplicates.find_equal(state, applied, new.extras.unique, seen) or new.id)
+                has_scoped = has_scoped or duplicates.is_scoped(state, new, new.extras.unique)
         names += ids
     lookups.require(state, names)
+    if has_scoped:
+        lookups.require(state, _equal_ids_of_derived(state, tuple(new_tasks), visible))
     if state.of(DebounceKeys).expiring.first is not None:
         lookups.require(state, debouncing.earlier_ids(state, new_tasks))
+
+
+def _equal_ids_of_derived(state: State, tasks: tuple[NewTask, ...], visible: Patterns) -> list[str]:
+    """A `unique_key` counts within a derived tenant, which only the looked-up origins tell.
+
+    `SubmitEach` may submit the tasks together or one by one, which can derive other tenants.
+    """
+    tasks = state.of(OptionsByType).apply(tasks)
+    seen = None if visible is None else (*visible, *dict.fromkeys([t.spec.queue for t in tasks]))
+    alone = [origins.recorded(state, (new,), seen)[0] for new in tasks]
+    return [
+        duplicates.find_equal(state, new, new.extras.unique, seen) or new.id
+        for new in (*origins.recorded(state, tasks, seen), *alone)
+        if new.extras is not None and new.extras.unique is not None
+    ]
 
 
 class Triage:
@@ -62,7 +80,7 @@ class Triage:
         self._state, self._visible = state, visible
         self._added: dict[str, NewTask] = {}  # The new tasks, by id.
         self._bodies: dict[str, bytes] = {}  # By new idempotency key.
-        self._unique: dict[tuple[UniqueKey, str | None], None] = {}  # Of the new unique tasks.
+        self._unique: dict[duplicates.Identity, None] = {}  # Of the new unique tasks.
         self._debounced: debouncing.Forecast | None = None  # Set by the first debounced task.
 
     def take(self, new: NewTask) -> Refused | None:
@@ -138,12 +156,12 @@ class Triage:
             return not self._debounced.adds_task(new)
         if extras.unique is None:
             return False
-        identity = duplicates.identity_of(self._state, new.spec, extras.unique)
-        if identity in self._unique:
+        identities = duplicates.identities_of(self._state, new, extras.unique)
+        if any(identity in self._unique for identity in identities):
             return True
-        if duplicates.find_equal(self._state, new.spec, extras.unique, self._visible) is not None:
+        if duplicates.find_equal(self._state, new, extras.unique, self._visible) is not None:
             return True
-        self._unique[identity] = None
+        self._unique[identities[0]] = None
         return False
 
 

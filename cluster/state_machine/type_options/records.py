@@ -60,6 +60,11 @@ class OptionsByType:
         """The options of a type, if it has any."""
         return self._by_type.get(type_)
 
+    def names_of(self, type_: str) -> tuple[str, ...]:
+        """The type's own name, followed by its aliases."""
+        options = self._by_type.get(type_)
+        return (type_,) if options is None else (type_, *(options.aliases or ()))
+
     def set(self, type_: str, options: TypeOptions | None) -> bool:
         """Replace the options of a type, or remove them if *options* is None.
 

@@ -24,7 +24,7 @@ from quorate.cluster.state_machine.unique.records import (
     RecentSubmission,
     UniqueKey,
     UniqueTasks,
-    scope_of,
+    unfinished_scope,
     unique_key,
 )
 
@@ -47,7 +47,7 @@ def _check_unique(state: State) -> Iterator[str]:
         unique = None if task.extras is None else task.extras.unique
         if unique is not None and not task.status.is_final:
             by_scope = expected[unique_key(task.spec, unique)]
-            by_scope.setdefault(scope_of(task.spec, unique), {})[task.id] = task
+            by_scope.setdefault(unfinished_scope(task, unique), {})[task.id] = task
     if state.of(UniqueTasks).unfinished != expected:
         yield "the index of unfinished unique tasks does not match the task table"
     recent: defaultdict[UniqueKey, dict[str | None, RecentSubmission]] = defaultdict(dict)

@@ -3,9 +3,8 @@
 Uniqueness is checked only at submission. A later status change, such as a retry, is therefore never
 refused because an equal task exists.
 
-Tasks with the same `UniqueKey` are told apart by their *scope*: the tenant if they are unique
-within a queue, and otherwise the queue. The scope is not part of the digest, so digests are the
-same in all releases.
+Tasks with the same `UniqueKey` are told apart by their *scope*. The scope is not part of the
+digest, so digests are the same in all releases.
 """
 
 from __future__ import annotations
@@ -13,11 +12,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from quorate.cluster.state_machine.new_task import TaskSpec, Unique
-from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
+from quorate.cluster.state_machine.new_task import NewTask, TaskSpec, Unique
+from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, tenant_of
 from quorate.cluster.state_machine.sorted_records import Ordered
 
-# Queue name ("" if the task is unique across queues) and digest.
+# Queue name ("" for a `unique_key`) and digest.
 UniqueKey = tuple[str, bytes]
 
 
@@ -46,8 +45,15 @@ def unique_key(spec: TaskSpec | SharedSpec, unique: Unique) -> UniqueKey:
 
 
 def scope_of(spec: TaskSpec | SharedSpec, unique: Unique) -> str:
-    """The scope of a unique task. It is "" for a task without a tenant."""
+    """The scope of a period: the tenant ("" for none), or the queue for an older `unique_key`."""
     return (spec.tenant or "") if unique.in_queue else spec.queue
+
+
+def unfinished_scope(task: Task | NewTask, unique: Unique) -> str:
+    """The scope of an unfinished task: its tenant, and for a `unique_key` also its queue."""
+    if unique.in_queue:
+        return task.spec.tenant or ""
+    return f"{task.spec.queue} {tenant_of(task) or ''}"  # No queue has a space in its name.
 
 
 def _by_end(submission: RecentSubmission) -> tuple[int, UniqueKey, bool, str]:
@@ -79,13 +85,13 @@ class UniqueTasks:
         if task.extras is None or (unique := task.extras.unique) is None:
             return
         by_scope = self.unfinished.setdefault(unique_key(task.spec, unique), {})
-        by_scope.setdefault(scope_of(task.spec, unique), {})[task.id] = task
+        by_scope.setdefault(unfinished_scope(task, unique), {})[task.id] = task
 
     def ended(self, task: Task) -> None:
         """Record that a task has ended, if it is unique."""
         if task.extras is None or (unique := task.extras.unique) is None:
             return
-        key, scope = unique_key(task.spec, unique), scope_of(task.spec, unique)
+        key, scope = unique_key(task.spec, unique), unfinished_scope(task, unique)
         by_scope = self.unfinished[key]
         del by_scope[scope][task.id]
         if not by_scope[scope]:

@@ -342,9 +342,8 @@ _TABLE: tuple[Option[Any], ...] = (
         "equal if they have the same type, queue, tenant and data. A period ends when its task is "
         "cancelled or deleted."),
     Option("unique_key", _check_key, None,
-        description="For `unique`, tasks with the same `unique_key` are equal, even if their type, "
-        "queue, tenant or data differ. It matches only in the queues that the token may see. For "
-        "`debounce`, it counts within one type, queue and tenant."),
+        description="For `unique` and `debounce`, compare this text instead of the data. It counts "
+        "within one type, queue and tenant."),
     Option("debounce", _check_some_seconds, "extras.debounce",
         show=lambda debounce: debounce and number(debounce.wait_ms),
         description="Run once, this many seconds after the last submission with the same "
@@ -363,8 +362,8 @@ _TABLE: tuple[Option[Any], ...] = (
         "have another origin; the task keeps the first."),
     Option("origin_tenant", check_tenant, "extras.origin_tenant", is_returned=False,
         description="The `origin_tenant` in the lease of the task whose handler submits this task. "
-        "Unless this task has a `tenant`, it is erased with that tenant, and a `unique_key` for "
-        "`debounce` counts within that tenant."),
+        "Unless this task has a `tenant`, it is erased with that tenant, and a `unique_key` "
+        "counts within that tenant."),
     Option("depends_on", _check_dependencies, "extras.depends_on", default=[], show=list,
         description="The task is blocked until the tasks with these ids have completed. They must "
         "exist, or come earlier in the same batch."),
@@ -490,10 +489,16 @@ BATCHING = Field(
     _check_batching(),
     "How workers batch the tasks. It only serves to count the slots that they need.",
 )
+ALIASES = Field(
+    "aliases",
+    field_types.list_of(check_type, items_max=100),
+    "The other names of a renamed type. A `unique_key` also matches their tasks.",
+)
 OPTIONS_OF_TYPE = Shape(
     "TypeOptions",
     *(Field(option.name, option.check, option.description) for option in OF_TYPE),
     BATCHING,
+    ALIASES,
     what="the options of a type",
 )
 

@@ -12,7 +12,6 @@ from quorate.cluster.errors import ConfigurationError
 from quorate.worker.handler import Handler
 from quorate.worker.loading.handlers import by_type, handlers_among, load_handlers, objects_of
 from quorate.worker.schedules import Stated, schedules_of
-from quorate.worker.tasks import options_of
 
 Kind = Literal["limit", "queue", "schedule"]
 
@@ -85,12 +84,6 @@ def declared_in(modules: Modules) -> dict[Key, Declared]:
 def handlers_of(modules: Modules) -> dict[str, Handler[..., Any]]:
     """The handlers in the modules, by task type."""
     return by_type([handler for items in modules.values() for handler in handlers_among(items)])
-
-
-def type_options_in(modules: Modules) -> dict[str, dict[str, Any]]:
-    """The `@task` options of each handler in the modules, by task type."""
-    handlers = handlers_of(modules)
-    return {type_: {} for type_ in handlers} | options_of(handlers)
 
 
 def limits_in(objects: Iterable[object]) -> list[Limit]:

@@ -292,7 +292,8 @@ class Session:
         if ask.body["id"] != self.worker_id:
             return
         if status < 400:
-            if ignored := value.get("ignored_options"):
+            sent = ask.body.get("options") or {}
+            if ignored := [type_ for type_ in value.get("ignored_options", ()) if sent.get(type_)]:
                 log.warning(
                     "tasks that are submitted by name do not get the @task options of %s, because"
                     " this worker's token is limited to queues, or may not submit what `notify`"

@@ -69,15 +69,6 @@ async def test_the_id_of_a_debounced_row_leads_only_its_own_team_to_the_task(tea
     assert first["id"] not in str(other)
 
 
-async def test_a_unique_key_matches_in_all_queues_of_the_token(teams):
-    name = names()["unique_key"]
-    _, first = await teams[0].submit("a", **name)
-
-    status, again = await teams[0].submit("b", **name)
-
-    assert (status, again["id"]) == (200, first["id"])
-
-
 @pytest.mark.parametrize("which", names())
 async def test_names_are_separate_in_batches_and_over_a_websocket(teams, guarded, which):
     shop, payroll = teams

@@ -35,8 +35,6 @@ NULL_IS_REFUSED = {
     "retry_dead_letters": {"queue", "type"},
 }
 NULL_IS_A_VALUE = {"add_steps": {"steps.0.result"}}
-# For these, `[]` differs from `{}`.
-EMPTY_LIST_IS_OMITTED = {"register": {"options"}}
 # What a request needs besides its required fields.
 BASES = {
     **{name: {"type": "sample"} for name in (*ACTIONS, "delete_tasks")},
@@ -226,8 +224,7 @@ async def test_an_empty_list_equals_an_empty_object(name, sender):
             if not may_be_empty or place in NULL_IS_REFUSED.get(name, ()):
                 continue
             meant = with_fields(base, path, {field: {}})
-            is_omitted = place in EMPTY_LIST_IS_OMITTED.get(name, ())
-            pairs.append((base if is_omitted else meant, with_fields(base, path, {field: []})))
+            pairs.append((meant, with_fields(base, path, {field: []})))
             if resolved(inner.get("additionalProperties") or {}).get("type") == "object":
                 pairs.append([with_fields(base, path, {field: {"sample": x}}) for x in ({}, [])])
 

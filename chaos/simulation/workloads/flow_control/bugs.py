@@ -109,6 +109,13 @@ def _tenants_deduplicated(stack: ExitStack) -> None:
 
 
 @planted(
+    "unique-keys-shared", removes="a unique key counts within one type and tenant", profile=PROFILE
+)
+def _unique_keys_shared(stack: ExitStack) -> None:
+    replace(stack, duplicates, "is_scoped", constant(False))
+
+
+@planted(
     "periods-outlive-tasks",
     removes="a cancelled or deleted task has no duplicates",
     profile=PROFILE,

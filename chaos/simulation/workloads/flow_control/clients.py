@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-from quorate.chaos.simulation.clients.clients import LIMITS, QUEUES, TENANTS, Client
+from quorate.chaos.simulation.clients.clients import LIMITS, QUEUES, TENANTS, TYPES, Client
 from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.cluster.state_machine.flow_control.commands import (
     DeleteLimit,
@@ -23,6 +23,7 @@ from quorate.cluster.state_machine.records.settings import (
     QueueSettings,
     Rate,
 )
+from quorate.cluster.state_machine.rule_versions import SCOPED_KEYS_FROM
 from quorate.cluster.state_machine.tasks.commands import Cancel, SetKeyRetention, Submit
 
 
@@ -66,7 +67,10 @@ class LimitAdmin(Client):
             )
         )
         task_id, queue = f"{self.name}-{self._tasks}", rng.choice(QUEUES)
-        return NewTask.of(task_id, "echo", b"", "text/plain", queue=queue, delay_ms=500, **name)
+        type_ = "echo"
+        if "unique" in name and self.has_version(SCOPED_KEYS_FROM):
+            type_, name["tenant"] = rng.choice(TYPES), rng.choice(TENANTS[:2])
+        return NewTask.of(task_id, type_, b"", "text/plain", queue=queue, delay_ms=500, **name)
 
     def _limit(self) -> LimitSettings:
         return LimitSettings(self.rng.choice((2, 3, None)), self._rate(), self.rng.random() < 0.3)

@@ -49,8 +49,8 @@ class _Submitted(NamedTuple):
         """Unique tasks with the same identity are equal for every submitter."""
         if self.unique is None:
             return None
-        tenant = self.spec.tenant if self.unique.in_queue else None
-        return self.spec.queue, self.unique.digest, self.unique.in_queue, tenant
+        type_ = None if self.unique.in_queue else self.spec.type
+        return self.spec.queue, self.unique.digest, type_, self.spec.tenant
 
 
 class _Share(NamedTuple):

@@ -92,7 +92,10 @@ class MessagePromises:
             return
         self._sent[text] = now_ms
         chat = (new.extras or NO_EXTRAS).unique
-        expected = self._newest_open(chat) or new.id
+        own = self._newest_open(chat, new.spec.tenant)
+        expected = own or new.id
+        if own is None and any(task.chat == chat and task.is_open for task in self._tasks.values()):
+            yield OWN_TENANT, f"{text!r} was accepted, although another tenant has its key"
         if sent.task_id != expected:
             yield ONE_TASK, f"{text!r} went to {sent.task_id}, not to {expected}"
         task = self._tasks.setdefault(sent.task_id, _Task(chat, new.spec.tenant))
@@ -126,8 +129,8 @@ class MessagePromises:
             yield NOT_AFTER_CANCEL, f"{next_id} follows {task_id}"
         if not task.hand_overs:
             yield BOUNDED, f"{next_id} follows {task_id}"
-        other = self._newest_open(task.chat)
-        if other not in (None, next_id) and self._tasks[other or ""].tenant == task.tenant:
+        other = self._newest_open(task.chat, task.tenant)
+        if other not in (None, next_id):
             yield ONE_TASK, f"{next_id} follows {task_id}, although {other} is unfinished"
         following = self._tasks.setdefault(next_id, _Task(task.chat, task.tenant))
         following.inbox += unread
@@ -146,6 +149,8 @@ class MessagePromises:
         if stored != task.inbox:
             yield IN_PLACE, f"{task_id} has {stored}, not {task.inbox}"
 
-    def _newest_open(self, chat: object) -> str | None:
-        tasks = reversed(self._tasks.items())
-        return next((id_ for id_, task in tasks if task.chat == chat and task.is_open), None)
+    def _newest_open(self, chat: object, tenant: str | None) -> str | None:
+        tasks = [(id_, task) for id_, task in reversed(self._tasks.items()) if task.is_open]
+        return next(
+            (id_ for id_, task in tasks if (task.chat, task.tenant) == (chat, tenant)), None
+        )

@@ -74,14 +74,13 @@ def new_task(rng, number, demands):
     )
 
 
-def is_equal(new, task, visible):
+def is_equal(new, task):
     """Whether a stored task has the same identity as a new unique task."""
     unique, other = new.extras.unique, task.extras and task.extras.unique
     if not other or (other.digest, other.in_queue) != (unique.digest, unique.in_queue):
         return False
-    if unique.in_queue:
-        return (task.spec.queue, task.spec.tenant) == (new.spec.queue, new.spec.tenant)
-    return visible is None or task.spec.queue in visible
+    is_alike = (task.spec.queue, task.spec.tenant) == (new.spec.queue, new.spec.tenant)
+    return is_alike and (unique.in_queue or task.spec.type == new.spec.type)
 
 
 class Judge(FlowPromises):
@@ -160,19 +159,19 @@ class History:
             self.count += 1
             new = self.new_task()
             visible = self.rng.choice((None, (new.spec.queue,)))
-            equal = self.equal_to(new, visible)
+            equal = self.equal_to(new)
             reply = self.driver.do(Submit((new,), visible)).tasks[0]
             assert reply == SubmittedTask(equal or new.id, reply.status, equal is not None)
             unique = new.extras and new.extras.unique
             if equal is None and unique and unique.among is UniqueAmong.RECENT:
-                owner = new.spec.tenant if unique.in_queue else None
+                owner = new.spec.tenant, None if unique.in_queue else new.spec.type
                 task = self.driver.machine.state.task(new.id)
                 self.recent[new.spec.queue, unique.digest, unique.in_queue, owner] = task
 
     def new_task(self):
         return new_task(self.rng, self.count, self.demands)
 
-    def equal_to(self, new, visible):
+    def equal_to(self, new):
         """The id of the task that counts as equal to a new one."""
         unique = new.extras and new.extras.unique
         if not unique:
@@ -180,7 +179,7 @@ class History:
         since_ms = self.driver.wall_ms - unique.period_ms
         # In these histories, only a deletion removes a task.
         tasks = self.driver.machine.state.tables.tasks
-        equal = [task for task in tasks.values() if is_equal(new, task, visible)]
+        equal = [task for task in tasks.values() if is_equal(new, task)]
         if unique.among is UniqueAmong.RECENT:
             equal = [task for task in equal if task.created.wall_ms > since_ms]
             latest = [task.id for task in self.recent.values()]

@@ -81,13 +81,13 @@ def test_a_repeated_submission_is_still_the_same_task(driver):
     assert (reply.task_id, reply.is_duplicate) == ("a", True)
 
 
-def test_equal_tasks_of_different_queues_are_different_unless_they_share_a_key(driver):
+def test_equal_tasks_of_different_queues_are_different(driver):
     own_key = UNFINISHED._replace(in_queue=False)
 
     assert submitted(driver, "a", unique=UNFINISHED) == ["a"]
     assert submitted(driver, "b", unique=UNFINISHED, queue="other") == ["b"]
     assert submitted(driver, "c", unique=own_key) == ["c"]
-    assert submitted(driver, "d", unique=own_key, queue="other") == ["c"]
+    assert submitted(driver, "d", unique=own_key, queue="other") == ["d"]
 
 
 def test_a_task_that_equals_only_a_duplicate_of_its_batch_is_new(driver):

@@ -69,7 +69,7 @@ def test_the_next_task_has_the_data_and_options_but_does_not_wait_again(driver):
     driver.succeed("before")
     recent = CHAT._replace(among=UniqueAmong.RECENT, period_ms=60_000)
     options = {"tenant": "acme", "key": "k", "priority": 7, "meta": (("a", "b"),)}
-    first = new("a", unique=recent, depends_on=("before",), delay_ms=5, **options)
+    first = new("a", type="chat", unique=recent, depends_on=("before",), delay_ms=5, **options)
     driver.do(Submit((first._replace(payload=b"1" * 2_000),)))
     driver.after(5)
     driver.start("a")
@@ -78,7 +78,7 @@ def test_the_next_task_has_the_data_and_options_but_does_not_wait_again(driver):
 
     task = driver.task(driver.end("a"))
 
-    assert (task.status, task.type, task.payload) == ("pending", "a", b"1" * 2_000)
+    assert (task.status, task.type, task.payload) == ("pending", "chat", b"1" * 2_000)
     assert (task.spec.tenant, task.extras.key, task.priority, task.meta) == tuple(options.values())
     assert (task.extras.origin, task.extras.unique, task.extras.depends_on) == ("a", CHAT, ())
     assert driver.start(task.id).task_id == task.id
@@ -86,7 +86,7 @@ def test_the_next_task_has_the_data_and_options_but_does_not_wait_again(driver):
 
 def test_the_next_task_shares_large_data(driver):
     driver.do(AddChunk("", "u", 0, b"1" * 2_000))
-    first = new("a", unique=CHAT)
+    first = new("a", type="chat", unique=CHAT)
     ticket = payloads.ticket("u", payloads.digest_of_chunks([b"1" * 2_000]))
     driver.do(Submit((first._replace(payload=ticket, spec=first.spec._replace(is_large=True)),)))
     driver.worker(takes_large=True)

@@ -5,12 +5,14 @@ import pytest
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.state_machine.archive.records import ArchiveSettings
 from quorate.cluster.state_machine.archiving.part import SetArchive
-from quorate.cluster.state_machine.commands import Refusal
+from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance
 from quorate.cluster.state_machine.maintenance.refused_types import RefuseType
 from quorate.cluster.state_machine.messages.sending import Send, Sent
-from quorate.cluster.state_machine.scheduling.commands import BeginTerm
+from quorate.cluster.state_machine.new_task import TypeOptions
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
+from quorate.cluster.state_machine.scheduling.commands import BeginTerm, SetTypeOptions
 from quorate.cluster.state_machine.tasks.commands import Cancel
 from quorate.cluster.state_machine.workflows import signals
 from tests.cluster.state_machine.messages.conftest import CHAT, Messenger
@@ -25,7 +27,7 @@ def test_the_first_message_starts_the_task_and_the_second_finds_it(driver):
 
 
 def test_a_message_wakes_a_task_that_was_submitted_without_one(driver):
-    driver.start("plain", unique=CHAT)
+    driver.start("plain", type="chat", unique=CHAT)
     driver.suspend("plain", "signal:m#1")
 
     assert driver.send("a").task_id == "plain"
@@ -66,11 +68,44 @@ def test_a_task_in_a_hidden_queue_gets_no_message(driver):
     assert driver.send("b", key="k", visible=("default",)) == Sent("b", True, False)
 
 
-def test_the_task_of_another_tenant_gets_no_message(driver):
+@pytest.mark.parametrize("version", [10, NEWEST_VERSION])
+def test_the_task_of_another_tenant_gets_no_message(version):
+    driver = Messenger(version)
     driver.send("a", tenant="acme")
 
     assert driver.send("b", tenant="umbrella").refusal is Refusal.ID_CONFLICT
     assert driver.inbox("a") == ["a"]
+
+
+@pytest.mark.parametrize(("part", "other"), [("type", {"type": "x"}), ("tenant", {"origin": "o"})])
+def test_a_key_of_another_type_or_derived_tenant_is_refused(driver, part, other):
+    driver.start("o", tenant="other")
+    driver.send("a", key="1")
+
+    refused = driver.send("b", key="1", **other)
+
+    assert refused.detail.startswith(f"a task of another {part} has this unique_key")
+    assert (driver.inbox("a"), len(driver.listed())) == (["a"], 2)
+
+
+@pytest.mark.parametrize("other", [{"type": "other"}, {"queue": "other"}])
+def test_the_id_of_a_message_counts_where_its_key_does(driver, other):
+    driver.send("a", key="1")
+    driver.end("a", m=1)
+
+    assert driver.send("b", key="1", **other) == Sent("b", True, False)
+    assert driver.send("c", key="1") == Sent("a", False, True)
+
+
+@pytest.mark.parametrize("version", [10, NEWEST_VERSION])
+def test_a_conversation_survives_an_upgrade_and_the_renaming_of_its_type(version):
+    driver = Messenger(version)
+    driver.send("a", key="1")
+    driver.do(RaiseVersion(NEWEST_VERSION))
+    driver.do(SetTypeOptions((), (TypeOptions("talk", aliases=("chat",)),)))
+
+    assert driver.send("b", key="1", type="talk") == Sent("a", False, True)
+    assert driver.send("c", key="2", type="talk") == Sent("a", False, False)
 
 
 def test_a_worker_that_would_not_report_its_reads_does_not_get_the_task(driver):

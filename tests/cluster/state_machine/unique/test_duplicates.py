@@ -63,13 +63,6 @@ def test_the_tenant_counts_within_a_batch(driver, unique):
     assert [each.task_id for each in reply.tasks] == ["t0", "t1", "t0", "t1"]
 
 
-@pytest.mark.parametrize("name", NAMES[:3])
-def test_the_tenant_does_not_count_with_a_unique_key(driver, name):
-    submitted(driver, "a", tenant="north", **name)
-
-    assert submitted(driver, "b", tenant="south", **name) == "a"
-
-
 @pytest.mark.parametrize("unique", UNIQUES)
 def test_a_task_from_version_3_matches_for_its_own_tenant(unique):
     driver = FlowDriver(3)
@@ -188,11 +181,11 @@ def test_another_task_with_the_same_id_does_not_end_a_period(driver):
 
 
 @pytest.mark.parametrize("name", NAMES)
-@pytest.mark.parametrize("version", [3, NEWEST_VERSION])
+@pytest.mark.parametrize("version", [3, 10])
 def test_a_name_matches_only_in_visible_queues(name, version):
     driver = FlowDriver(version)
     submitted(driver, "a", queue="shop.eu", **name)
-    driver.do(RaiseVersion(NEWEST_VERSION))
+    driver.do(RaiseVersion(10 if "unique" in name else NEWEST_VERSION))
 
     assert submitted(driver, "b", "payroll", queue="payroll", **name) == "b"
     assert submitted(driver, "c", "payroll", queue="payroll", **name) == "b"

@@ -1,0 +1,133 @@
+"""Keeps `quorate apply` from changing the options or the encryption of another application's type.
+
+A type belongs to the first application that applies it, and others may only apply it unchanged.
+Its *owner* is `APPLICATION:MODULE`, with the module that defines the handler. Without
+`--application`, each module counts as an application. Older records have only the application.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from quorate.client.client import Client
+from quorate.client.errors import Forbidden, InvalidRequest
+from quorate.client.failover import Object
+from quorate.cluster.errors import ConfigurationError
+from quorate.cluster.state_machine.rule_versions import SCOPED_KEYS_FROM
+from quorate.worker.handler import Handler
+from quorate.worker.loading.encryption_rules import apply_encryption_rules
+from quorate.worker.loading.modules import covers, is_pattern
+from quorate.worker.tasks import options_of
+
+Handlers = Mapping[str, Handler[..., Any]]
+
+
+def application_of(owner: str) -> str:
+    """The application in the name of an item's owner. It is empty if there is none."""
+    return owner.rpartition(":")[0]
+
+
+async def type_options_for(client: Client, handlers: Handlers) -> dict[str, Object]:
+    """The options of each type, without the aliases if the cluster is too old for them."""
+    options = options_of(handlers)
+    renamed = [of_type for of_type in options.values() if "aliases" in of_type]
+    if renamed and (await client.cluster())["rules"] < SCOPED_KEYS_FROM:
+        for of_type in renamed:
+            del of_type["aliases"]
+    return options
+
+
+class TypeOwners:
+    """The owners of the types of one `quorate apply`. Call `check`, and then `claim`."""
+
+    def __init__(
+        self,
+        client: Client,
+        handlers: Handlers,
+        application: str | None,
+        modules: Sequence[str],
+        taken_over: Sequence[str],
+    ) -> None:
+        self._client, self._handlers, self._application = client, handlers, application or ""
+        # The owners, or patterns of owners, that this command speaks for.
+        self._named = [f"{application or ''}:{name}" for name in modules]
+        self._named += [owner if ":" in owner else f":{owner}" for owner in taken_over]
+        self._claims: dict[str, list[str]] | None = None  # The types of each owner.
+
+    async def check(self) -> dict[str, str]:
+        """Return the types that belong to others, each with its owner.
+
+        Raises:
+            ConfigurationError: applying would change one of them.
+        """
+        try:
+            body = {"types": list(self._handlers), "dry_run": True}
+            declared = (await self._client.call("declare_types", body))["shared"]
+        except Forbidden:
+            return {}  # Such a token can change no type.
+        foreign: dict[str, str] = {}
+        self._claims = defaultdict(list)
+        for owner, types in declared.items():
+            if self._is_named(owner):
+                self._claims[owner] = []  # Unless it gets types below, it has passed them on.
+            else:
+                foreign |= {type_: owner for type_ in types if not self._is_ours(type_, owner)}
+        for type_ in await self._changing(foreign):
+            raise ConfigurationError(self._refusal(type_, foreign[type_]))
+        for type_ in self._handlers:
+            if type_ not in foreign:
+                self._claims[self._owner_of(type_)].append(type_)
+        return {type_: owner.removeprefix(":") for type_, owner in sorted(foreign.items())}
+
+    async def claim(self, *, prune: bool) -> None:
+        """Record the owners. With *prune*, they give up the types that they no longer declare."""
+        if self._claims is None:
+            return
+        emptied: dict[str, list[str]] = {
+            name: [] for name in self._named if prune and not is_pattern(name)
+        }
+        for owner, types in (emptied | self._claims).items():
+            prunes = not types or (prune and self._is_named(owner))
+            body = {"application": owner, "types": types, "prune": prunes}
+            await self._client.call("declare_types", body)
+
+    def _owner_of(self, type_: str) -> str:
+        return f"{self._application}:{self._handlers[type_].function.__module__}"
+
+    def _is_named(self, owner: str) -> bool:
+        if ":" not in owner:
+            return owner != self._application and owner in map(application_of, self._named)
+        return any(covers(name, owner) for name in self._named)
+
+    def _is_ours(self, type_: str, owner: str) -> bool:
+        if self._application:
+            return self._application in (owner, application_of(owner))
+        # A former name may belong to the module in which the handler has been before.
+        is_former = type_ != self._handlers[type_].name
+        return owner == self._owner_of(type_) or (is_former and owner.startswith(":"))
+
+    async def _changing(self, types: Mapping[str, str]) -> list[str]:
+        """Those *types* whose options or whose rule on encryption would change."""
+        if not types:
+            return []
+        handlers = {type_: self._handlers[type_] for type_ in types}
+        rules = await apply_encryption_rules(self._client, handlers, dry_run=True)
+        body = {"options": await type_options_for(self._client, handlers), "dry_run": True}
+        try:
+            changed = (await self._client.call("set_type_options", body))["changed"]
+        except InvalidRequest as error:
+            raise ConfigurationError(f"an option of @task is invalid: {error}") from None
+        return sorted({*changed, *(type_ for type_, _ in rules)})
+
+    def _refusal(self, type_: str, owner: str) -> str:
+        name = owner.removeprefix(":")
+        former = name if ":" in owner else f"{owner}:{self._handlers[type_].function.__module__}"
+        renamed = f"{self._application or 'myapp'}.{type_.rpartition('.')[2]}"
+        return (
+            f"the task type {type_} belongs to {name}, and has other options or another rule on"
+            f' encryption there: choose another name, as in @task("{renamed}") or, if you have'
+            f" renamed the module or the application, use --take-over {shlex.quote(former)}"
+        )
