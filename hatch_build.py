@@ -54,7 +54,7 @@ STATE_MACHINE = (
     "memory.notification_space", "submitting.origins", "submitting.adding", "submitting.same_id",
     "submitting.triage", "idempotency.idempotency_keys", "event_dates",
     "tasks.backoff", "tasks.cancellation", "tasks.deadlines", "tasks.dependencies", "tasks.holds",
-    "tasks.family", "tasks.urgency",
+    "tasks.family", "tasks.urgency", "holding_back.records", "holding_back.streaks",
     "unique.duplicates", "tasks.retries", "tasks.step_attempts", "tasks.step_pages", "tasks.steps",
     "tasks.durations", "tasks.leases", "tasks.outcomes", "tasks.overruns", "submitting.submissions",
     "tasks.step_limits", "tasks.step_space", "tasks.suspects", "tasks.transitions", "tasks.uploads",

@@ -37,7 +37,7 @@ EVENT_KINDS: Final = (
     "cancel_requested", "completed", "failed", "cancelled", "expired", "removed",
     "queue_paused", "queue_resumed",
     "worker_joined", "worker_draining", "worker_left", "worker_lost", "leader_changed",
-    "node_suspended", "node_resumed",
+    "node_suspended", "node_resumed", "worker_held_back", "worker_readmitted",
     "schedule_changed", "schedule_deleted", "schedule_paused", "schedule_resumed",
     "schedule_missed", "schedule_skipped",
     "queue_changed", "limit_changed", "limit_deleted", "limit_paused", "limit_resumed",

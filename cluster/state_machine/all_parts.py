@@ -13,6 +13,7 @@ from quorate.cluster.state_machine.disk.part import DISK
 from quorate.cluster.state_machine.events_part import EVENTS
 from quorate.cluster.state_machine.flow_control.part import LIMITS, SAVINGS
 from quorate.cluster.state_machine.flow_control.pauses import PAUSES
+from quorate.cluster.state_machine.holding_back.part import HELD_BACK
 from quorate.cluster.state_machine.idempotency.part import IDEMPOTENCY_KEYS
 from quorate.cluster.state_machine.maintenance.part import MAINTENANCE
 from quorate.cluster.state_machine.memory.notification_space import NOTIFICATION_SPACE
@@ -45,6 +46,7 @@ PARTS = Parts(
     TASKS,
     EVENTS,
     WORKERS,
+    HELD_BACK,
     ARCHIVE,  # Its timer must come before eviction.
     STORE,  # It decides whether a value is evicted before a task.
     EVICTION,

@@ -306,5 +306,10 @@ UNDELETED_WORKFLOWS_FROM: Final = 11
 # A `unique_key` counts within one type, queue and tenant, and a type can have aliases
 # (`unique/duplicates.py`, `messages/sending.py`).
 SCOPED_KEYS_FROM: Final = 11
+# A worker that fails the tasks which others complete gets few of them (`holding_back/`).
+HELD_BACK_FROM: Final = 11
+# A task or a function waits for a limit that does not exist, and a limit is not deleted while
+# unfinished tasks name it (`flow_control/changes.py`).
+MISSING_LIMITS_FROM: Final = 11
 # Workflows can have the fourth version of replays. `step_values.py` says what it changes.
 FOURTH_REPLAY_FROM: Final = 11

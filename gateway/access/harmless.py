@@ -74,7 +74,7 @@ FIELDS: Mapping[type, tuple[str, ...]] = {
     types.WaitingTenant: ("tenant",),
     types.WorkFilter: ("queue", "type", "schedule", "needs_limit"),
     types.WorkProblem: ("summary", "subject", "advice", "queues"),
-    types.Worker: ("name", "queues", "types", "tags", "code_version", "node"),
+    types.Worker: ("name", "queues", "types", "tags", "code_version", "node", "held_back"),
     types.WorkerPage: ("next",),
 }  # fmt: skip
 

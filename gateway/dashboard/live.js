@@ -142,6 +142,7 @@ const KINDS = `
   debounced submission_outdated
   tenant_erased
   key_stored key_deleted key_expired key_evicted
+  worker_held_back worker_readmitted
   worker_joined worker_draining worker_left worker_lost leader_changed node_suspended node_resumed lost`
 	.trim()
 	.split(/\s+/);

@@ -55,10 +55,10 @@ KINDS: Mapping[types.WorkProblemKind, Kind] = {
     ),
     "failing_worker": Kind(
         "error",
-        "attempt has failed on one worker, while others succeed",
-        "attempts have failed on one worker, while others succeed",
-        "Drain it with `quorate workers drain ID`, and compare its host, settings and code with"
-        " those of the others.",
+        "attempt has failed on one worker while others succeed, so it is held back",
+        "attempts have failed on one worker while others succeed, so it is held back",
+        "It gets only an occasional task of this type, until one succeeds. Compare its host,"
+        " settings and code with those of the others. `quorate workers drain ID` stops it.",
         name=", on the worker {} (id {})",
     ),
     "failing_tasks": Kind(

@@ -575,6 +575,7 @@ def _serialize_worker(view: WorkerView) -> types.Worker:
         "leased_ahead": view.leased_ahead,
         "tasks_processed": view.tasks_processed,
         "attempts_failed": view.attempts_failed,
+        "held_back": list(view.held_back),
         "child_processes": view.has_child_processes,
         "round_robin": view.is_round_robin,
         "steps": view.runs_steps,

@@ -12,7 +12,7 @@ from quorate.runtime.terminal import echo
 
 COLUMNS = ("id", "name", "status", "node", "queues", "slots", "current_tasks", "tasks_processed")
 # These columns are shown only if at least one worker has a value in them.
-OPTIONAL_COLUMNS = ("blocked_slots", "code_version")
+OPTIONAL_COLUMNS = ("blocked_slots", "held_back", "code_version")
 
 
 @click.group("workers", cls=ListGroup)

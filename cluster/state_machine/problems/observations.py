@@ -87,7 +87,7 @@ class Observations:
         """When a worker for such tasks was last seen, if that was in the last minutes."""
         times = [
             seen_ms
-            for (_, types, tags, _), seen_ms in self._served.get(spec.queue, {}).items()
+            for (_, types, tags, *_), seen_ms in self._served.get(spec.queue, {}).items()
             if (not types or spec.type in types) and all(tag in tags for tag in spec.requires)
         ]
         return max(times, default=None)

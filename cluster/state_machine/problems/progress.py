@@ -254,7 +254,8 @@ class Judge:
         if key in self._obstacles:
             return self._obstacles[key]
         partition = self._view.state.ready.partitions[spec.partition_key]
-        groups = [group for group in partition.groups if group.serves(spec.type)]
+        pools = [pool for pool in partition.pools.values() if spec.type not in pool.barred]
+        groups = [group for pool in pools for group in pool.groups if group.serves(spec.type)]
         workers = [worker for group in groups for worker in group.members.values()]
         self.work += len(workers)
         runs = [run for worker in workers for run in self._by_worker.get(worker.number, ())]

@@ -14,10 +14,18 @@ STEPS_TAG: Final = "\0steps"
 LARGE_TAG: Final = "\0large"
 REPLAY_TAGS: Final = ("\0replay", "\0replay3", "\0replay4")  # For each version after the first.
 
+# The queue, the type and the required tags of tasks. A worker that serves one such task serves all.
+Work = tuple[str, str, tuple[str, ...]]
+
 
 def ability_tags(*, steps: bool, large: bool, replay: int) -> tuple[str, ...]:
     """The tags for running steps, for fetching large data, and for the versions of replays."""
     return (STEPS_TAG,) * steps + (LARGE_TAG,) * large + REPLAY_TAGS[: replay - FIRST_REPLAY]
+
+
+def without_abilities(tags: tuple[str, ...]) -> tuple[str, ...]:
+    """Those of *tags* that a user has written."""
+    return tuple([tag for tag in tags if not tag.startswith("\0")])
 
 
 @dataclass(slots=True, eq=False)
@@ -73,6 +81,9 @@ class Worker:
     # How many leases of each batch the worker still holds, by `Item.first_token`.
     batches: dict[int, int] = field(default_factory=dict)
     riders: int = 0  # How many leases need no slot: all of each batch but one.
+    # The work from which it is held back: see `holding_back/`. It gets no such task now, or one.
+    barred: tuple[Work, ...] = ()
+    probes: tuple[Work, ...] = ()
 
     @property
     def slots_used(self) -> int:

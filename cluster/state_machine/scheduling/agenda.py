@@ -174,7 +174,7 @@ def _next_in(source: Source) -> SubQueue | None:
     """The source's first sub-queue that its limits admit and that has a worker with a free slot."""
     if isinstance(source, Pool):
         has_slot = not source.node.is_suspended and source.least_loaded() is not None
-        return source.partition.best(source.types) if has_slot else None
+        return source.next_sub_queue() if has_slot else None
     return source.best() if savings.has_worker(source, with_slot=True) else None
 
 

@@ -26,9 +26,15 @@ def assign(state: State, task: Task, sub_queue: SubQueue, worker: Worker) -> boo
     run = task.run
     # Avoid the workers that could not start the task, or on which it failed, if another is free.
     if run is not None and run.unstarted_by:
-        worker = _least_loaded_other(sub_queue, run.unstarted_by) or worker
+        worker = (
+            _least_loaded_other(isolation.groups_of(sub_queue), run.unstarted_by)
+            # During a deployment, a worker that is held back may have the only code that fits.
+            or _least_loaded_other(_held_back(sub_queue), run.unstarted_by)
+            or worker
+        )
     if run is not None and worker.number in run.failed_on:
-        worker = _least_loaded_other(sub_queue, run.unstarted_by + run.failed_on) or worker
+        excluded = run.unstarted_by + run.failed_on
+        worker = _least_loaded_other(isolation.groups_of(sub_queue), excluded) or worker
     suspect = suspect_before(state, task, worker)
     if suspect is not None:
         isolation.grant(state, suspect, worker)
@@ -69,9 +75,15 @@ def least_loaded(sub_queue: SubQueue) -> Worker | None:
     return best
 
 
-def _least_loaded_other(sub_queue: SubQueue, excluded: tuple[int, ...]) -> Worker | None:
-    """Like `least_loaded`, without the workers whose number is in *excluded*."""
-    firsts = [_first_other(group, excluded) for group in isolation.groups_of(sub_queue)]
+def _held_back(sub_queue: SubQueue) -> list[WorkerGroup]:
+    """The groups that would take these tasks, if they were not held back."""
+    pools = [pool for pool in sub_queue.partition.pools.values() if sub_queue.type in pool.barred]
+    return [group for pool in pools if not pool.node.is_suspended for group in pool.groups]
+
+
+def _least_loaded_other(groups: list[WorkerGroup], excluded: tuple[int, ...]) -> Worker | None:
+    """The least loaded worker of these groups whose number is not in *excluded*."""
+    firsts = [_first_other(group, excluded) for group in groups]
     return min([worker for worker in firsts if worker is not None], key=by_load, default=None)
 
 

@@ -265,7 +265,7 @@ def _check_groups(state: State) -> Iterator[str]:
             yield f"worker group {profile} has the wrong number of blocked slots"
         if sorted(available[profile], key=by_load) != list(group.available):
             yield f"worker group {profile}: wrong list of available members"
-        queues, _, tags, _ = profile
+        queues, _, tags, *_ = profile
         served = [
             partition.key
             for partition in state.ready.partitions.values()
@@ -281,7 +281,7 @@ def _check_nodes(state: State) -> Iterator[str]:
     """Each `WorkerNode` lists exactly the worker groups connected to it, and is never empty."""
     groups_of: defaultdict[str, dict[Profile, WorkerGroup]] = defaultdict(dict)
     for profile, group in state.groups.by_profile.items():
-        *_, node_id = profile
+        *_, node_id, _ = profile
         groups_of[node_id][profile] = group
         if state.groups.nodes.get(node_id) is not group.node or group.node.id != node_id:
             yield f"worker group {profile} has the wrong node"

@@ -53,7 +53,7 @@ def earlier_suspect(state: State, task: Task, worker: Worker) -> Task | None:
         for sub_queue in partition.suspects.values():
             first, _ = _first(sub_queue)
             is_due = first.sort_key < task.sort_key and not transitions.is_expired(state, first)
-            is_open = is_due and not partition.is_paused and group.serves(sub_queue.type)
+            is_open = is_due and not partition.is_paused and group.takes(sub_queue)
             if is_open and is_admitted(state, sub_queue) and _may_join(state, sub_queue, worker):
                 candidates.append(sub_queue)
     return min(candidates, key=_by_suspicion).tasks.first if candidates else None
@@ -121,11 +121,7 @@ def is_admitted(state: State, sub_queue: SubQueue) -> bool:
 
 def groups_of(sub_queue: SubQueue) -> list[WorkerGroup]:
     """The worker groups that can run the sub-queue's suspects."""
-    return [
-        group
-        for group in sub_queue.partition.groups
-        if group.serves(sub_queue.type) and not group.node.is_suspended
-    ]
+    return [group for group in sub_queue.partition.groups if group.takes(sub_queue)]
 
 
 def reserved_in(state: State, groups: list[WorkerGroup]) -> list[Worker]:

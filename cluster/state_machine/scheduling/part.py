@@ -75,7 +75,7 @@ _QUEUES_UNCOUNTED = 64
 _WORKERS = Layout(
     Worker,
     last={2: "newest_token", 3: "ahead", 4: "takes_large", 8: "batching", 9: "is_stopping"},
-    derived=("load_key", "batches", "riders"),
+    derived=("load_key", "batches", "riders", "barred", "probes"),
     shared=("status", "node", "queues", "types", "tags", "code_version"),
     namespace_at=2,
 )
@@ -250,7 +250,9 @@ def _source_row(source: SubQueue | WorkerGroup) -> tuple[Any, ...] | None:
     with limits, and 4 for a bundle.
     """
     if isinstance(source, WorkerGroup):
-        return ((DEFAULT_NAMESPACE, *source.profile),) if source.members else None
+        # Released rules bar no work, and their profiles lack that field.
+        profile = source.profile if source.barred else source.profile[:-1]
+        return ((DEFAULT_NAMESPACE, *profile),) if source.members else None
     partition = source.partition
     key = (DEFAULT_NAMESPACE, *partition.key)
     if isinstance(source, Bundle):
@@ -267,9 +269,9 @@ def _source_of_row(state: State, source: Row | None) -> SubQueue | WorkerGroup:
         case None:
             # This sub-queue or worker group was removed before the snapshot was taken. Use an
             # empty group as a placeholder.
-            return WorkerGroup(((), (), (), ""), WorkerNode(""))
-        case (profile,):
-            return state.groups.by_profile[profile[1:]]
+            return WorkerGroup(((), (), (), "", ()), WorkerNode(""))
+        case ((_, queues, types, tags, node, *barred),):
+            return state.groups.by_profile[queues, types, tags, node, barred[0] if barred else ()]
         case (key, type_):
             return state.ready.partitions[key[1:]].sub_queues[type_]
         case (key, type_, limits):

@@ -71,6 +71,7 @@ class WorkerView(NamedTuple):
     replay: int = FIRST_REPLAY
     is_round_robin: bool = False
     slots_used: int = 0  # A batch uses one slot.
+    held_back: tuple[str, ...] = ()  # The types of which it gets only an occasional task.
 
     @property
     def current_tasks(self) -> tuple[str, ...]:
@@ -285,6 +286,7 @@ def _worker_view(state: State, worker: Worker) -> WorkerView:
         runs_steps=worker.runs_steps,
         takes_large=worker.takes_large,
         replay=worker.replay,
+        held_back=tuple(sorted({type_: None for _, type_, _ in worker.barred + worker.probes})),
     )
 
 

@@ -112,7 +112,8 @@ def _serve_agenda(state: State, token_max: int) -> bool:
         assert worker is not None, "a task that can start must have a worker"
         task = _next_task(state, sub_queue)
         may_go_on = state.newest_token < token_max
-        if may_go_on and _may_take_hidden(state, task, worker):
+        # A probe moves its worker to another group, which the agenda would not notice.
+        if may_go_on and (worker.probes or _may_take_hidden(state, task, worker)):
             agenda.close()
             return assignments.assign(state, task, sub_queue, worker)
         may_go_on = may_go_on and assignments.assign(state, task, sub_queue, worker)

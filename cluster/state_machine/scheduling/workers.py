@@ -21,6 +21,7 @@ from typing import Final
 
 from quorate.cluster.state_machine.commands import Noted, Refusal, Refused, Ticked
 from quorate.cluster.state_machine.descriptions import all_fields
+from quorate.cluster.state_machine.holding_back import streaks
 from quorate.cluster.state_machine.model import (
     DELIVERIES_KILLED_MAX,
     LOST,
@@ -439,6 +440,7 @@ def _retire(state: State, worker: Worker, status: WorkerStatus) -> None:
         state.tables.tally.workers_active -= 1
         state.groups.dismiss(worker, state.ready)
         round_robin.count(state, worker, -1)
+        streaks.retired(state, worker)
         worker.is_reserved = False
     worker.status = status
     if state.ready.gathering.groups:

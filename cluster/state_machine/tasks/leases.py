@@ -16,6 +16,7 @@ from typing import Final
 from quorate.cluster.state_machine import calendar, payloads
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.flow_control import usage
+from quorate.cluster.state_machine.holding_back import streaks
 from quorate.cluster.state_machine.memory.notification_space import Notifying
 from quorate.cluster.state_machine.model import (
     ARRIVALS_PER_MS,
@@ -112,6 +113,7 @@ def grant(
     worker.newest_token = token
     if worker.free_slots and not is_rider:
         state.groups.set_free_slots(worker, worker.free_slots - 1)
+    streaks.leased(state, task, worker)
     state.emit_event("leased", task, worker.id, run.attempts + 1)
 
 

@@ -15,6 +15,7 @@ from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.flow_control import pauses
+from quorate.cluster.state_machine.holding_back import streaks
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import COMPLETED, PROCESSING, TaskStatus
 from quorate.cluster.state_machine.new_task import Backoff
@@ -125,6 +126,7 @@ def _count_failure(state: State, task: Task, run: TaskRun, worker_id: str | None
     forget_unstarted(state, run)
     run.attempts += 1
     durations.add_run(state, task, run, has_failed=True)
+    streaks.failed(state, task, run, worker_id)
     if worker_id is not None and state.machine_version >= FAILURES_COUNTED_FROM:
         task.spec.tables.workers[worker_id].attempts_failed += 1
 
@@ -204,6 +206,7 @@ def fail_unstarted(
         fail_attempt(state, task, error, may_retry=False, worker_id=worker_id)
         return
     suspects.forget_losses(run)
+    streaks.failed(state, task, run, worker_id)
     worker = None if worker_id is None else task.spec.tables.workers[worker_id]
     # A lost worker is listed as 0, which is no worker's number, so that the run still counts.
     run.unstarted_by += (0 if worker is None else worker.number,)
@@ -305,6 +308,7 @@ def complete_batch(state: State, command: CompleteBatch) -> BatchCompleted:
 def _accept(state: State, task: Task, run: TaskRun, result: Payload, content_type: str) -> None:
     worker_id = end_run(state, task, run)
     durations.add_run(state, task, run, has_failed=False)
+    streaks.succeeded(state, task, worker_id)
     run.result = result
     state.bytes_used += sizes.blob_bytes(run.result)
     if not isinstance(result, bytes):

@@ -10,6 +10,7 @@ from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
+from quorate.cluster.state_machine.holding_back import streaks
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import BLOCKED, PENDING, TaskStatus
 from quorate.cluster.state_machine.new_task import with_steps
@@ -121,6 +122,7 @@ def suspend(state: State, command: Suspend) -> Accepted | Refused:
     task_steps.was_cut_off = False
     steps.compact(state, task)
     worker_id = outcomes.end_run(state, task, run)
+    streaks.succeeded(state, task, worker_id)
     run.worker_id = None
     transitions.move(state, task, BLOCKED)
     state.emit_event(BLOCKED, task, worker_id, run.attempts + 1)
@@ -162,6 +164,7 @@ def restart(state: State, command: Restart) -> Accepted | Refused:
         quota.change_spec(state, task, with_steps(task.spec.plain, replay))
     advance(state, task, run)
     worker_id = outcomes.end_run(state, task, run)
+    streaks.succeeded(state, task, worker_id)
     if task_steps.has_restarted_cancelled:
         # Without this, a loop that restarts and never waits could not be cancelled.
         transitions.finish(state, task, TaskStatus.CANCELLED, worker_id)

@@ -87,6 +87,8 @@ const OTHERS = {
 	tenant_erased: "The operation {error} has erased a tenant",
 	worker_joined: "{worker} joined through {node}",
 	worker_draining: "{worker} gets no more tasks",
+	worker_held_back: "{worker} is held back from the {error}",
+	worker_readmitted: "{worker} is no longer held back from the {error}",
 	worker_left: "{worker} left",
 	worker_lost: "{worker} was lost",
 	leader_changed: "{node} became leader in term {term}",

@@ -218,7 +218,7 @@ const row = (worker) => ({
 	key: worker.id,
 	cells: [
 		rowLink(["workers", worker.id], h("span", { title: worker.name }, shortened(nameOf(worker)))),
-		status(worker.status),
+		[status(worker.status), worker.held_back?.length > 0 && h("div.detail", "held back")],
 		slots(worker),
 		worker.status === "lost"
 			? none(["last heard ", age(worker.last_heartbeat)])
@@ -274,6 +274,7 @@ function workerPage(worker) {
 					tags("Queues", worker.queues, "queues"),
 					worker.round_robin && fact("Order", "Round robin: its queues take turns"),
 					tags("Types", worker.types, "types"),
+					tags("Held back from", worker.held_back ?? [], "types"),
 					tags("Tags", worker.tags),
 				),
 			),

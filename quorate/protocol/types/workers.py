@@ -40,6 +40,9 @@ class Worker(TypedDict):
     leased_ahead: Annotated[Count, "Number of prefetched tasks waiting for a slot."]
     tasks_processed: Count
     attempts_failed: Annotated[Count, "Number of failed attempts. `tasks_processed` includes them."]
+    held_back: Annotated[
+        list[str], "Types of which it gets few tasks, because it fails them while others succeed."
+    ]
     child_processes: Annotated[bool, "Whether all handlers run in child processes."]
     round_robin: Annotated[bool, "Whether its queues take turns."]
     steps: Annotated[bool, "Whether the worker gets tasks with steps."]

@@ -97,10 +97,15 @@ class Worker:
     tags: tuple[str, ...]
     has_free_slot: bool
     load: tuple  # The share of its slots in use, and then when it last got a task.
+    barred: tuple = ()  # The queues, types and users' tags from which it is held back just now.
 
-    def serves(self, task):
+    def could_run(self, task):
         has_type = not self.types or task.type in self.types
         return has_type and task.queue in self.queues and set(task.requires) <= set(self.tags)
+
+    def serves(self, task):
+        tags = tuple(tag for tag in task.requires if tag.isprintable())
+        return self.could_run(task) and (task.queue, task.type, tags) not in self.barred
 
 
 @dataclass
@@ -160,7 +165,9 @@ def next_lease(cluster):
     free = free_workers(cluster, task)
     fit = [worker for worker in free if worker.id not in task.avoids]
     fresh = [worker for worker in fit if worker.id not in task.failed_on]
-    return task, min(fresh or fit or free, key=lambda worker: worker.load)
+    able = [worker for worker in cluster.workers if worker.has_free_slot and worker.could_run(task)]
+    held_back = [worker for worker in able if worker.id not in task.avoids]
+    return task, min(fresh or fit or held_back or free, key=lambda worker: worker.load)
 
 
 def next_prefetch(cluster, worker):

@@ -210,7 +210,7 @@ FAULTS = {
     "has the wrong queue partitions": lambda s: group(s).partitions.clear(),
     "is missing from a queue partition": lambda s: group(s).partitions[0].groups.clear(),
     "has 0 members, expected 0": lambda s: s.groups.by_profile.update(
-        {((), (), (), "n"): WorkerGroup(((), (), (), "n"), WorkerNode("n"))}
+        {((), (), (), "n", ()): WorkerGroup(((), (), (), "n", ()), WorkerNode("n"))}
     ),
     "has the wrong node": lambda s: setattr(group(s), "node", WorkerNode("n1")),
     "node n1 has the wrong worker groups": lambda s: s.groups.nodes["n1"].groups.clear(),

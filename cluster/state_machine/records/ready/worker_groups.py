@@ -1,10 +1,10 @@
 """The active workers, in groups of workers that serve the same tasks.
 
 A worker group contains the active workers that are connected to the same node and
-have the same queues, types and tags. Its members with free slots are sorted by load (the fraction
-of slots in use, in thousandths). Among equally loaded workers, the one that has waited longest for
-a task goes first. A group gets no tasks while its node is suspended. This module does not assign
-tasks: `scheduler.py` does.
+have the same queues, types, tags and barred work. Its members with free slots are sorted by load
+(the fraction of slots in use, in thousandths). Among equally loaded workers, the one that has
+waited longest for a task goes first. A group gets no tasks while its node is suspended. This module
+does not assign tasks: `scheduler.py` does.
 
 The `mark_…` methods note which groups and sub-queues the next scheduler pass must check.
 """
@@ -31,12 +31,12 @@ from quorate.cluster.state_machine.records.ready.worker_pools import (
     TeamKey,
 )
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
-from quorate.cluster.state_machine.records.workers import Worker, ability_tags
+from quorate.cluster.state_machine.records.workers import Work, Worker, ability_tags
 from quorate.cluster.state_machine.rule_versions import BUNDLES_FROM, POOLS_FROM
 from quorate.cluster.state_machine.sorted_records import Ordered
 
-# Queues, types, tags, and the node that the members are connected to.
-Profile = tuple[tuple[str, ...], tuple[str, ...], tuple[str, ...], str]
+# Queues, types, tags, the node that the members are connected to, and their barred work.
+Profile = tuple[tuple[str, ...], tuple[str, ...], tuple[str, ...], str, tuple[Work, ...]]
 
 by_load: Final = attrgetter("load_key")
 _by_profile = attrgetter("profile")
@@ -58,6 +58,7 @@ class WorkerGroup(Ranked):
 
     __slots__ = (
         "available",
+        "barred",
         "members",
         "node",
         "partitions",
@@ -71,12 +72,13 @@ class WorkerGroup(Ranked):
         super().__init__()
         self.profile = profile
         self.node = node
-        _, types, tags, node_id = profile
+        _, types, tags, node_id, barred = profile
+        self.barred = barred
         self.types: dict[str, None] = dict.fromkeys(types)
         self.tags = tags
         # The queue partitions that this group serves.
         self.partitions: list[QueuePartition] = []
-        self.pool_key: PoolKey = (types, node_id)
+        self.pool_key: PoolKey = (types, node_id, barred)
         self.members: dict[int, Worker] = {}  # By worker number.
         self.available: Ordered[Worker] = Ordered(by_load)  # The members with free slots.
 
@@ -92,6 +94,10 @@ class WorkerGroup(Ranked):
         """Whether its members run tasks of this type."""
         return not self.types or type_ in self.types
 
+    def takes(self, sub_queue: SubQueue) -> bool:
+        """Whether its members may get these tasks of one of its partitions, given free slots."""
+        return sub_queue.partition.pools[self.pool_key].takes(sub_queue.type)
+
     def best(self) -> SubQueue | None:
         """The sub-queue that holds this group's next task; None if no member has a free slot."""
         if self.available.first is None:
@@ -101,13 +107,18 @@ class WorkerGroup(Ranked):
     def next_sub_queue(self) -> SubQueue | None:
         """The sub-queue that holds this group's next task; None if no task may be leased."""
         partitions = self.partitions
-        if len(partitions) == 1:
+        if len(partitions) == 1 and not self.barred:
             return partitions[0].best(self.types)
         candidates: list[SubQueue] = []
         oldest: SubQueue | None = None  # Correct only without fair scheduling.
         is_fair = has_started = False
         for partition in partitions:
-            best = None if partition.in_order.first is None else partition.best(self.types)
+            if partition.in_order.first is None:
+                continue
+            if self.barred:
+                best = partition.pools[self.pool_key].next_sub_queue()
+            else:
+                best = partition.best(self.types)
             if best is None:
                 continue
             candidates.append(best)
@@ -169,6 +180,7 @@ class WorkerGroups:
             tuple(sorted(dict.fromkeys(worker.types))),
             tuple(sorted(dict.fromkeys(worker.tags + abilities))),
             worker.node,
+            worker.barred,
         )
         group = self.by_profile.get(profile) or self._create_group(profile, ready)
         group.members[worker.number] = worker
@@ -180,12 +192,8 @@ class WorkerGroups:
     def dismiss(self, worker: Worker, ready: Ready) -> None:
         """Remove a worker that is no longer active."""
         self.set_free_slots(worker, 0)
-        group = self.of_worker.pop(worker.number)
-        del group.members[worker.number]
-        self._count_blocked(group, -worker.blocked_slots)
         self.reserved.pop(worker.number, None)
-        if not group.members:
-            self._remove_group(group, ready)
+        self._leave(self.of_worker.pop(worker.number), worker, ready)
 
     def move(self, worker: Worker, node: str, ready: Ready) -> None:
         """Change the node that a worker is connected to."""
@@ -200,6 +208,17 @@ class WorkerGroups:
         free_slots = worker.free_slots
         self.dismiss(worker, ready)
         self.enlist(worker, ready)
+        self.set_free_slots(worker, free_slots)
+
+    def apply_bars(self, worker: Worker, ready: Ready) -> None:
+        """Like `regroup` after a change of `Worker.barred`, but its node and partitions stay."""
+        former = self.of_worker.get(worker.number)
+        if former is None or former.barred == worker.barred:
+            return
+        free_slots = worker.free_slots
+        self.set_free_slots(worker, 0)
+        self.enlist(worker, ready)
+        self._leave(former, worker, ready)
         self.set_free_slots(worker, free_slots)
 
     def mark_groups(self, groups: Iterable[WorkerGroup]) -> None:
@@ -324,6 +343,12 @@ class WorkerGroups:
         spec = task.spec
         ready.add_suspect(ready.partitions.get(spec.partition_key) or self._open(spec, ready), task)
 
+    def _leave(self, group: WorkerGroup, worker: Worker, ready: Ready) -> None:
+        del group.members[worker.number]
+        self._count_blocked(group, -worker.blocked_slots)
+        if not group.members:
+            self._remove_group(group, ready)
+
     def _count_blocked(self, group: WorkerGroup, change: int) -> None:
         if slots := self.blocked_slots.pop(group, 0) + change:
             self.blocked_slots[group] = slots
@@ -336,7 +361,7 @@ class WorkerGroups:
         return partition
 
     def _create_group(self, profile: Profile, ready: Ready) -> WorkerGroup:
-        queues, _, _, node_id = profile
+        queues, _, _, node_id, _ = profile
         node = self.nodes.get(node_id)
         if node is None:
             node = self.nodes[node_id] = WorkerNode(node_id)

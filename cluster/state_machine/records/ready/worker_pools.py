@@ -1,7 +1,7 @@
 """Finds the least loaded worker among many worker groups, without a scan.
 
 Workers that each have a tag or a queue of their own form as many groups as there are workers. A
-*pool* holds those groups of one queue partition that have the same types and the same node.
+*pool* holds those groups of one queue partition that have the same types, node and barred work.
 
 Those of them that also serve the same queues form a *team*, which the pools of all these queues
 share. A team sorts its groups and a pool sorts its teams, so a group is not sorted for each queue.
@@ -16,7 +16,7 @@ from abc import abstractmethod
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
-from quorate.cluster.state_machine.records.workers import Worker
+from quorate.cluster.state_machine.records.workers import Work, Worker, without_abilities
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 if TYPE_CHECKING:
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroup, WorkerNode
 
 
-PoolKey = tuple[tuple[str, ...], str]  # Types and node.
+PoolKey = tuple[tuple[str, ...], str, tuple[Work, ...]]  # Types, node and barred work.
 TeamKey = tuple[tuple[str, ...], tuple[str, ...], PoolKey]  # Queues and required tags.
 
 _by_load: Final = attrgetter("load_key")
@@ -119,13 +119,18 @@ class Ranking(Ranked):
 class Pool:
     """Worker groups that can all run the same tasks of a partition. An empty pool is removed."""
 
-    __slots__ = ("_top", "groups", "key", "node", "only", "partition", "teams", "types")
+    __slots__ = ("_top", "barred", "groups", "key", "node", "only", "partition", "teams", "types")
 
     def __init__(self, partition: QueuePartition, group: WorkerGroup) -> None:
         """Create an empty pool for groups like *group*."""
         self.partition = partition
         self.key: PoolKey = group.pool_key
         self.types: dict[str, None] = group.types
+        self.barred: dict[str, None] = {  # The types from which its workers are held back here.
+            type_: None
+            for queue, type_, tags in group.barred
+            if queue == partition.key[0] and tags == without_abilities(partition.key[1])
+        }
         self.node: WorkerNode = group.node
         self.groups: dict[WorkerGroup, Ranking] = {}  # Each with its team.
         self.only: WorkerGroup | None = None  # The group, if there is just one.
@@ -156,7 +161,21 @@ class Pool:
 
     def takes(self, type_: str) -> bool:
         """Whether its workers may get tasks of this type, once they have free slots."""
-        return not self.node.is_suspended and (not self.types or type_ in self.types)
+        if self.node.is_suspended or (self.barred and type_ in self.barred):
+            return False
+        return not self.types or type_ in self.types
+
+    def next_sub_queue(self) -> SubQueue | None:
+        """The first sub-queue of the partition whose tasks its workers may get."""
+        best = self.partition.best(self.types)
+        if best is None or not self.barred:
+            return best
+        for sub_queue in self.partition.in_order:
+            if sub_queue.type not in self.barred and (
+                not self.types or sub_queue.type in self.types
+            ):
+                return sub_queue
+        return None
 
     def least_loaded(self) -> Worker | None:
         """The least loaded worker with a free slot."""

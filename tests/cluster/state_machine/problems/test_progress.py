@@ -505,21 +505,11 @@ def test_workers_that_fail_while_others_succeed_are_named_until_drained(site, br
     assert (sorted(named), named_workers(site)) == (broken, [])
 
 
-@pytest.mark.slow
-def test_a_failing_worker_is_named_although_it_has_pushed_all_successes_out_of_the_events(site):
-    site.worker("x", slots=500)
-    site.handler = lambda _, worker_id: DOWN if worker_id == "x" else 30
-    site.submit(3_500, retention_ms=0)
-    site.run(1)
-
-    assert named_workers(site) == ["x"]
-
-
 def test_a_worker_that_fails_several_types_is_one_problem(site):
     site.worker("x")
     site.handler = lambda _, worker_id: DOWN if worker_id == "x" else 1
     for name in ("resize", "upload"):
-        site.run(10, per_minute=150, type_=name)
+        site.run(20, per_minute=150, type_=name)
 
     (problem,) = [each for each in site.problems() if each["kind"] == "failing_worker"]
     assert problem["type_count"] == 2

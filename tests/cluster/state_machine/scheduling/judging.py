@@ -144,6 +144,7 @@ def worker_of(worker):
         tags=worker.tags + able,
         has_free_slot=worker.free_slots > 0 and not (worker.is_silent or worker.is_reserved),
         load=(worker.slots_used * 1_000 // worker.slots, worker.newest_token, worker.number),
+        barred=worker.barred,
     )
 
 
@@ -216,6 +217,7 @@ class Judge:
         """Count the parts of the rule that had a say, to show that the workloads reach them."""
         oldest = min(self.could_start(cluster), key=lambda each: each.place)
         self.seen["lease"] += 1
+        self.seen["held back"] += any(e.could_run(task) != e.serves(task) for e in cluster.workers)
         self.seen["round robin"] += task.queue != oldest.queue and task.queue in cluster.round_robin
         self.seen["key"] += len(model.in_line(cluster)) < len(cluster.tasks) and bool(task.key)
         self.seen["rate"] += any(limit.interval_ms for limit in task.needs)

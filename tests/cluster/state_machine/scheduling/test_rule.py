@@ -12,6 +12,7 @@ import pytest
 
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.flow_control import lines, saver_search
+from quorate.cluster.state_machine.holding_back import streaks
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.records.ready import bundles
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
@@ -145,6 +146,24 @@ def test_batches_agree_with_the_rule(seeds):
 @pytest.mark.timeout(3 * WORKLOADS)
 def test_urgent_workflows_agree_with_the_rule(seeds):
     assert "urgency" in compare_all(seeds, UrgentWork)
+
+
+@pytest.mark.parametrize(
+    "seeds",
+    [
+        pytest.param(range(1), id="some", marks=pytest.mark.slow),
+        pytest.param(range(1, 7), id="more", marks=pytest.mark.integration),
+        pytest.param(range(SEED, SEED + WORKLOADS), id="new", marks=pytest.mark.search),
+    ],
+)
+@pytest.mark.timeout(9 * WORKLOADS)
+def test_workers_that_are_held_back_agree_with_the_rule(seeds, monkeypatch):
+    for name, value in {"FAILURES_MIN": 1, "EVIDENCE_MIN": 1, "SETTLING_MS": -(10**9)}.items():
+        monkeypatch.setattr(streaks, name, value)
+
+    seen = [compare_all(seeds, kind) for kind in (Work, CrowdedWork, BatchWork)]
+
+    assert "held back" in set.union(*seen)
 
 
 @pytest.mark.search

@@ -96,7 +96,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
     assert set(WorkerNode.__slots__) == {"groups", "id", "is_suspended"}
     assert set(WorkerGroup.__slots__) == {
         "available", "partitions", "members", "node", "profile", "tags",
-        "types", "pool_key",
+        "types", "pool_key", "barred",
     }  # fmt: skip
     assert set(Ready.__slots__) == {
         "partitions", "by_queue", "flow", "version", "started", "suspects", "gathering",
@@ -186,7 +186,7 @@ def test_every_field_of_a_worker_is_kept():
     worker = Worker(**{field.name: field.name for field in fields(Worker)})
     worker.leases = {}
     worker.status = WorkerStatus.LOST
-    worker.load_key = None
+    worker.load_key, worker.barred, worker.probes = None, (), ()
     worker.batching, worker.batches, worker.riders = {"t": Batching(3, 5, True)}, {}, 0
     machine = StateMachine()
     machine.state.machine_version = NEWEST_VERSION

@@ -1,0 +1,1 @@
+"""Workers that fail the tasks which other workers complete."""

@@ -1,0 +1,1 @@
+"""Holds back a worker that fails the tasks which other workers complete."""

@@ -1,0 +1,78 @@
+"""The streaks of workers as a part of the state. It is loaded between workers and scheduler."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from quorate.cluster.state_machine.holding_back import streaks
+from quorate.cluster.state_machine.holding_back.records import Standing, Standings, Streak
+from quorate.cluster.state_machine.parts import (
+    Clock,
+    Loading,
+    Part,
+    Row,
+    Section,
+    Timer,
+    batches,
+    packed_size,
+)
+from quorate.cluster.state_machine.state import State
+
+
+def _all_streaks(state: State) -> Iterator[Streak]:
+    for standing in state.of(Standings).by_work.values():
+        yield from standing.streaks.values()
+
+
+def _streak_rows(state: State) -> Iterator[Row]:
+    for streak in _all_streaks(state):
+        yield streak.work, streak.worker, streak.failures, streak.held_ms, streak.probe_ms
+
+
+def _load_streaks(loading: Loading, *rows: Row) -> None:
+    state = loading.state
+    for work, number, failures, held_ms, probe_ms in rows:
+        standing = state.of(Standings).by_work.setdefault(work, Standing())
+        streak = standing.streaks[number] = Streak(work, number, failures, held_ms)
+        standing.long_streaks += failures >= streaks.FAILURES_MIN
+        streaks.set_probe(state, streak, probe_ms)
+
+
+def _witness_rows(state: State) -> Iterator[Row]:
+    for work, standing in state.of(Standings).by_work.items():
+        for number, witness in standing.witnesses.items():
+            yield work, number, witness
+
+
+def _load_witnesses(loading: Loading, *rows: Row) -> None:
+    for work, number, witness in rows:
+        loading.state.of(Standings).by_work[work].witnesses[number] = witness
+
+
+def _check(state: State) -> Iterator[str]:
+    active = state.groups.of_worker
+    for work, standing in state.of(Standings).by_work.items():
+        is_held = any(streak.held_ms is not None for streak in standing.streaks.values())
+        if is_held and not standing.witnesses:
+            yield f"a worker is held back from {work} without a witness"
+        if not all(number in active for number in (*standing.streaks, *standing.witnesses)):
+            yield f"the standing of {work} has a worker that is not active"
+    timed = [(each.worker, each.work) for each in _all_streaks(state) if each.probe_ms is not None]
+    barred = [(number, work) for number, group in active.items() for work in group.barred]
+    if sorted(timed) != sorted(barred):
+        yield "the worker groups do not match the workers that are held back"
+
+
+HELD_BACK = Part(
+    records=Standings,
+    sections=(
+        Section("streaks", lambda state: batches(_streak_rows(state), packed_size), _load_streaks),
+        Section(
+            "witnesses", lambda state: batches(_witness_rows(state), packed_size), _load_witnesses
+        ),
+    ),
+    free=None,
+    check=_check,
+    bytes_used=None,
+    timers=(Timer(Clock.CLUSTER, streaks.next_probe_ms, streaks.allow_probe),),
+)
