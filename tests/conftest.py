@@ -30,6 +30,7 @@ else:
     compiled.forgo()
 
 from quorate.client.known_cluster import forget_clusters
+from quorate.conversion.scrubbing import OWN
 from quorate.node.local.cluster import LocalCluster, LocalSettings
 from quorate.runtime.child_process import PARENT_VARIABLE
 from quorate.runtime.once import forget_marks
@@ -161,6 +162,12 @@ def noticed_stalls() -> None:
 def _seeded() -> None:
     """Seed the module `random`, whatever tests this process has run before."""
     random.seed(SEED)
+
+
+@pytest.fixture(autouse=True)
+def _without_earlier_secrets() -> None:
+    """The token of an earlier test's worker must not be masked in this test's values."""
+    vars(OWN).clear()
 
 
 @pytest.fixture

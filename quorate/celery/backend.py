@@ -19,6 +19,7 @@ from celery import exceptions, maybe_signature, states
 from celery.backends.base import KeyValueStoreBackend
 from celery.result import AsyncResult, GroupResult, ResultSet, allow_join_result
 from celery.utils.functional import _regen
+from celery.utils.serialization import UnpickleableExceptionWrapper
 from kombu.utils.compat import detect_environment
 
 from quorate.celery.address import parse_address, valid_name
@@ -30,6 +31,7 @@ from quorate.celery.patience import CallOptions, backend_timeouts, call_options
 from quorate.celery.settings import report_for_backend
 from quorate.celery.values import Value, Values, ttl_of
 from quorate.celery.watches import LATE_SECONDS, Watch
+from quorate.conversion.scrubbing import OWN, run_secrets, scrubbed
 from quorate.exception_names import current_name, released_name
 
 INTERVAL_SECONDS = 1.0  # How often `get` calls `on_interval`, which checks for failed parents.
@@ -63,7 +65,13 @@ class Backend(KeyValueStoreBackend):
         return isinstance(exc, ClusterUnavailable)
 
     def prepare_exception(self, exc: BaseException, serializer: str | None = None) -> Any:
-        return _with_module(super().prepare_exception(exc, serializer), released_name)
+        """Celery stores the `repr` of the exception's arguments, which may show a request."""
+        prepared = super().prepare_exception(exc, serializer)
+        if isinstance(prepared, dict):
+            prepared = run_secrets.get().scrub_value(prepared)
+        elif isinstance(prepared, UnpickleableExceptionWrapper):
+            prepared = UnpickleableExceptionWrapper(*run_secrets.get().scrub_value(prepared.args))
+        return _with_module(prepared, released_name)
 
     def exception_to_python(self, exc: Any) -> Any:
         return super().exception_to_python(_with_module(exc, current_name))
@@ -92,13 +100,14 @@ class Backend(KeyValueStoreBackend):
         request: object = None,
         **_: object,
     ) -> object:
+        traceback = scrubbed(traceback) if isinstance(traceback, str) else traceback
         meta = self._get_result_meta(result, state, traceback, request) | {"task_id": str(task_id)}
         seconds = self.expires
         if state == states.FAILURE:
             seconds = self.prepare_expires(self.app.conf.get("result_failure_expires"))
         key = self.get_key_for_task(task_id)
         is_success = state == states.SUCCESS
-        value = self.encode(meta)
+        value = OWN.overwritten(self.encode(meta))
         put = self._prepare_put(key, value, seconds, final=is_success, linger=is_success)
         if state == states.REVOKED and request is None:  # It may be one of thousands.
             send_soon(self._link, put)

@@ -54,6 +54,7 @@ class Link:
             for name in ("token", "ca_file", "client_cert", "client_key")
         }
         self.credentials = Credentials.given(**options)
+        self.credentials.mask_as_own()
         self.client = Client(address.urls, **options)
         self._watchdog = Watchdog(address.urls)
         self._timeouts: Timeouts | None = None

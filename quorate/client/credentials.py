@@ -16,6 +16,8 @@ from typing import Literal, Self
 from urllib.parse import urlsplit
 
 from quorate.cluster.errors import ConfigurationError
+from quorate.conversion.encryption.keys import secrets_of_keys
+from quorate.conversion.scrubbing import OWN
 from quorate.protocol.wire.headers import TOKEN_BYTES_MAX
 
 TOKEN = "QUORATE_TOKEN"  # noqa: S105 - The name of a variable.
@@ -100,12 +102,18 @@ class Credentials:
         if path is None:
             return self.token
         try:
-            _last_tokens[path] = _token_in(path)
+            if (token := _token_in(path)) != _last_tokens.get(path):
+                OWN.renew(_last_tokens.get(path), token)
+                _last_tokens[path] = token
         except ConfigurationError as error:
             if path not in _last_tokens:
                 raise
             _log.warning("%s; going on with its earlier token", error)
         return _last_tokens[path]
+
+    def mask_as_own(self) -> None:
+        """In a worker: keep its token and its encryption keys out of all that it stores or logs."""
+        OWN.keep(self.current_token(), os.environ.get(TOKEN, "").strip(), *secrets_of_keys())
 
     @property
     def tls(self) -> ssl.SSLContext | Literal[True]:

@@ -9,11 +9,13 @@ from __future__ import annotations
 import json
 import re
 import threading
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextvars import ContextVar
 from itertools import pairwise
-from typing import Any
+from typing import Any, TypeVar
 from urllib.parse import quote, quote_plus
+
+Encoded = TypeVar("Encoded", str, bytes)
 
 MASK = "***"
 CHARACTERS_MIN = 3  # Shorter values occur in most texts by chance.
@@ -28,7 +30,11 @@ _SEARCHED_FORMS_MAX = 256  # Up to here, searching for each form is quicker than
 _HEAD_LENGTHS = tuple(CHARACTERS_MIN << power for power in range(24))
 _TEXT_BYTES = 100  # What a text takes in memory besides its characters, roughly.
 REPORTED_BYTES_MIN = 2 << 20  # A run masks at least this much of its newest reports.
+_OWN_CHARACTERS_MIN = 24  # No node accepts a shorter token, which could occur in data by chance.
+_OWN_MAX = 8  # How many versions of a token are masked, if its file is renewed again and again.
 
+# aiohttp's exceptions have the headers of their request in their `repr`.
+_HEADERS = re.compile(r"(<CIMultiDict(?:Proxy)?\()(?:.*?(?=\)>)|.*)")
 _IN_URLS = (
     re.compile(r"(://[^\s/:'\"]*:)[^\s/\"]+(?=@)"),  # postgres://user:password@host
     re.compile(r"(https?://)[^\s/:@?'\"]+(?=:?@)"),  # https://token@host
@@ -46,7 +52,7 @@ class RunSecrets:
     # Defaults of the class, because few runs change them.
     scrubbers: tuple[Callable[[str], str], ...] = ()
     key_id: str | None = None  # Of the first value that the run has decrypted.
-    warnings: tuple[str, ...] = ()  # About what the run has stored in clear.
+    warnings: tuple[str, ...] = ()
     _known: _SecretTexts | None = None
     _reported: tuple[RunSecrets, ...] = ()  # At most two generations of reports, the newest last.
 
@@ -87,7 +93,10 @@ class RunSecrets:
             run_secrets.reset(token)
 
     def scrub(self, text: str) -> str:
-        """Return *text* without the run's secrets, and without those in URLs."""
+        """Return *text* without the secrets of the run and the worker, and those in requests."""
+        text = OWN.scrub(text)
+        if "<CIMultiDict" in text:
+            text = _HEADERS.sub(rf"\1{MASK}", text)
         if self._known is not None:
             known = [run._known for run in (self, *self._reported) if run._known is not None]
             text = _masked(text, (span for texts in known for span in texts.spans(text)))
@@ -125,6 +134,46 @@ class RunSecrets:
         return value if (masked := self.scrub(text)) == text else masked
 
 
+class OwnSecrets(RunSecrets):
+    """The worker's own tokens and encryption keys, which it masks inside and outside of runs."""
+
+    texts: tuple[str, ...] = ()  # The newest first.
+    _renewed: frozenset[str] = frozenset()
+    _replacements: tuple[Sequence[tuple[Any, Any]], ...] = ((), ())  # For bytes, and for strings.
+
+    def keep(self, *texts: str | None) -> None:
+        """Mask these from now on."""
+        if new := [text for text in texts if text and text not in self.texts]:
+            self._set(*new, *self.texts)
+
+    def renew(self, old: str | None, new: str) -> None:
+        """Mask the token *new* too, if it replaces one of the worker."""
+        if old in self.texts:
+            recent = [new, *(text for text in self.texts if text in self._renewed)]
+            self._renewed = frozenset(recent[:_OWN_MAX])
+            self._set(new, *(text for text in self.texts if text not in recent[_OWN_MAX:]))
+
+    def _set(self, *texts: str) -> None:
+        known = _SecretTexts()
+        kept = tuple(text for text in dict.fromkeys(texts) if len(text) >= _OWN_CHARACTERS_MIN)
+        for text in kept:
+            known.add(text)
+        self.texts, self._known = kept, known if kept else None
+        pairs = [(text, "*" * len(text)) for text in kept if text.isascii()]
+        self._replacements = [(old.encode(), new.encode()) for old, new in pairs], pairs
+
+    def scrub(self, text: str) -> str:
+        """Return *text* without these secrets, or parts of them."""
+        return text if self._known is None else _masked(text, self._known.spans(text))
+
+    def overwritten(self, encoded: Encoded) -> Encoded:
+        """Put asterisks over each secret in an *encoded* value, whose lengths so stay valid."""
+        for secret, asterisks in self._replacements[type(encoded) is str]:
+            encoded = encoded.replace(secret, asterisks)
+        return encoded
+
+
+OWN = OwnSecrets()
 # The worker sets this for each run. Nothing is ever added to the default.
 NO_RUN = RunSecrets()
 run_secrets: ContextVar[RunSecrets] = ContextVar("quorate.run_secrets", default=NO_RUN)

@@ -20,7 +20,7 @@ from quorate.conversion.encryption import envelopes
 from quorate.conversion.scrubbing import remember
 from quorate.pydantic_ai import own_errors
 from quorate.worker.context import Context, GiveUp
-from quorate.worker.exceptions import ATTRIBUTE_CHARACTERS_MAX
+from quorate.worker.exceptions import ATTRIBUTE_CHARACTERS_MAX, WithContainers
 from quorate.worker.retry import SECONDS_MAX, Retry
 from quorate.worker.steps.errors import SavedError, StepFailed, related
 
@@ -32,7 +32,7 @@ _KEPT_HEADERS = ("retry-after", "request-id", "x-should-retry")  # Others may be
 _SEALED_BYTES_MAX = 800  # Of one attribute, so that a message and a body fit into a step's error.
 
 
-class CallFailed(GiveUp):
+class CallFailed(GiveUp, WithContainers):
     """The saved form of an error of Pydantic AI: its `classes` and attributes, perhaps sealed."""
 
 

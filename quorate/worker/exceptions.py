@@ -1,17 +1,17 @@
 """Describe a handler's exception for people: its type, traceback and attributes.
 
 The description has a limited size, and contains only values that the cluster accepts. Describing an
-exception never raises another one, even if its `__str__` or the `__repr__` of an attribute is
-broken. Call it with the context variables of the run, whose secrets it removes.
+exception never raises another one, even if its `__str__` is broken. Call it with the context
+variables of the run, whose secrets it removes.
 """
 
 from __future__ import annotations
 
 import contextlib
 import logging
+import math
 import traceback
 from collections.abc import Iterator
-from reprlib import Repr
 from types import MemberDescriptorType, TracebackType
 from typing import Any
 
@@ -19,7 +19,7 @@ import msgpack
 
 from quorate.conversion.scrubbing import run_secrets, scrubbed
 from quorate.exception_names import released_name
-from quorate.protocol.wire.encoding import Format, decode
+from quorate.protocol.wire.encoding import INTEGER_MAX, INTEGER_MIN, Format, decode
 from quorate.protocol.wire.shortening import shortened
 
 TRACEBACK_BYTES_MAX = 16_000
@@ -44,10 +44,6 @@ _CALLERS = frozenset(
     "quorate.client.middleware",
 }  # fmt: skip
 
-_repr = Repr()
-_repr.maxstring = _repr.maxother = ATTRIBUTE_CHARACTERS_MAX
-_repr.maxdict = _repr.maxlist = _repr.maxtuple = _repr.maxset = 20
-
 Description = dict[str, Any]
 
 
@@ -57,6 +53,10 @@ class RaisedInProcess(Exception):
     def __init__(self, description: Description) -> None:
         super().__init__(description["traceback"])
         self.description = description
+
+
+class WithContainers(Exception):
+    """An adapter's exception, whose lists and dicts are stored too, because a replay needs them."""
 
 
 def describe(error: BaseException) -> Description:
@@ -81,11 +81,6 @@ def message_of(error: BaseException) -> str:
 def encodable(text: str) -> str:
     """Escape the lone surrogates in *text*, because UTF-8 cannot encode them."""
     return text.encode("utf-8", "backslashreplace").decode()
-
-
-def repr_of(value: object) -> str:
-    """The start of the value's `repr`, or a placeholder if that raises an exception."""
-    return scrubbed(_repr.repr(run_secrets.get().scrub_value(value)))
 
 
 def frames_of_handler(error: BaseException) -> TracebackType | None:
@@ -152,30 +147,24 @@ def _format_part(part: str) -> str:
 
 
 def _attributes(error: BaseException) -> dict[str, Any]:
-    """The exception's public attributes that are set or, if there are none, its `args`.
-
-    A string that is the only argument is left out, because it is already the message.
-    """
+    """The public attributes that are JSON's scalars. Others often hold a request's credentials."""
     attributes: dict[str, Any] = {}
     bytes_left = ATTRIBUTES_BYTES_MAX
     with contextlib.suppress(Exception):  # The exception's `__getattribute__` may be broken.
+        has_containers = isinstance(error, WithContainers)
         for name, value in _public_attributes(error):
-            plain = _plain(value)
+            is_container = has_containers and isinstance(value, list | dict)
+            if (plain := _container(value) if is_container else _scalar(value)) is None:
+                continue
             bytes_left -= len(msgpack.packb((name, plain)))
             if bytes_left < 0 or len(attributes) >= ATTRIBUTES_MAX:
-                return attributes
+                break
             attributes[name] = plain
-        if (
-            not attributes
-            and error.args
-            and not (len(error.args) == 1 and type(error.args[0]) is str)
-        ):
-            attributes["args"] = _plain(error.args)
     return attributes
 
 
 def _public_attributes(error: BaseException) -> Iterator[tuple[str, Any]]:
-    """The public attributes that are set, including slot attributes such as `errno`."""
+    """The public attributes, including slot attributes such as `errno`."""
     slots = {
         name: getattr(error, name, None)
         for kind in type(error).__mro__
@@ -183,20 +172,27 @@ def _public_attributes(error: BaseException) -> Iterator[tuple[str, Any]]:
         if isinstance(member, MemberDescriptorType)
     }
     for name, value in (slots | vars(error)).items():
-        is_public = 0 < len(name) <= NAME_CHARACTERS_MAX and not name.startswith("_")
-        if is_public and value is not None:
+        if 0 < len(name) <= NAME_CHARACTERS_MAX and not name.startswith("_"):
             yield encodable(name), value
 
 
-def _plain(value: Any) -> Any:
-    """Return *value* if it is small and the cluster accepts it, else a truncated string form."""
+def _scalar(value: Any) -> Any:
+    """A string, a number or a bool as the cluster takes it, or None for any other value."""
+    kind = type(value)
+    if issubclass(kind, str):
+        return encodable(scrubbed(str.__str__(value))[:ATTRIBUTE_CHARACTERS_MAX])
+    if issubclass(kind, int) and INTEGER_MIN <= value <= INTEGER_MAX:
+        return run_secrets.get().scrub_value(value if kind is bool else int(value))
+    if issubclass(kind, float) and math.isfinite(value):
+        return run_secrets.get().scrub_value(float(value))
+    return None
+
+
+def _container(value: list[Any] | dict[str, Any]) -> Any:
+    """A copy of *value* if it is small and the cluster accepts it, and else the start of a text."""
     value = run_secrets.get().scrub_value(value)
-    if not isinstance(value, str):
-        try:
-            packed = msgpack.packb(value)
-            if len(packed) <= ATTRIBUTE_CHARACTERS_MAX:
-                return decode(packed, Format.MSGPACK, around=-_LEVELS)
-        except (TypeError, ValueError, OverflowError):
-            pass
-        value = repr_of(value)
-    return encodable(value[:ATTRIBUTE_CHARACTERS_MAX])
+    with contextlib.suppress(TypeError, ValueError, OverflowError):
+        packed = msgpack.packb(value)
+        if len(packed) <= ATTRIBUTE_CHARACTERS_MAX:
+            return decode(packed, Format.MSGPACK, around=-_LEVELS)
+    return _scalar(str(value))

@@ -9,12 +9,13 @@ import msgpack
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.conversion.annotations import Annotation
 from quorate.conversion.refusals import UNSENDABLE, explained
+from quorate.conversion.scrubbing import OWN
 from quorate.conversion.values import plain, simplified
 from quorate.protocol.wire.encoding import INTEGER_MAX, INTEGER_MIN, Format, Undecodable, decode
 
 
 def kept(value: Any) -> Any:
-    """Return a copy of *value* as the cluster will store it.
+    """Return a copy of *value* as the cluster will store it, without the worker's own secrets.
 
     Later changes that the handler makes to *value* do not affect the copy.
 
@@ -40,13 +41,13 @@ def kept_with_size(value: Any, bytes_max: int = PAYLOAD_BYTES_MAX) -> tuple[Any,
     if value is None or (type(value) is int and INTEGER_MIN <= value <= INTEGER_MAX):
         return value, 0
     try:
-        packed = msgpack.packb(value, default=simplified)
+        packed = OWN.overwritten(msgpack.packb(value, default=simplified))
         # The message to the cluster nests the value one level deeper, so `around` allows for that.
         if len(packed) <= bytes_max:
             try:
                 return decode(packed, Format.MSGPACK, around=-1), len(packed)
             except Undecodable:  # It may have keys that are not strings, such as numbers.
-                packed = msgpack.packb(plain(value))
+                packed = OWN.overwritten(msgpack.packb(plain(value)))
         if len(packed) <= bytes_max:  # The second try, with the value that `plain` has converted.
             return decode(packed, Format.MSGPACK, around=-1), len(packed)
     except UNSENDABLE as error:

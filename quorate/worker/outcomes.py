@@ -20,7 +20,6 @@ from quorate.worker.exceptions import (
     describe,
     encodable,
     message_of,
-    repr_of,
 )
 from quorate.worker.other_verbs import advice_for_attribute
 from quorate.worker.outcome_options import is_unlisted
@@ -108,9 +107,10 @@ class HandlerCancelledError(Exception):
 
 def exited(error: SystemExit | KeyboardInterrupt) -> HandlerExitedError:
     """Return the failure of a handler that raised *error*. Its `__cause__` is *error*."""
-    how = (
-        f"sys.exit({repr_of(error.code)})" if isinstance(error, SystemExit) else "KeyboardInterrupt"
-    )
+    how = "KeyboardInterrupt"
+    if isinstance(error, SystemExit):  # As in Python's own message, an object is not shown by repr.
+        is_simple = error.code is None or type(error.code) is str
+        how = f"sys.exit({repr(error.code) if is_simple else message_of(error)})"
     failed = HandlerExitedError(how)
     failed.__cause__ = error
     return failed

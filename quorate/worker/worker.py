@@ -230,6 +230,7 @@ class _Runner(SessionDriver):
             settings.client_key,
             settings.token_file,
         )
+        credentials.mask_as_own()
         super().__init__(_describe(self._handlers, settings), urls, credentials)
         self._resources = WorkerResources(resources, on_failure=self.stop_by_itself)
         self._user_middleware = in_running_order(middleware)

@@ -24,10 +24,12 @@ LONG = "".join(f"{number}x" for number in range(300))
         ("'https://abc@example.com/a'", "'https://***@example.com/a'"),
         ("url: /v1?page=2&api_key=abc&q=1 failed", "url: /v1?page=2&api_key=***&q=1 failed"),
         ("/a?X-Amz-Signature=abc#access_token=d", "/a?X-Amz-Signature=***#access_token=***"),
+        ("h=<CIMultiDictProxy('X': 'a)b')>, u=1", "h=<CIMultiDictProxy(***)>, u=1"),
+        ("h=<CIMultiDict('X': 'cut o…", "h=<CIMultiDict(***"),
         ("http://example.com:80/ada@example.com?keyword=a key=b", None),
     ],
 )
-def test_urls_lose_their_passwords_and_tokens(text, expected):
+def test_requests_lose_their_passwords_tokens_and_headers(text, expected):
     assert scrubbed(text) == (expected or text)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable
 from decimal import Decimal
+from http import HTTPStatus
 from typing import Any
 
 import msgpack
@@ -68,10 +69,12 @@ def caught(work: Callable[[], object]) -> BaseException:
 
 
 def test_an_exception_has_its_type_traceback_and_attributes() -> None:
-    described = describe(raised(CardDeclined(402, reason={"funds": [1, 2.5, None]}, _own=1)))
+    described = describe(
+        raised(CardDeclined(402, rate=2.5, sent={"key": "k"}, is_new=False, _own=1))
+    )
 
     assert described["type"] == f"{__name__}.CardDeclined"
-    assert described["attributes"] == {"code": 402, "reason": {"funds": [1, 2.5, None]}}
+    assert described["attributes"] == {"code": 402, "rate": 2.5, "is_new": False}
     assert described["traceback"].startswith("Traceback (most recent call last):\n")
     assert "    raise error from cause\n" in described["traceback"]
     assert described["traceback"].endswith("CardDeclined: declined with code 402\n")
@@ -92,23 +95,15 @@ def test_attributes_in_slots_count() -> None:
     ("error", "attributes"),
     [
         (ValueError("no luck"), {}),
-        (ValueError(), {}),
-        (ValueError("no luck", 5), {"args": ["no luck", 5]}),
-        (KeyError(5), {"args": [5]}),
-        (CardDeclined(Decimal("4.2")), {"code": "Decimal('4.2')"}),  # type: ignore[arg-type]
+        (ValueError("no luck", {"key": "k"}), {}),
+        (CardDeclined(HTTPStatus.GONE), {"code": 410}),
+        (CardDeclined(2**64, a=Decimal(1), b=b"k", c=["k"], d=float("nan"), e=Mute()), {}),
         (CardDeclined(1, x="\ud800\x1b"), {"code": 1, "x": "\\ud800\x1b"}),
-        (CardDeclined(1, x={1: "a number as a key"}), {"code": 1, "x": "{1: 'a number as a key'}"}),
         (CardDeclined(1, x="x" * 5_000), {"code": 1, "x": "x" * 1_000}),
     ],
 )
-def test_attributes_are_plain_and_small(error: Exception, attributes: object) -> None:
+def test_attributes_are_small_scalars(error: Exception, attributes: object) -> None:
     assert describe(error)["attributes"] == attributes
-
-
-def test_an_attribute_whose_repr_raises_is_named() -> None:
-    attributes = describe(CardDeclined(402, inner=Mute()))["attributes"]
-
-    assert attributes["inner"].startswith("<Mute instance at ")
 
 
 def test_causes_are_told_first() -> None:
@@ -132,7 +127,7 @@ def test_all_exceptions_of_a_group_are_told() -> None:
 def test_an_exception_whose_attributes_raise_has_its_frames() -> None:
     described = describe(caught(lambda: raise_(Endless(5))))
 
-    assert described["attributes"] == {"args": [5]}
+    assert described["attributes"] == {}
     assert "in raise_" in described["traceback"]
     assert "Endless: 5\n" in described["traceback"]  # Newer Pythons add a line about its notes.
 

@@ -70,6 +70,13 @@ def new_key() -> str:
     return f"{os.urandom(4).hex()}:{os.urandom(32).hex()}"
 
 
+def secrets_of_keys() -> list[str]:
+    """The secret part of each key in the variable, even if that is not valid."""
+    return [
+        key.rpartition(":")[2] for key in os.environ.get(VARIABLE, "").replace(",", " ").split()
+    ]
+
+
 def first_key() -> Key:
     """The key that encrypts. Raises `EncryptionError` if there is none."""
     for key in _parsed(os.environ.get(VARIABLE, "")).values():

@@ -25,7 +25,7 @@ from quorate.client.current_run import current_run
 from quorate.client.defaults import adopt_parent_cluster
 from quorate.client.middleware import Middleware, entered
 from quorate.cluster.system.sockets import inherited_socket
-from quorate.conversion.scrubbing import RunSecrets, run_secrets
+from quorate.conversion.scrubbing import OWN, RunSecrets, remember, run_secrets
 from quorate.conversion.values import simplified
 from quorate.logs import configure_logging
 from quorate.protocol.wire import timestamps
@@ -86,11 +86,14 @@ def main(descriptor: int, process_name: str, level: str) -> None:
                     continue
                 reporter = _Reporter(connection, lock, fields["lease_token"])
                 reporter.send("begun")
-                trace = fields.pop("trace", None)
+                trace, key_id = fields.pop("trace", None), fields.pop("key_id", None)
+                OWN.keep(*fields.pop("own_secrets", ()))
                 context = reporter.context(fields, resources, replies)
                 # Set outside the run, because its failure is described after it.
                 context._secrets = RunSecrets()
                 run_secrets.set(context._secrets)
+                if key_id is not None:
+                    remember(arguments, key_id)
                 around: list[Middleware[Context]] = [partial(continued, trace), in_own_scopes]
                 if setup.get("keeps_logs"):
                     around.insert(0, reporter.keep_logs)

@@ -24,6 +24,7 @@ from quorate.cluster.system.descendants import kill, kill_with_descendants, susp
 from quorate.cluster.system.process_status import resident_bytes
 from quorate.cluster.system.signals import name_of
 from quorate.cluster.system.sockets import socket_pair
+from quorate.conversion.scrubbing import OWN
 from quorate.runtime.child_process import PARENT_VARIABLE
 from quorate.tracing.active import carried
 from quorate.worker.context import Context, GiveUp, NotStarted
@@ -459,6 +460,10 @@ def _fields_of(context: Context) -> dict[str, Any]:
     fields = {name: getattr(context, name) for name in _CONTEXT_FIELDS}
     fields["meta"] = dict(context.meta)
     fields["scheduled_for"] = context.scheduled_for and context.scheduled_for.isoformat()
+    if OWN.texts:
+        fields["own_secrets"] = OWN.texts
+    if context._secrets is not None and context._secrets.key_id is not None:
+        fields["key_id"] = context._secrets.key_id  # The worker has decrypted some arguments.
     return fields
 
 

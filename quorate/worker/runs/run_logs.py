@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from quorate.client.current_run import current_run, log_fields
-from quorate.conversion.scrubbing import NO_RUN, RunSecrets, run_secrets
+from quorate.conversion.scrubbing import NO_RUN, OWN, RunSecrets, run_secrets
 from quorate.logs import TASK_FIELDS, extra_fields, formatter_for, may_block
 from quorate.runtime.terminal import echo_text
 from quorate.worker.context import SECRETS_FIELD, Context
@@ -102,6 +102,8 @@ def _handle(original: Method, logger: logging.Logger, record: logging.LogRecord)
     # `context.log` puts the secrets into the record, as its thread may lack the run's variables.
     if (secrets := vars(record).pop(SECRETS_FIELD, run_secrets.get())) is not NO_RUN:
         _scrub(record, secrets)
+    elif OWN.has_values and logger is not log:  # This module logs each task, and only its id.
+        _scrub(record, OWN)
     if (run := current_run.get()) is not None:
         for name, value in log_fields(run).items():
             if getattr(record, name, None) is None:
