@@ -16,7 +16,7 @@ from quorate.client.following import FINAL, OnGap, OnRestart, OnRewind, Page, ch
 from quorate.client.signals import Signal
 from quorate.cluster.errors import NotCommitted, OutcomeUnknown
 from quorate.conversion.annotations import Annotation, Misfit
-from quorate.conversion.encryption.envelopes import decrypt
+from quorate.conversion.encryption.envelopes import decrypt, opened
 from quorate.conversion.reports import UNDECLARED, Report, ReportTypes
 from quorate.protocol import types
 from quorate.protocol.wire.timestamps import Duration, seconds_to_wait
@@ -151,6 +151,8 @@ class Handle(Generic[R]):
         """Convert *result* to the annotated type, or return it unchanged if it does not fit."""
         if self._returns is None:
             return result
+        if not self._returns.is_encrypted:  # A run with a secret encrypts a result without a type.
+            result = opened(result)
         try:
             return self._returns.read(result)
         except Misfit as error:
@@ -159,9 +161,8 @@ class Handle(Generic[R]):
 
     def _with_types(self, task: types.Task) -> types.Task:
         """Convert `last_progress` and `checkpoint`. The field `progress` stays as it is stored."""
-        if "progress" in self._reports.annotations:
+        if self._returns is not None:  # The handler is known.
             task["last_progress"] = self._typed_report("progress", task["last_progress"])
-        if "checkpoint" in self._reports.annotations:
             task["checkpoint"] = self._typed_report("checkpoint", task["checkpoint"])
         return task
 
@@ -300,7 +301,7 @@ class Handle(Generic[R]):
         with waits.get()(self.id):
             async with aclosing(output_pages(self._poll, self.id, rewinds=rewinds)) as pages:
                 async for page in pages:
-                    if "output" in self._reports.annotations:
+                    if self._returns is not None:
                         page.values[:] = [self._typed_report("output", v) for v in page.values]
                     yield page
 

@@ -243,7 +243,7 @@ class Submission(Generic[R_co]):
         options: a dict of its options.
     """
 
-    __slots__ = ("_implicit", "argument", "data", "options", "reports", "returns", "type")
+    __slots__ = ("_implicit", "_typed", "argument", "data", "options", "reports", "returns", "type")
 
     def __init__(
         self: Submission[Any],
@@ -262,6 +262,7 @@ class Submission(Generic[R_co]):
         # The options that the caller did not choose, as they were added. None: this is unknown.
         self._implicit: Mapping[str, Any] | None = _NO_OPTIONS
         self.argument: str | None = None  # The handler's parameter that gets the data.
+        self._typed: Collection[str] = ()  # The handler's parameters that have a declared type.
         self.returns: Annotation | None = None  # The annotated type of the handler's result.
         self.reports = UNDECLARED  # The types of its output, progress and checkpoint.
 

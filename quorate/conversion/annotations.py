@@ -92,6 +92,8 @@ class Annotation:
         self._places = Places(hint)
         self.is_encrypted = not self._places.is_clear  # Whether any part of its values is.
         self.hint = hint = without_mark(hint) if self.is_encrypted else hint
+        # A run that has an encrypted value encrypts those without a type too. `object` is a type.
+        self.is_untyped = self.declared is Any or self.declared is inspect.Parameter.empty
         self._owner = owner
         # The keys of the warnings that were logged: `_READING`, the texts of notes, and owners.
         # Several steps may share one annotation, so each passes its own name as the *owner*.

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Literal
 
 from quorate.conversion.annotations import Annotation, Misfit, resolved
-from quorate.conversion.encryption.envelopes import ARGUMENT, decrypt, is_marked
+from quorate.conversion.encryption.envelopes import ARGUMENT, decrypt, encrypt, is_marked
 
 Report = Literal["output", "progress", "checkpoint"]
 
@@ -32,6 +32,10 @@ class ReportTypes:
         }
         return cls(annotations)
 
+    def is_untyped(self, kind: Report) -> bool:
+        """Whether the handler declares no type for *kind*."""
+        return kind not in self.annotations or self.annotations[kind].is_untyped
+
     def write(self, kind: Report, value: Any) -> Any:
         """The form in which the cluster stores *value*. None removes progress or a checkpoint.
 
@@ -46,9 +50,7 @@ class ReportTypes:
             form = annotation.write(value)
         except Misfit as error:
             raise TypeError(f"the {kind} {error}") from error
-        if kind == "checkpoint" and annotation.is_encrypted:
-            return {kind: form, ARGUMENT: kind}  # Code that expects it in clear must not run.
-        return form
+        return _marked(kind, form) if annotation.is_encrypted else form
 
     def read(self, kind: Report, value: Any) -> Any:
         """Reverse `write`. A workflow's output may have the encrypted values of its children.
@@ -59,16 +61,24 @@ class ReportTypes:
         """
         annotation = self.annotations.get(kind)
         if kind == "checkpoint" and is_marked(value) and value[ARGUMENT] == kind:
-            if kind not in self.encrypted:
-                raise Misfit("is encrypted, but @task does not declare it Encrypted")
-            value = value.get(kind)
+            value = value.get(kind) if kind in self.encrypted else decrypt(value.get(kind))
         if annotation is None or value is None:
-            return value
+            return value if kind == "checkpoint" else decrypt(value)
         return annotation.read(value if annotation.is_encrypted else decrypt(value))
 
     def not_encrypted_by(self, other: ReportTypes) -> list[Report]:
         """The reports that are encrypted here, and that *other* would store in clear."""
         return sorted(self.encrypted - other.encrypted)
+
+
+def write_encrypted(kind: Report, value: Any) -> Any:
+    """Like `ReportTypes.write`, for a plain value without a type, in a run that has a secret."""
+    return None if value is None and kind != "output" else _marked(kind, encrypt(value))
+
+
+def _marked(kind: Report, form: Any) -> Any:
+    """Wrap a checkpoint, so that it is not mistaken for one in clear."""
+    return {kind: form, ARGUMENT: kind} if kind == "checkpoint" else form
 
 
 UNDECLARED = ReportTypes({})

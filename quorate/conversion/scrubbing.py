@@ -52,13 +52,12 @@ class RunSecrets:
     # Defaults of the class, because few runs change them.
     scrubbers: tuple[Callable[[str], str], ...] = ()
     key_id: str | None = None  # Of the first value that the run has decrypted.
-    warnings: tuple[str, ...] = ()
     _known: _SecretTexts | None = None
     _reported: tuple[RunSecrets, ...] = ()  # At most two generations of reports, the newest last.
 
     @property
     def has_values(self) -> bool:
-        """Whether the run has had an encrypted value in clear."""
+        """Whether the run has had an encrypted value in clear, and so encrypts untyped ones."""
         return self._known is not None
 
     def add(self, value: Any) -> None:

@@ -115,7 +115,7 @@ def handler_of(task: Task[..., Any], backend: QuorateBackend) -> Handler[..., An
         former_names=getattr(task, "former_names", ()),
         renamed_steps=getattr(task, "renamed_steps", {}),
         report_hints={kind: report.declared for kind, report in reports.annotations.items()},
-        require_encryption=getattr(task, "require_encryption", False),
+        require_encryption=getattr(task, "require_encryption", None),
     )
     handler.schedules = getattr(task, "schedules", ())
     return handler

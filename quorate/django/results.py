@@ -10,7 +10,9 @@ from django.conf import settings
 from django.utils import timezone
 
 from quorate.client.submissions import Submission
-from quorate.django.encryption import of_arguments, of_result
+from quorate.conversion.encryption.child_data import is_sealed, unsealed
+from quorate.conversion.encryption.envelopes import opened
+from quorate.django.encryption import of_arguments
 from quorate.django.interface import Task, TaskError, TaskResult, TaskResultStatus
 from quorate.django.task import PRIORITY_ENTRY
 from quorate.protocol.wire.ids import unix_ms_of
@@ -136,8 +138,11 @@ def as_submitted(task: Task[..., Any], stored: Stored, backend: str) -> Task[...
 
 def result_of(stored: Stored, task: Task[..., Any], runs: Runs) -> TaskResult[Any]:
     """Build Django's `TaskResult` from the *stored* form of *task*."""
+    data = stored["data"]
+    if is_sealed(data):
+        data = unsealed(data, (task.module_path, *getattr(task, "former_names", ())))[0]
     # The data may not be a dict if a program other than Django submitted the task.
-    data = as_call(stored["data"]) if isinstance(stored["data"], dict) else {}
+    data = as_call(data) if isinstance(data, dict) else {}
     arguments = of_arguments(task)
     unfinished = TaskResultStatus.RUNNING if _is_running(stored) else TaskResultStatus.READY
     result: TaskResult[Any] = TaskResult(
@@ -154,7 +159,7 @@ def result_of(stored: Stored, task: Task[..., Any], runs: Runs) -> TaskResult[An
         errors=_errors(stored),
         worker_ids=runs.worker_ids,
     )
-    change(result, _return_value=of_result(task).decrypted(stored["result"]))
+    change(result, _return_value=opened(stored["result"]))
     return result
 
 

@@ -25,7 +25,7 @@ from quorate.cluster.state_machine.new_task import PRIORITY_NORMAL
 from quorate.conversion.encryption.envelopes import ARGUMENT
 from quorate.conversion.reports import UNDECLARED, Report, ReportTypes
 from quorate.conversion.values import from_text, to_text
-from quorate.django.encryption import of_arguments, of_result
+from quorate.django.encryption import of_arguments, of_result, typed_fields
 from quorate.django.interface import InvalidTask, Task, normalize_json
 from quorate.protocol.validation.fields import Shape
 from quorate.protocol.validation.task_options import OF_TYPE, OF_USERS
@@ -80,7 +80,7 @@ class QuorateTask(Task):  # type: ignore[type-arg]  # Django's own class has no 
     output: object = field(default=None, hash=False)
     progress: object = field(default=None, hash=False)
     checkpoint: object = field(default=None, hash=False)
-    require_encryption: bool = False
+    require_encryption: bool | None = None
     schedules: tuple[Any, ...] = field(default=(), hash=False, repr=False)
     _chosen: tuple[str, ...] = field(default=(), compare=False, repr=False)  # Set by `using`.
 
@@ -184,6 +184,7 @@ def submission_of(
         data[ARGUMENT] = ALL_ARGUMENTS
     submission = Submission(task.module_path, data, **options)
     submission._implicit = implicit
+    submission._typed = typed_fields(task.func, takes_context=task.takes_context)
     submission.returns, submission.reports = of_result(task), getattr(task, "reports", UNDECLARED)
     submission.argument = ALL_ARGUMENTS  # `enqueue` has already validated the arguments.
     return submission

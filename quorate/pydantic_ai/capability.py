@@ -92,7 +92,8 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
 
         Args:
             stream: whether the model's text becomes the task's output as it arrives.
-            encrypt: whether the steps, their errors and the task's output are encrypted.
+            encrypt: whether the steps, their errors and the task's output are encrypted even in a
+                run that has read no encrypted value.
             model_options: what `Step.using` gets for each call of the model.
             tool_options: the same for tools. A tool's `metadata={"quorate": {…}}` comes first.
             approvals: whether a call that needs approval waits for a signal. Otherwise the run ends
@@ -190,12 +191,8 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
             stack.enter_context(context.scope(f"{name} {steps.count_use(name)}"))
             stack.enter_context(durable.replay_scope())
             if self._backend.encrypt:
-                stack.enter_context(_encrypting(context))
-            elif adapters.has_secrets(context):
-                steps.warn(
-                    f"the task has encrypted values, but the agent {self.name!r} saves its"
-                    " conversation in clear: use QuorateDurability(encrypt=True)"
-                )
+                adapters.encrypt_output(context)
+            stack.enter_context(_masking_errors(context, encrypt=self._backend.encrypt))
             # Only on the worker's event loop do branches replay in a fixed order.
             if not steps.orders_branches:
                 stack.enter_context(ToolManager.parallel_execution_mode("sequential"))
@@ -359,11 +356,11 @@ def _scope_of(call: Call | None) -> str:
 
 
 @contextmanager
-def _encrypting(context: Context) -> Iterator[None]:
-    """Encrypt the task's output from now on, and mask the errors of the block."""
-    adapters.encrypt_output(context)
+def _masking_errors(context: Context, *, encrypt: bool) -> Iterator[None]:
+    """Mask the errors of the block if the conversation is encrypted, because they may quote it."""
     try:
         yield
     except Exception as error:
-        errors.mask(error)
+        if encrypt or adapters.encrypts_untyped(context):
+            errors.mask(error)
         raise

@@ -8,13 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext
-from typing import Any, NotRequired
+from typing import Any, NotRequired, cast
 
 from pydantic_ai import RunUsage
 from pydantic_ai.durable_exec import durable_unit_scope, record_durable_unit
 from typing_extensions import TypedDict
 
+from quorate.conversion.encryption import envelopes
 from quorate.conversion.encryption.annotation import Encrypted
+from quorate.conversion.values import plain
 from quorate.pydantic_ai import errors, inner
 from quorate.pydantic_ai.usage import Spending
 from quorate.worker.context import Context
@@ -58,6 +60,7 @@ class Saved(_Usage):
     # Present if the function must be called directly instead. `value` then says why: None if it
     # makes steps, and True if it raises an exception that cannot be saved.
     has_steps: NotRequired[bool]
+    is_sealed: NotRequired[bool]  # Present if `_sealed` has encrypted `value` and `facts`.
 
 
 class _SavedEncrypted(_Usage):
@@ -127,6 +130,8 @@ async def run_step(
         record_durable_unit(executed=call.has_run)
         if call.spending is not None:
             call.spending.recall()
+    if not encrypt and "is_sealed" in saved:
+        saved = steps_of(context).read(step.name)
     if "has_steps" in saved and saved["value"]:
         steps_of(context).warn(
             f"the step {adapters.base_of(step.name)!r} has raised an exception that cannot be"
@@ -137,6 +142,13 @@ async def run_step(
     if "has_steps" in saved:
         raise HasOwnSteps
     return saved
+
+
+def _sealed(saved: Saved) -> Saved:
+    """Encrypt what `_Call.encrypted` would, whose name a replay may not choose again."""
+    content = {name: part for name, part in saved.items() if name in ("value", "facts")}
+    parts = {name: envelopes.encrypt(plain(part)) for name, part in content.items()}
+    return cast("Saved", {**saved, **parts, "is_sealed": True})
 
 
 class _Call:
@@ -162,7 +174,7 @@ class _Call:
         try:
             with (
                 durable_unit_scope(),
-                errors.translated(running_context(), encrypt=self._encrypt),
+                errors.translated(running_context(), encrypt=self._is_secret),
                 self.spending.attempt() if self.spending else nullcontext(),
             ):
                 saved = await self._attempt()
@@ -171,7 +183,13 @@ class _Call:
                 raise
         finally:
             on_nested_step.set(outer)
-        return {"value": None, "has_steps": True} if self._has_steps else saved
+        if self._has_steps:
+            return {"value": None, "has_steps": True}
+        return _sealed(saved) if self._is_secret and not self._encrypt else saved
+
+    @property
+    def _is_secret(self) -> bool:
+        return self._encrypt or adapters.encrypts_untyped(running_context())
 
     async def encrypted(self, *inputs: object) -> _SavedEncrypted:
         return await self.clear(*inputs)
@@ -187,7 +205,7 @@ class _Call:
             is_last = errors.is_last(error, running_context())
             if not (self._is_trial and is_last and errors.is_user_error(error)):
                 raise
-            if saved := errors.saved_user_error(error, encrypt=self._encrypt):
+            if saved := errors.saved_user_error(error, encrypt=self._is_secret):
                 raise saved from error
             if keys:  # It has read its `step_key`, so it must stay a step.
                 raise

@@ -21,6 +21,7 @@ from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.searches.queries import task_view
 from quorate.cluster.state_machine.uploads.queries import read_whole
+from quorate.conversion.encryption.envelopes import opened
 from quorate.gateway.responses.tasks import serialize_task
 from quorate.protocol.wire.encoding import Format, serialize
 from quorate.testing.raised import Raised
@@ -51,7 +52,8 @@ class SubmittedTask(Mapping[str, Any], Generic[R]):
         """The result with its annotated type, or None if the task has not completed."""
         if self.status != "completed":
             return None
-        return cast("R", self._handler.returns.read(self["result"]))
+        returns, result = self._handler.returns, self["result"]
+        return cast("R", returns.read(result if returns.is_encrypted else opened(result)))
 
     def __getitem__(self, name: str) -> Any:
         return self._fields[name]

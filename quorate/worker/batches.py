@@ -31,12 +31,13 @@ from quorate.client.submissions import SubmitOptions, TaskOptions
 from quorate.cluster.constants import BATCH_SIZE_MAX, BATCH_WAIT_SECONDS_MAX, LARGE_BYTES_MAX
 from quorate.conversion.annotations import Annotation, annotations_of, signature_of
 from quorate.conversion.results import ResultType, of_annotation
+from quorate.conversion.scrubbing import run_secrets
 from quorate.protocol.wire.timestamps import Duration, in_seconds
 from quorate.worker.batch_item import BatchItem
 from quorate.worker.context import Context, GiveUp
 from quorate.worker.exceptions import log_failure
 from quorate.worker.handler import Handler
-from quorate.worker.kept_values import kept_result
+from quorate.worker.kept_values import kept_encrypted, kept_result
 from quorate.worker.outcomes import UnreportableError, failure
 from quorate.worker.signatures import default_name, takes_context
 from quorate.worker.tasks import check_options
@@ -187,6 +188,8 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
             if self.returns.is_encrypted:
                 result = self.returns.encrypted(result)
             result, size = kept_result(result, self.returns, LARGE_BYTES_MAX)
+            if self.returns.is_untyped and (secrets := run_secrets.get()).has_values:
+                result, size = kept_encrypted(result, secrets, LARGE_BYTES_MAX)
             if item.parent is not None:  # No replay could get past a result that does not fit.
                 self.result_type.read(result)
         except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
@@ -292,7 +295,7 @@ def batch_task(
     per_tenant: bool = False,
     process: bool = False,
     former_names: Sequence[str] = (),
-    require_encryption: bool = False,
+    require_encryption: bool | None = None,
     **options: Unpack[TaskOptions],
 ) -> BatchDecorator:
     """Make a function the handler for lists of tasks of type *name*, by default `module.function`.

@@ -22,9 +22,10 @@ from typing import TYPE_CHECKING, Any, Literal, NoReturn, ParamSpec, Protocol, T
 from quorate.client.current_run import current_run, log_fields
 from quorate.client.signals import Signal, hint_of
 from quorate.conversion.annotations import Annotation
-from quorate.conversion.reports import UNDECLARED, Report, ReportTypes
+from quorate.conversion.reports import UNDECLARED, Report, ReportTypes, write_encrypted
 from quorate.conversion.scrubbing import RunSecrets
 from quorate.worker.batch_item import BatchItem
+from quorate.worker.kept_values import kept
 from quorate.worker.resources import Resource
 from quorate.worker.steps.errors import is_saved
 from quorate.worker.steps.interpreter import compensation
@@ -393,26 +394,15 @@ class Context:
     def _prepare_report(self, kind: Report, value: Any) -> Any:
         """What the cluster stores for *value*. A test gets the value itself, once it is checked."""
         secrets = self._secrets
-        if kind in self._reports.annotations:
-            if secrets is None:  # Only the context of a real run has secrets.
-                self._reports.write(kind, value)
-                return value
-            masking = secrets.reporting() if kind in self._reports.encrypted else secrets
-            return masking.run(partial(self._reports.write, kind), value)
-        if secrets is not None and secrets.has_values and value is not None:
-            self._warn_if_unencrypted(kind, secrets)
-        return value
-
-    def _warn_if_unencrypted(self, kind: Report, secrets: RunSecrets) -> None:
-        text = (
-            f"the task has encrypted values, but its {kind} is stored in clear: declare"
-            f" @task({kind}=Encrypted[…]), or a type without Encrypted if that is intended"
-        )
-        if text not in secrets.warnings:
-            secrets.warnings += (text,)
-            self.log.warning(text)
-            if engine := self._engine:
-                engine.warn(text)
+        if secrets is not None and secrets.has_values and self._reports.is_untyped(kind):
+            return secrets.reporting().run(partial(write_encrypted, kind), kept(value))
+        if kind not in self._reports.annotations:
+            return value
+        if secrets is None:  # Only the context of a real run has secrets.
+            self._reports.write(kind, value)
+            return value
+        masking = secrets.reporting() if kind in self._reports.encrypted else secrets
+        return masking.run(partial(self._reports.write, kind), value)
 
     # Steps. Each starts when it is first waited for: `await step`, or `step.result()`.
 
@@ -639,9 +629,6 @@ class Context:
         with _WORKFLOW_LOCK:
             if self._workflow is None and self._source is not None:
                 self._workflow = self._source.open_workflow(self)
-                if self._secrets is not None and (engine := self._engine):
-                    for text in self._secrets.warnings:
-                        engine.warn(text)
                 if self._replay_warning is not None and (engine := self._engine):
                     engine.warn(self._replay_warning)
             elif self._workflow is None:

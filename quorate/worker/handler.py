@@ -34,7 +34,14 @@ from quorate.client.submissions import (
 )
 from quorate.cluster.errors import EncryptionError
 from quorate.conversion.annotations import Annotation, Misfit, signature_of
-from quorate.conversion.encryption.envelopes import ARGUMENT, has_envelope, is_marked, unmarked
+from quorate.conversion.encryption import child_data
+from quorate.conversion.encryption.envelopes import (
+    ARGUMENT,
+    encrypt,
+    has_envelope,
+    is_marked,
+    unmarked,
+)
 from quorate.conversion.encryption.keys import first_key
 from quorate.conversion.reports import UNDECLARED, Report, ReportTypes
 from quorate.conversion.results import ANYTHING, ResultType, of_function
@@ -92,7 +99,7 @@ class Handler(ManyItems[R], Generic[P, R]):
         former_names: Sequence[str] = (),
         renamed_steps: Mapping[str, str] | None = None,
         report_hints: Mapping[Report, Any] | None = None,
-        require_encryption: bool = False,
+        require_encryption: bool | None = None,
         retry_on: RetryOn | None = None,
         ignore_result: bool = False,
     ) -> None:
@@ -104,7 +111,7 @@ class Handler(ManyItems[R], Generic[P, R]):
         self.former_names = checked_types(name, former_names)
         self.renamed_steps = checked_steps(name, renamed_steps)  # From former names to today's.
         self._report_hints = report_hints
-        self.require_encryption = require_encryption
+        self._require_encryption = require_encryption
         self._ignores_result = ignore_result
         if retry_on is not None or ignore_result:
             self._outcome_options = OutcomeOptions(name, retry_on, ignores_result=ignore_result)
@@ -275,7 +282,7 @@ class Handler(ManyItems[R], Generic[P, R]):
         submission: Submission[R] = Submission(self.name, data)
         submission.options = self.options.copy()  # `using` has warned of unknown ones.
         submission._implicit = self._implicit_options
-        submission.argument = argument
+        submission.argument, submission._typed = argument, self._typed_names
         if self.takes_encrypted and has_envelope(data):  # Mark the data. `bind` undoes this.
             fields = data if argument == ALL_ARGUMENTS else {argument: data}
             submission.data, submission.argument = {**fields, ARGUMENT: argument}, ALL_ARGUMENTS
@@ -322,6 +329,16 @@ class Handler(ManyItems[R], Generic[P, R]):
         """Whether a parameter, or a part of one, is `Encrypted`."""
         return any(self.annotations[name].is_encrypted for name in self.reading.names)
 
+    @property
+    def require_encryption(self) -> bool:
+        """Whether nodes should refuse plaintext: by default, if a parameter is `Encrypted`."""
+        stated = self._require_encryption
+        return self.takes_encrypted if stated is None else stated
+
+    @cached_property
+    def _typed_names(self) -> frozenset[str]:
+        return frozenset(n for n in self.reading.names if not self.annotations[n].is_untyped)
+
     def encode(self, /, *args: P.args, **kwargs: P.kwargs) -> Any:
         """Convert a call's arguments to the task's data. `bind` and `read` convert it back.
 
@@ -345,6 +362,8 @@ class Handler(ManyItems[R], Generic[P, R]):
         try:
             if argument not in (ALL_ARGUMENTS, None) or not is_marked(payload):
                 return self.reading.bind(payload, argument)
+            if child_data.is_sealed(payload):
+                return self._bind_sealed(payload)
             arguments = self.reading.bind(*unmarked(payload))
         except Mismatch as error:
             fields = payload if argument in (ALL_ARGUMENTS, None) else {argument: payload}
@@ -353,6 +372,20 @@ class Handler(ManyItems[R], Generic[P, R]):
             if not self.annotations[name].is_encrypted and has_envelope(value):
                 raise NotStarted(f"{self.name}: {name} is encrypted, but not annotated Encrypted")
         return arguments
+
+    def _bind_sealed(self, payload: Any) -> dict[str, Any]:
+        arguments = Handler.bind(self, *self._unsealed(payload))
+        for name, value in arguments.items():
+            # A parent that names only the type knows no annotation, but has sent nothing in clear.
+            if self.annotations[name].is_encrypted and not has_envelope(value):
+                arguments[name] = encrypt(value)
+        return arguments
+
+    def _unsealed(self, payload: Any) -> tuple[Any, str | None]:
+        try:
+            return child_data.unsealed(payload, (self.name, *self.former_names))
+        except EncryptionError as error:
+            raise NotStarted(f"{self.name}: the data cannot be decrypted: {error}") from None
 
     def read(self, arguments: dict[str, Any]) -> dict[str, Any]:
         """Convert the arguments that `bind` returned to their annotated types.
@@ -400,6 +433,8 @@ class Handler(ManyItems[R], Generic[P, R]):
         """
         converted = self.read(arguments)
         context._returns = returns = self.annotations["return"]
+        if returns.is_untyped and self.takes_encrypted and context._secrets is not None:
+            self._prepare_encryption()
         function = self._encrypting if returns.is_encrypted else self.function
         if self._outcome_options is not None:
             function = partial(self._outcome_options.call, function, context)

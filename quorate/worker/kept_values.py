@@ -8,8 +8,9 @@ import msgpack
 
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.conversion.annotations import Annotation
+from quorate.conversion.encryption.envelopes import encrypt
 from quorate.conversion.refusals import UNSENDABLE, explained
-from quorate.conversion.scrubbing import OWN
+from quorate.conversion.scrubbing import OWN, RunSecrets
 from quorate.conversion.values import plain, simplified
 from quorate.protocol.wire.encoding import INTEGER_MAX, INTEGER_MIN, Format, Undecodable, decode
 
@@ -53,6 +54,11 @@ def kept_with_size(value: Any, bytes_max: int = PAYLOAD_BYTES_MAX) -> tuple[Any,
     except UNSENDABLE as error:
         raise explained(error, value) or error from None
     raise ValueError(f"the value has {len(packed):,} bytes, the limit is {bytes_max:,}")
+
+
+def kept_encrypted(copy: Any, secrets: RunSecrets, bytes_max: int) -> tuple[Any, int]:
+    """Encrypt a *copy* that `kept` has made, as a whole. None stays, because it shows nothing."""
+    return kept_with_size(None if copy is None else secrets.run(encrypt, copy), bytes_max)
 
 
 def kept_result(

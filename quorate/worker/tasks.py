@@ -160,7 +160,7 @@ def task(  # type: ignore[overload-overlap]  # The first match counts.
     output: object = None,
     progress: object = None,
     checkpoint: object = None,
-    require_encryption: bool = False,
+    require_encryption: bool | None = None,
     retry_on: RetryOn | None = None,
     ignore_result: Literal[True],
     **options: Unpack[TaskOptions],
@@ -178,7 +178,7 @@ def task(  # type: ignore[overload-overlap]  # The first match counts.
     output: object = None,
     progress: object = None,
     checkpoint: object = None,
-    require_encryption: bool = False,
+    require_encryption: bool | None = None,
     retry_on: RetryOn | None = None,
     ignore_result: bool = False,
     **options: Unpack[TaskOptions],
@@ -196,7 +196,7 @@ def task(
     output: object = None,
     progress: object = None,
     checkpoint: object = None,
-    require_encryption: bool = False,
+    require_encryption: bool | None = None,
     retry_on: RetryOn | None = None,
     ignore_result: bool = False,
     **options: Unpack[TaskOptions],
@@ -213,7 +213,7 @@ def task(
     output: object = None,
     progress: object = None,
     checkpoint: object = None,
-    require_encryption: bool = False,
+    require_encryption: bool | None = None,
     retry_on: RetryOn | None = None,
     ignore_result: bool = False,
     **options: Unpack[TaskOptions],
@@ -240,7 +240,7 @@ def task(
         progress: the same for `Context.progress`, and the field `last_progress` in a handle's task.
         checkpoint: the same for `Context.checkpoint`, `restart` and `last_checkpoint`.
         require_encryption: after `quorate apply`, nodes reject a task of this type if an
-            `Encrypted` parameter has a value in plaintext.
+            `Encrypted` parameter has a value in plaintext. False allows that.
         retry_on: the exception class, or several, after which the task is retried. Any other
             exception of the function fails the task at once. By default, all are retried.
         ignore_result: store None, whatever the function returns.

@@ -144,3 +144,12 @@ def die_after_success():
 def grow_the_chord(self):
     self.add_to_chord(add.s(10, 20))
     return 1
+
+
+@app.task
+def refused_request():
+    from aiohttp import ClientResponseError, RequestInfo  # noqa: PLC0415 - It is slow.
+    from multidict import CIMultiDict, CIMultiDictProxy  # noqa: PLC0415
+
+    headers = CIMultiDictProxy(CIMultiDict({"X-Api-Key": "made-up-key"}))
+    raise ClientResponseError(RequestInfo("/", "GET", headers, "/"), (), status=401)

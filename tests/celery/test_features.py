@@ -30,6 +30,15 @@ def test_a_task_appears_with_its_name_arguments_and_result(site):
     assert (task["type"], task["data"]["args"], task["result"]) == ("jobs.add", "(2, 3)", "5")
 
 
+def test_no_header_of_a_failed_request_is_stored(site):
+    result = site.job("refused_request").delay()
+
+    stored = repr([site.ended(result), result.get(WAIT, propagate=False), result.traceback])
+
+    assert "CIMultiDictProxy(***)" in stored
+    assert "made-up-key" not in stored
+
+
 def test_a_failure_is_a_dead_letter_with_its_traceback(site):
     result = site.job("add", 2, "x").delay()
 

@@ -8,7 +8,7 @@ from shop import tasks
 
 from quorate import BlockingClient, RequestRefused
 from quorate.client.outbox.relays import flush_relays
-from quorate.django import QuorateBackend, options, schedule
+from quorate.django import QuorateBackend, schedule
 from quorate.django.handlers import handler_of
 from quorate.django.models import OutboxRow
 from quorate.worker.schedules import schedules_of
@@ -44,9 +44,21 @@ def test_only_the_project_sees_arguments_and_results(shop, work, finish, caplog)
         assert [opened(each) for each in client.handle(done.id).output()] == [MARKER]
 
 
-def test_a_task_can_require_encryption(quorate_cluster):
-    strict = options(require_encryption=True)(tasks.verify)
-    quorate_cluster.serve(handler_of(strict, QuorateBackend("default", settings.TASKS["default"])))
+def test_what_has_no_type_is_encrypted_in_a_child_and_its_result(shop, work, finish):
+    work()
+
+    done = finish(tasks.hand_over.enqueue(MARKER))
+
+    assert done.return_value == [MARKER]
+    with BlockingClient(shop.url) as client:
+        assert not shows([*client.tasks(), client.steps(done.id)])
+        (child,) = client.tasks(type=tasks.wrap.module_path)
+    assert tasks.wrap.get_result(child["id"]).args == [MARKER]
+
+
+def test_a_task_requires_encryption(quorate_cluster):
+    backend = QuorateBackend("default", settings.TASKS["default"])
+    quorate_cluster.serve(handler_of(tasks.verify, backend))
 
     with BlockingClient(quorate_cluster.url) as client:
         client.submit_many([tasks.verify.submission("north", MARKER)])

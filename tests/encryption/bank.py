@@ -127,7 +127,7 @@ def chat_in_process(context: Context) -> Encrypted[list[str]]:
     return state.messages
 
 
-@task("strict", require_encryption=True)
+@task("strict")
 def strict(customer: Customer) -> None:
     pass
 

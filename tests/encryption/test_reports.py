@@ -73,7 +73,7 @@ def test_a_chat_restarts_with_encrypted_state_in_every_replay(quorate_cluster, c
     assert client.task(handle.id)["warnings"] == []
 
 
-@pytest.mark.parametrize("lacks", ["the key", "the declaration", "a field"])
+@pytest.mark.parametrize("lacks", ["the key", "a field"])
 def test_a_worker_that_cannot_read_the_checkpoint_uses_no_attempt(
     quorate_cluster, client, use_keys, lacks
 ):
@@ -89,7 +89,6 @@ def test_a_worker_that_cannot_read_the_checkpoint_uses_no_attempt(
 
     declared, message = {
         "the key": (State, "the checkpoint cannot be decrypted"),
-        "the declaration": (None, "the checkpoint is encrypted, but @task does not declare it"),
         "a field": (Other, "number: Field required"),
     }[lacks]
     changed = task("flow", checkpoint=declared)(flow.function)
@@ -163,45 +162,6 @@ def test_a_value_that_does_not_fit_fails_without_being_shown(quorate_cluster):
     with pytest.raises(TaskFailed, match=r"TypeError: the output must be datetime\.date") as failed:
         wrong.submit().result(timeout=60)
     assert not shows(failed.value.task)
-
-
-@pytest.mark.parametrize("is_async", [True, False])
-def test_a_workflow_with_encrypted_data_is_warned_of_each_clear_report(quorate_cluster, is_async):
-    def flow(context: Context, iban: Encrypted[str]) -> None:
-        if context.last_checkpoint is None:
-            context.emit(iban[:2])  # Before the first step.
-            context.progress(1)
-            context.restart("state")
-
-    async def on_loop(context: Context, iban: Encrypted[str]) -> None:
-        flow(context, iban)
-
-    handler = task("flow", progress=int)(on_loop if is_async else flow)
-    quorate_cluster.serve(handler)
-
-    output, checkpoint = handler.submit(MARKER).ended(timeout=60)["warnings"]
-
-    assert "its output is stored in clear: declare @task(output=Encrypted[…])" in output
-    assert "its checkpoint is stored in clear" in checkpoint
-
-
-def test_only_a_run_with_encrypted_values_logs_the_warning_and_only_once(quorate_cluster, caplog):
-    @task("summary")
-    def summary(context: Context, text: Encrypted[str]) -> None:
-        for word in text.split():
-            context.emit(word)
-
-    @task("open")
-    def public(context: Context) -> None:
-        context.emit("one")
-
-    quorate_cluster.serve(summary, public)
-    public.submit().result(timeout=60)
-    handle = summary.submit("one two")
-
-    assert list(handle.output()) == ["one", "two"]
-    (warning,) = [each.getMessage() for each in caplog.records if "in clear" in each.getMessage()]
-    assert warning.startswith(f"task {handle.id}: the task has encrypted values, but its output")
 
 
 @pytest.mark.parametrize("how", ["forwarded", "called"])

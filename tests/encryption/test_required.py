@@ -39,7 +39,7 @@ class Tree:
     children: list["Tree"]
 
 
-@task("several", require_encryption=True)
+@task("several")
 def several(
     rows: list[Customer],
     by_name: dict[str, Customer] | None = None,
@@ -50,12 +50,12 @@ def several(
     pass
 
 
-@task("whole", require_encryption=True, former_names=["former"])
+@task("whole", former_names=["former"])
 def whole(iban: Encrypted[str]) -> None:
     pass
 
 
-@batch_task("items", require_encryption=True, wait=0)
+@batch_task("items", wait=0)
 def items(customers: list[Customer]) -> None:
     pass
 
@@ -139,7 +139,7 @@ async def changes(cluster, *handlers, **options):
 
 
 async def test_only_apply_changes_the_rule(quorate_cluster, client):
-    lenient = task("strict")(strict.function)
+    lenient = task("strict", require_encryption=False)(strict.function)
     created = [("encryption", "strict", "created")]
 
     assert await changes(quorate_cluster, strict, dry_run=True) == created

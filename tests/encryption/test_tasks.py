@@ -83,7 +83,8 @@ def test_a_changed_ciphertext_never_reaches_the_handler(quorate_cluster, client)
 
 @pytest.mark.parametrize("data", [MARKER, sealed(MARKER)], ids=["clear", "of another language"])
 def test_data_without_the_mark_is_taken_and_masked(quorate_cluster, client, data):
-    quorate_cluster.serve(bank.fail_on_loop)
+    lenient = task("fail_on_loop", max_attempts=1, require_encryption=False)
+    quorate_cluster.serve(lenient(bank.fail_on_loop.function))
 
     ended = client.submit("fail_on_loop", data).ended(timeout=60)
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate import Client, Encrypted, TaskFailed, decrypt, task
+from quorate import BlockingClient, Client, Encrypted, TaskFailed, decrypt, task
 from quorate.conversion.encryption.keys import new_key
 from quorate.pydantic_ai import Approval, task_tool
 from tests.marked_cluster import marker, places_in
@@ -78,9 +78,10 @@ def test_output_without_a_declared_type_is_encrypted_too(quorate_cluster):
     quorate_cluster.serve(undeclared)
     handle = undeclared.submit()
 
-    (value,) = handle.output()
+    with BlockingClient(quorate_cluster.url) as client:
+        (value,) = client.handle(handle.id).output()
 
-    assert value != decrypt(value) == "secret"
+    assert [value] != [decrypt(value)] == list(handle.output()) == ["secret"]
     assert not handle.task()["warnings"]
 
 
@@ -96,15 +97,17 @@ def test_a_task_that_would_store_its_arguments_in_clear_is_refused(start, quorat
     assert quorate_cluster.submitted(send) == []
 
 
-def test_a_task_with_secrets_is_warned_of_an_agent_in_clear(quorate_cluster):
-    agent = Script(echo).agent(stream=False)
+def test_a_task_with_secrets_encrypts_the_conversation_by_itself(quorate_cluster):
+    agent = Script([("look_up", {"name": marker("argument")})], echo).agent(secret_agents.look_up)
 
     @task("careless")
-    async def careless(prompt: Encrypted[str]) -> None:
-        await agent.run(prompt)
+    async def careless(prompt: Encrypted[str]):
+        return (await agent.run(prompt)).output
 
-    quorate_cluster.serve(careless)
-    handle = careless.submit("hello")
-    handle.result(timeout=30)
+    quorate_cluster.serve(careless, replay=True)
+    handle = careless.submit(marker("prompt"))
 
-    assert "QuorateDurability(encrypt=True)" in str(handle.task()["warnings"])
+    assert handle.result(timeout=30) == marker("tool_result")
+    assert places_in(repr([handle.task(), handle.steps()])) == set()
+    assert handle.steps()[0]["result"]["input_tokens"] > 0
+    assert not handle.task()["warnings"]

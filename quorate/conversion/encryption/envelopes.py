@@ -41,6 +41,16 @@ def encrypt(value: Any) -> dict[str, str]:
     return {TAG: first_key().encrypt(msgpack.packb(value))}
 
 
+def opened(value: Any) -> Any:
+    """Undo `encrypt` if *value* is an envelope. Unlike `decrypt`, it leaves inner ones alone."""
+    return _decrypt_envelope(value) if is_envelope(value) else value
+
+
+def key_id_of(envelope: dict[str, Any]) -> str:
+    """The id of the key that a valid envelope needs."""
+    return str(envelope[TAG]).split(":")[1]
+
+
 def is_envelope(value: Any) -> bool:
     """Whether *value* itself is encrypted."""
     return type(value) is dict and TAG in value and len(value) == 1

@@ -12,6 +12,8 @@ from quorate.cluster.constants import CLEAR_PLACES_MAX
 from quorate.cluster.errors import ConfigurationError
 from quorate.worker.handler import Handler
 
+_OR_ALLOW = " (or allow plaintext, with require_encryption=False)"
+
 
 async def apply_encryption_rules(
     client: Client, handlers: Mapping[str, Handler[..., Any]], *, dry_run: bool = False
@@ -29,7 +31,8 @@ async def apply_encryption_rules(
         if not rules:
             return []
         raise ConfigurationError(
-            f"require_encryption of {min(rules)} needs a token for all queues: {error}"
+            f"{min(rules)} refuses plaintext, and only a token for all queues can apply that"
+            f"{_OR_ALLOW}: {error}"
         ) from error
     changes = []
     for name in sorted(handlers):
@@ -42,7 +45,7 @@ async def apply_encryption_rules(
 
 
 def _rule_of(type_: str, handler: Handler[..., Any]) -> dict[str, Any]:
-    owner = f"{handler.name} has require_encryption"
+    owner = f"{handler.name} requires encryption"
     names = sorted(handler.reading.names)
     if not handler.takes_encrypted:
         raise ConfigurationError(f"{owner}, but none of its parameters is Encrypted")
@@ -50,9 +53,10 @@ def _rule_of(type_: str, handler: Handler[..., Any]) -> dict[str, Any]:
     try:
         clear = sorted(islice(places, CLEAR_PLACES_MAX + 1))
     except TypeError as error:
-        raise ConfigurationError(f"{owner}, but {error}") from None
+        raise ConfigurationError(f"{owner}, but {error}{_OR_ALLOW}") from None
     if len(clear) > CLEAR_PLACES_MAX:
         raise ConfigurationError(
             f"{owner}, but more than {CLEAR_PLACES_MAX:,} places in its data are not Encrypted"
+            f"{_OR_ALLOW}"
         )
     return {"type": type_, "parameter": handler.reading.only, "clear": clear}

@@ -20,6 +20,7 @@ from quorate.cluster.system.children import Process, start_program
 from quorate.cluster.system.descendants import descendants_of, kill, suspend_descendants
 from quorate.cluster.system.files import memory_file
 from quorate.cluster.system.support import IS_POSIX
+from quorate.conversion.encryption.child_data import is_sealed
 from quorate.protocol.validation.field_types import Invalid, format_value
 from quorate.protocol.validation.task_options import check_type
 from quorate.protocol.wire.encoding import Format, encode
@@ -47,7 +48,7 @@ class Program(Handler[..., Any]):
 
     def bind(self, payload: Any, argument: str | None = None) -> dict[str, Any]:  # noqa: ARG002 - A program has no parameters.
         """Pass on all of the data, whatever its form."""
-        return {"data": payload}
+        return {"data": self._unsealed(payload)[0] if is_sealed(payload) else payload}
 
 
 def programs_of(entries: Iterable[str]) -> dict[str, Program]:

@@ -16,7 +16,7 @@ from typing import Any, cast
 
 from quorate.cluster.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
 from quorate.worker.context import Context
-from quorate.worker.kept_values import kept_result, kept_with_size
+from quorate.worker.kept_values import kept_encrypted, kept_result, kept_with_size
 from quorate.worker.outcomes import (
     Completed,
     HandlerCancelledError,
@@ -137,9 +137,13 @@ def completed(result: Any, context: Context, bytes_max: int = LARGE_BYTES_MAX) -
         return result
     try:
         returns = context._returns
-        kind = type(result)
+        if result is None or returns is None:
+            return Completed(*kept_with_size(result, bytes_max))
+        if returns.is_untyped and (secrets := context._secrets) is not None and secrets.has_values:
+            copy = kept_result(result, returns, bytes_max)[0]
+            return Completed(*kept_encrypted(copy, secrets, bytes_max))
         # A shortcut for results that need no conversion. A float does if it is not finite.
-        if result is None or returns is None or (kind in returns.exact_types and kind is not float):
+        if type(result) in returns.exact_types and type(result) is not float:
             return Completed(*kept_with_size(result, bytes_max))
         return Completed(*kept_result(result, returns, bytes_max))
     except Exception as error:  # noqa: BLE001 - The user's class may raise any error.

@@ -78,9 +78,10 @@ def has_shown_cancel(context: Context) -> bool:
     return context._workflow is not None and context._workflow.replay.phases.has_shown_cancel
 
 
-def has_secrets(context: Context) -> bool:
-    """Whether the run has decrypted any value."""
-    return context._secrets is not None and context._secrets.has_values
+def encrypts_untyped(context: Context) -> bool:
+    """Whether the run has had an encrypted value, and so encrypts what its steps save."""
+    replay = None if context._workflow is None else context._workflow.replay
+    return replay is not None and replay.secrets.has_values and replay.rules.encrypts_untyped
 
 
 def encrypted(hint: Any) -> Any:

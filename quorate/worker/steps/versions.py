@@ -37,6 +37,7 @@ class Rules:
         self.marks_uncertain = third and not fourth
         self.saves_large_results = third  # Only then is the cluster sure to take the upload.
         self.shows_late_results = fourth  # Of steps that complete in spite of a cancel.
+        self.encrypts_untyped = fourth  # Results and children's data, if the run has a secret.
         self.ends_cancelled = fourth  # If it has compensated for a failure, and was cancelled too.
 
 

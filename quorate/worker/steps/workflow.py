@@ -26,6 +26,7 @@ from quorate.cluster.state_machine.step_values import (
 )
 from quorate.conversion import results
 from quorate.conversion.annotations import short_repr
+from quorate.conversion.encryption import child_data
 from quorate.conversion.encryption.places import is_in_use
 from quorate.conversion.scrubbing import NO_RUN
 from quorate.protocol.validation.field_types import Invalid
@@ -338,7 +339,9 @@ class Workflow:
             try:
                 submission = work.submission(*args, **kwargs) if isinstance(work, Handler) else work
                 self._check_forwarding(step.name, submission)
-                step.request, step.request_bytes = _child_fields(step.name, submission)
+                is_secret = self.replay.secrets.has_values and self.replay.rules.encrypts_untyped
+                fields = _child_fields(step.name, submission, is_secret=is_secret)
+                step.request, step.request_bytes = fields
             except EncryptionError as error:
                 self.replay.refuse(step, error)
         return step
@@ -399,7 +402,7 @@ def sleep_fields(what: str, duration: object) -> Object:
     return {"sleep": max(seconds, 0)}
 
 
-def _child_fields(name: str, submission: Submission[Any]) -> tuple[Object, int]:
+def _child_fields(name: str, submission: Submission[Any], *, is_secret: bool) -> tuple[Object, int]:
     for option in _NOT_FOR_CHILDREN:
         if submission.options.get(option) is not None:
             raise ValueError(f"step {name!r} is a child, which cannot have the option {option!r}")
@@ -415,4 +418,7 @@ def _child_fields(name: str, submission: Submission[Any]) -> tuple[Object, int]:
     except Exception as error:
         check_data([submission], error)  # Raises a clearer error if the data cannot be sent.
         raise
+    if is_secret:
+        body = child_data.sealed(body, submission._typed)
+        body["data"], size = kept_with_size(body["data"], LARGE_BYTES_MAX)
     return {"task": body}, size

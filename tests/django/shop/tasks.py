@@ -208,3 +208,13 @@ def verify(shop: str, iban: Encrypted[str]) -> Encrypted[list[str]]:
         raise GiveUp(f"cannot verify {iban}")
     current_context().emit(iban)
     return [shop, iban]
+
+
+@task
+def wrap(text):
+    return [text]
+
+
+@task
+def hand_over(iban: Encrypted[str]):
+    return current_context().step("wrap", wrap, iban).result()

@@ -13,7 +13,8 @@ from typing import Any
 
 from quorate.cluster.errors import EncryptionError
 from quorate.cluster.state_machine.step_values import AFTER_FAILURE, CANCEL, STEPS_MAX
-from quorate.conversion.results import ResultType
+from quorate.conversion.encryption.envelopes import is_envelope, opened
+from quorate.conversion.results import ANYTHING, ResultType
 from quorate.conversion.scrubbing import NO_RUN
 from quorate.conversion.sorted_sets import with_sorted_sets
 from quorate.worker.context import GiveUp, NotStarted
@@ -180,9 +181,18 @@ class Replay:
         result = self.saved[name].result()
         if returns.annotation.is_encrypted:  # The caller may lack the run's context variables.
             value = self.secrets.run(returns.read, result)
+        elif type(result) is dict and is_envelope(result) and self._opens(name, returns):
+            value = returns.annotation.privately(returns.read, self.secrets.run(opened, result))
         else:
             value = returns.read(result)
         return with_sorted_sets(value) if returns.has_sets and self.rules.sorts_sets else value
+
+    def _opens(self, name: str, returns: ResultType) -> bool:
+        """Whether the step's result may have been encrypted for want of a type."""
+        kind = self.saved[name].kind
+        if self.rules.encrypts_untyped:
+            return kind != "signal"
+        return kind == "task" and returns is not ANYTHING and returns.annotation.is_untyped
 
     def review(self) -> list[Wait]:
         """Remove and return all waits that have ended, and start the others."""

@@ -13,8 +13,9 @@ from functools import partial
 from typing import Any, Protocol
 
 from quorate.cluster.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
+from quorate.conversion.encryption.envelopes import is_envelope
 from quorate.worker.context import Cancellation, Context, GiveUp, StopReason
-from quorate.worker.kept_values import kept_result
+from quorate.worker.kept_values import kept_encrypted, kept_result
 from quorate.worker.outcomes import Completed, UnreportableError, exited, failure
 from quorate.worker.session.actions import Object
 from quorate.worker.steps.core.replay import Replay
@@ -240,9 +241,19 @@ def _completed(step: Single, result: Any) -> Ended:
         bytes_max = LARGE_BYTES_MAX if may_be_large else PAYLOAD_BYTES_MAX
         copy, size = kept_result(result, step.returns.annotation, bytes_max, _owner(step))
         step.returns.read(copy)  # Once it is saved, no replay could get past it.
+        if _must_encrypt(step, copy):
+            copy, size = kept_encrypted(copy, step.workflow.replay.secrets, bytes_max)
     except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
         return UnreportableError(error)
     return Completed(copy, size)
+
+
+def _must_encrypt(step: Single, result: Any) -> bool:
+    """A result that is an envelope itself gets a second one, because a replay opens the outer."""
+    replay = step.workflow.replay
+    is_untyped = step.returns.annotation.is_untyped and step.kind == "function"
+    is_secret = replay.secrets.has_values or is_envelope(result)
+    return is_untyped and is_secret and replay.rules.encrypts_untyped
 
 
 def _owner(step: Single) -> str:
