@@ -228,7 +228,7 @@ class _Reporting(Request):
     def _completed(self, result_text: object) -> Outcome:
         if self.ignore_result or self.task.ignore_result:
             return Completed(None)
-        result = encodable(scrubbed(result_text))[:RESULT_CHARACTERS_MAX]
+        result = encodable(scrubbed(str(result_text)))[:RESULT_CHARACTERS_MAX]
         return Completed(result, _UTF8_BYTES_MAX * len(result))
 
 

@@ -11,7 +11,7 @@ from django.utils import timezone
 
 from quorate.client.submissions import Submission
 from quorate.conversion.encryption.child_data import is_sealed, unsealed
-from quorate.conversion.encryption.envelopes import opened
+from quorate.conversion.encryption.envelopes import decrypt, opened
 from quorate.django.encryption import of_arguments
 from quorate.django.interface import Task, TaskError, TaskResult, TaskResultStatus
 from quorate.django.task import PRIORITY_ENTRY
@@ -143,7 +143,7 @@ def result_of(stored: Stored, task: Task[..., Any], runs: Runs) -> TaskResult[An
         data = unsealed(data, (task.module_path, *getattr(task, "former_names", ())))[0]
     # The data may not be a dict if a program other than Django submitted the task.
     data = as_call(data) if isinstance(data, dict) else {}
-    arguments = of_arguments(task)
+    data = decrypt(data) if of_arguments(task).is_encrypted else data
     unfinished = TaskResultStatus.RUNNING if _is_running(stored) else TaskResultStatus.READY
     result: TaskResult[Any] = TaskResult(
         task=task,
@@ -153,8 +153,8 @@ def result_of(stored: Stored, task: Task[..., Any], runs: Runs) -> TaskResult[An
         started_at=runs.started_at,
         last_attempted_at=as_date(stored["started_at"]),
         finished_at=as_date(stored["finished_at"]) if stored["status"] in _FINISHED else None,
-        args=arguments.decrypted(data.get("args", [])),
-        kwargs=arguments.decrypted(data.get("kwargs", {})),
+        args=data.get("args", []),
+        kwargs=data.get("kwargs", {}),
         backend=task.backend,
         errors=_errors(stored),
         worker_ids=runs.worker_ids,

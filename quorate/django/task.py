@@ -22,6 +22,7 @@ from quorate.client.submissions import (
     without_none,
 )
 from quorate.cluster.state_machine.new_task import PRIORITY_NORMAL
+from quorate.conversion.annotations import Annotation
 from quorate.conversion.encryption.envelopes import ARGUMENT
 from quorate.conversion.reports import UNDECLARED, Report, ReportTypes
 from quorate.conversion.values import from_text, to_text
@@ -96,6 +97,11 @@ class QuorateTask(Task):  # type: ignore[type-arg]  # Django's own class has no 
         """The types of the output, the progress and the checkpoint, for `Client.handle`."""
         hints = {kind: hint for kind in get_args(Report) if (hint := getattr(self, kind))}
         return ReportTypes.of(self.module_path, self.func, hints) if hints else UNDECLARED
+
+    @property
+    def returns(self) -> Annotation:
+        """The type of the result, for `Client.handle`."""
+        return of_result(self)
 
     def submission(self, /, *args: Any, **kwargs: Any) -> Submission[Any]:
         """Return what `enqueue` would submit. `context.step` uses it to run the task as a child."""

@@ -10,6 +10,8 @@ from typing import Any
 
 from quorate.client.client import Client
 from quorate.client.declarations import Declaration, Queue
+from quorate.client.errors import Forbidden
+from quorate.cluster.errors import ConfigurationError
 from quorate.worker.handler import Handler
 from quorate.worker.loading.encryption_rules import apply_encryption_rules
 from quorate.worker.loading.handlers import by_type
@@ -27,7 +29,11 @@ async def create_queues(url: str, declarations: Iterable[Declaration]) -> None:
 async def require_encryption(url: str, handlers: Iterable[Handler[..., Any]]) -> None:
     """Let the cluster refuse clear data for those *handlers* that ask for it."""
     async with Client(url) as client:
-        await apply_encryption_rules(client, by_type(handlers))
+        try:
+            await apply_encryption_rules(client, by_type(handlers))
+        except ConfigurationError as error:
+            if not isinstance(error.__cause__, Forbidden):  # A worker's token applies nothing.
+                raise
 
 
 async def create_schedules(url: str, handlers: Iterable[Handler[..., Any]]) -> None:

@@ -51,7 +51,7 @@ def unsealed(data: dict[str, Any], types: Collection[str]) -> tuple[Any, str | N
     Raises:
         EncryptionError: a key is missing or wrong, or the data was encrypted for another type.
     """
-    content = NO_RUN.run(opened, data[UNTYPED]) if is_envelope(data[UNTYPED]) else None
+    content: Any = NO_RUN.run(opened, data[UNTYPED]) if is_envelope(data[UNTYPED]) else None
     is_whole = type(content) is dict and content.keys() == {"type", "data", "argument"}
     if not (is_whole and content["type"] in types):
         raise EncryptionError("it was not encrypted for a task of this type")
