@@ -55,6 +55,7 @@ STATE_MACHINE = (
     "submitting.triage", "idempotency.idempotency_keys", "event_dates",
     "tasks.backoff", "tasks.cancellation", "tasks.deadlines", "tasks.dependencies", "tasks.holds",
     "tasks.family", "tasks.urgency", "holding_back.records", "holding_back.streaks",
+    "tasks.timeouts",
     "unique.duplicates", "tasks.retries", "tasks.step_attempts", "tasks.step_pages", "tasks.steps",
     "tasks.durations", "tasks.leases", "tasks.outcomes", "tasks.overruns", "submitting.submissions",
     "tasks.step_limits", "tasks.step_space", "tasks.suspects", "tasks.transitions", "tasks.uploads",

@@ -26,6 +26,8 @@ TENANTS_WEIGHTED_MAX: Final = 1_000
 CLEAR_PLACES_MAX: Final = 1_000  # Of a task type that requires encryption.
 PAUSED_TENANTS_MAX: Final = 20  # How many paused tenants the view of a limit names.
 
+OVERRUN_SECONDS_MAX: Final = 365 * 86_400  # How long a worker may put off a timeout.
+
 DEBOUNCE_AHEAD_US: Final = 10_000_000  # How far a submitter's clock may be ahead of the cluster's.
 DEBOUNCE_TAIL: Final = 12  # How many digits the id from an outbox shares with its debounced key.
 
@@ -46,6 +48,6 @@ EVENT_KINDS: Final = (
     "blocked", "step", "restarted", "scheduled", "warning", "woken",
     "maintenance_began", "maintenance_ended", "type_refused", "type_accepted",
     "notification_refused", "operation_cancelled", "tenant_erased",
-    "debounced", "submission_outdated",
+    "debounced", "submission_outdated", "overdue",
     *KEY_EVENT_KINDS,
 )  # fmt: skip

@@ -26,7 +26,7 @@ from quorate.cluster.state_machine.schedules.queries import ListUnplanned
 from quorate.cluster.state_machine.scheduling import workers
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.submitting import adding
-from quorate.cluster.state_machine.tasks import outcomes, transitions
+from quorate.cluster.state_machine.tasks import timeouts, transitions
 from quorate.cluster.state_machine.tasks.commands import Cancel
 from quorate.protocol.wire.ids import new_id, wall_ms
 from tests.cluster.state_machine.archive.archiving import TINY, Archiving
@@ -111,7 +111,9 @@ BUGS = {
     "retention": Bug(
         transitions, "remove", lambda it: ended(it, CULPRIT, retention_ms=500), delete
     ),
-    "timeout": Bug(outcomes, "cut_off", lambda it: running(it, timeout_ms=50), cancel_and_delete),
+    "timeout": Bug(
+        timeouts, "make_overdue", lambda it: running(it, timeout_ms=50), cancel_and_delete
+    ),
     "lease": Bug(workers, "lose_delivery", running, cancel_and_delete),
     "archive": Bug(removals, "_emit_removed", archived, delete),
     "archive-by-filter": Bug(removals, "_emit_removed", archived, delete_by_filter),

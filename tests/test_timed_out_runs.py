@@ -42,5 +42,5 @@ async def test_tasks_that_exclude_each_other_do_so_after_a_timeout(
         await last.result()
 
     lines = diary.read_text().split()
-    assert errors == ["timeout"] * 3
+    assert errors == [None] * 3
     assert lines == ["began", "ended"] * 3

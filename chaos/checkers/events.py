@@ -11,7 +11,7 @@ ENDS_LEASE = frozenset(
     | {"retrying", "snoozed", "released", "blocked", "restarted"}
 )
 KEEPS_STATUS = frozenset(
-    {"progress", "output", "cancel_requested", "step", "warning", "woken", "debounced"}
+    {"progress", "output", "cancel_requested", "step", "warning", "woken", "debounced", "overdue"}
 )
 
 

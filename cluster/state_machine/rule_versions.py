@@ -313,3 +313,6 @@ HELD_BACK_FROM: Final = 11
 MISSING_LIMITS_FROM: Final = 11
 # Workflows can have the fourth version of replays. `step_values.py` says what it changes.
 FOURTH_REPLAY_FROM: Final = 11
+# A timeout counts only once the worker has confirmed it (`tasks/timeouts.py`). However short the
+# leases are, one has three seconds to reach its worker (`scheduling/dropped_leases.py`).
+OVERDUE_FROM: Final = 11

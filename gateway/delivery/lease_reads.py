@@ -11,12 +11,15 @@ import logging
 from collections.abc import Iterator
 from dataclasses import replace
 
+from quorate.cluster.constants import OVERRUN_SECONDS_MAX
 from quorate.cluster.errors import BodyUnavailable, QuorateError
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.bodies import BodiesMissing
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import HeldLease, Lease
 from quorate.cluster.state_machine.payloads import Stored
+from quorate.cluster.state_machine.rule_versions import OVERDUE_FROM
+from quorate.cluster.state_machine.scheduling.commands import Heartbeat
 from quorate.cluster.state_machine.scheduling.queries import HeldLeases, WorkerLeases
 from quorate.cluster.state_machine.tasks.commands import Fail
 
@@ -46,11 +49,31 @@ def with_arriving(
 
     A connection delivers leases in the order of their tokens. While data is still arriving, the
     worker sends the last token that it got as *after*. Later leases are then slow, but not lost.
+    An overdue one is left out, or it would count as the timeout of a handler that has never run.
     """
     if after is None or replica.is_out:
         return tokens
     arriving = replica.machine.answer(HeldLeases(worker_id, after))
-    return tuple(dict.fromkeys((*tokens, *(lease.token for lease in arriving))))
+    timely = (lease.token for lease in arriving if not _is_overdue(replica, lease))
+    return tuple(dict.fromkeys((*tokens, *timely)))
+
+
+def restatement(replica: Replica, worker_id: str, tokens: tuple[int, ...]) -> Heartbeat:
+    """The command for the leases that a request for tasks lists. It confirms no timeout."""
+    heartbeat = Heartbeat(worker_id, tokens, replica.node_id)
+    return with_overrun(replica, heartbeat, OVERRUN_SECONDS_MAX * 1000)
+
+
+def with_overrun(replica: Replica, heartbeat: Heartbeat, overrun_ms: int) -> Heartbeat:
+    """Set `overrun_ms`, if the cluster's rules have it."""
+    if replica.machine.state.machine_version < OVERDUE_FROM or not heartbeat.lease_tokens:
+        return heartbeat
+    return replace(heartbeat, overrun_ms=overrun_ms)
+
+
+def _is_overdue(replica: Replica, lease: HeldLease) -> bool:
+    run = replica.machine.state.tables.tasks[lease.task_id].run
+    return run is not None and run.is_overdue
 
 
 def _leases_needing(

@@ -36,7 +36,7 @@ from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer
 from quorate.cluster.state_machine.scheduling.queries import GetWorker, HeldLeases, WorkerLeases
 from quorate.cluster.state_machine.tasks.commands import Release
 from quorate.gateway.delivery.cleanups import Cleanups, until_committed
-from quorate.gateway.delivery.lease_reads import read_leases
+from quorate.gateway.delivery.lease_reads import read_leases, restatement
 from quorate.gateway.delivery.leases import leases_fitting
 from quorate.gateway.delivery.notifier import Notifier, Wakeup
 from quorate.gateway.delivery.registrations import NO_ABILITIES, Abilities
@@ -268,7 +268,7 @@ class Polls:
             held = self._replica.machine.answer(HeldLeases(worker_id))
             return tuple(lease for lease in held if lease.token not in listed)[: request.slots]
 
-        heartbeat = Heartbeat(worker_id, request.lease_tokens, self._replica.node_id)
+        heartbeat = restatement(self._replica, worker_id, request.lease_tokens)
         accepted(await self._replica.propose(heartbeat, timeout_seconds=seconds))
         if not unseen():
             return None

@@ -29,11 +29,11 @@ from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Consistency
 from quorate.cluster.state_machine.commands import Command, Refusal, Refused
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.model import Lease, WorkerStatus
-from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer
+from quorate.cluster.state_machine.scheduling.commands import Offer
 from quorate.cluster.state_machine.scheduling.queries import GetWorker, HeldLeases, WorkerLeases
 from quorate.gateway import time_slices
 from quorate.gateway.delivery.cleanups import Cleanups, until_committed
-from quorate.gateway.delivery.lease_reads import read_leases, with_arriving
+from quorate.gateway.delivery.lease_reads import read_leases, restatement, with_arriving
 from quorate.gateway.delivery.leases import leases_fitting, serialize_lease
 from quorate.gateway.delivery.notifier import Notifier
 from quorate.gateway.delivery.registrations import NO_ABILITIES, Abilities
@@ -90,6 +90,7 @@ class Pusher:
         self._is_behind = True  # If true, `_known` must be compared with the state again.
         self._cancel: list[str] = []  # Ids of the tasks to cancel, not yet sent.
         self._lost: list[int] = []  # Tokens of lost leases, not yet sent.
+        self._overdue: list[int] = []  # The same for overdue leases. Heartbeats repeat these.
         self._is_draining = False
         self._is_drain_sent = False
         self._gone: str | None = None  # Once the worker has left or is lost: the refusal's code.
@@ -118,6 +119,8 @@ class Pusher:
             return
         if kind == "cancel_requested" and event.task_id is not None:
             self._cancel.append(event.task_id)
+        elif kind == "overdue":
+            self._overdue.append(event.lease_token or 0)
         elif kind == "released" or kind in _ENDS_BY_ITSELF:
             self._end(event)
         elif kind == "worker_draining":
@@ -208,11 +211,13 @@ class Pusher:
     def _send_orders(self) -> None:
         """Tell the worker which tasks to cancel, which leases it has lost, and whether to drain."""
         is_drain_new = self._is_draining and not self._is_drain_sent
-        if not (self._cancel or self._lost or is_drain_new):
+        if not (self._cancel or self._lost or self._overdue or is_drain_new):
             return
         orders = {"cancel": self._cancel, "lost": self._lost, "drain": self._is_draining}
+        if self._overdue:
+            orders["overdue"] = self._overdue
         self._buffer.put(frames.packed_push("orders", frames.packed(orders)))
-        self._cancel, self._lost = [], []
+        self._cancel, self._lost, self._overdue = [], [], []
         self._is_drain_sent = self._is_draining
 
 
@@ -337,7 +342,7 @@ class Sessions:
             index = await self._propose(offer, seconds)
         else:
             named = with_arriving(self._replica, worker_id, tokens, offering.arriving_after)
-            heartbeat = Heartbeat(worker_id, named, self._replica.node_id)
+            heartbeat = restatement(self._replica, worker_id, named)
             # Only the offer's outcome counts: an error of the heartbeat must not hide its success.
             renewing = self._replica.propose_nowait(heartbeat, timeout_seconds=seconds)
             try:

@@ -124,8 +124,8 @@ STEP_CURSOR = Field(
 CRASHED = Field(
     "crashed",
     field_types.boolean,
-    "`true` if the handler's process has died. Like a timeout, that counts against the functions "
-    "that had begun, if there are any.",
+    "`true` if the handler was cut off: its process has died, or it was stopped at its timeout. "
+    "That counts against the functions that had begun, if there are any.",
     default=False,
 )
 OF_BATCH = Field(

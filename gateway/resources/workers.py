@@ -6,7 +6,7 @@ from typing import NamedTuple, TypeVar
 
 from prometheus_client.core import Metric
 
-from quorate.cluster.constants import DEFAULT_QUEUE, WORKER_QUEUES_MAX
+from quorate.cluster.constants import DEFAULT_QUEUE, OVERRUN_SECONDS_MAX, WORKER_QUEUES_MAX
 from quorate.cluster.state_machine.model import PREFETCH_TYPES_MAX, SLOTS_MAX
 from quorate.cluster.state_machine.problems.remaining import CountRemaining, Remaining
 from quorate.cluster.state_machine.scheduling.commands import (
@@ -22,7 +22,7 @@ from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.gateway import time_slices
 from quorate.gateway.access.roles import MONITOR, OPERATE, WORK
 from quorate.gateway.access.scopes import unknown_worker
-from quorate.gateway.delivery.lease_reads import with_arriving
+from quorate.gateway.delivery.lease_reads import with_arriving, with_overrun
 from quorate.gateway.delivery.leases import serialize_lease
 from quorate.gateway.delivery.long_poll import PollRequest
 from quorate.gateway.delivery.registrations import Abilities, enable
@@ -209,7 +209,14 @@ ARRIVING_AFTER = Field(
     "While leases are still crossing a slow link: the token of the last one that has arrived on "
     "that connection, or 0. Newer leases then count as held.",
 )
-HEARTBEAT = Shape("Heartbeat", LEASE_TOKENS, BLOCKED_SLOTS, ARRIVING_AFTER)
+OVERRUN_SECONDS = Field(
+    "overrun_seconds",
+    field_types.integer(0, OVERRUN_SECONDS_MAX),
+    "How long a listed lease may go on after its timeout. Meanwhile, the response has it in "
+    "`overdue`: stop the handler, and then report its result or the timeout.",
+    default=0,
+)
+HEARTBEAT = Shape("Heartbeat", LEASE_TOKENS, BLOCKED_SLOTS, ARRIVING_AFTER, OVERRUN_SECONDS)
 
 EPOCH = Field(
     "epoch",
@@ -532,14 +539,15 @@ async def heartbeat(call: Call, worker_id: str, body: FieldValues) -> Reply[type
     blocked_slots = body[BLOCKED_SLOTS]
     held_tokens = with_arriving(service.replica, worker_id, tokens, body.get(ARRIVING_AFTER, None))
     command = Heartbeat(worker_id, held_tokens, service.node_id, blocked_slots=blocked_slots)
+    command = with_overrun(service.replica, command, body[OVERRUN_SECONDS] * 1000)
     committed = await service.propose(await service.replica.idle_heartbeats.wait_for_round(command))
     offered = service.sessions.abilities_of(worker_id)  # An idle worker makes no further offer.
     await enable(service.replica, worker_id, offered, service.timeout_seconds)
     renewed = committed.reply
-    return Reply(
-        {"cancel": list(renewed.cancel), "lost": list(renewed.lost), "drain": renewed.drain},
-        headers=write_headers(committed),
-    )
+    orders = types.Orders(cancel=list(renewed.cancel), lost=list(renewed.lost), drain=renewed.drain)
+    if renewed.overdue:
+        orders["overdue"] = list(renewed.overdue)
+    return Reply(orders, headers=write_headers(committed))
 
 
 @resource.metrics

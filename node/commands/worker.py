@@ -72,6 +72,7 @@ from quorate.worker.processes.watched_process import (
     keep_ticking,
     watch_process,
 )
+from quorate.worker.runs.hung_runs import Restarter, restarter
 from quorate.worker.runs.run_logs import log_thread, mark_all_records
 from quorate.worker.worker import Worker, WorkerSettings, default_name
 
@@ -366,6 +367,8 @@ async def _work(task_worker: Worker, settings: WorkerSettings, declarations: Dec
     """Run the worker, and return whether this process must restart."""
     status, restarts = 1, False  # What `finally` uses if the worker raises.
     is_supervised = worker_number() is not None
+    if IS_POSIX or is_supervised:  # On Windows, a process cannot restart itself.
+        restarter.set(Restarter(settings.drain_seconds))
     # A signal to all processes reaches a child twice, so its parent counts them.
     is_child = is_supervised or has_reloader()
     if is_child:

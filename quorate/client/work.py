@@ -60,7 +60,12 @@ class Work(Calls):
         return leased
 
     async def heartbeat(
-        self, worker_id: str, lease_tokens: Iterable[int], *, blocked_slots: int = 0
+        self,
+        worker_id: str,
+        lease_tokens: Iterable[int],
+        *,
+        blocked_slots: int = 0,
+        overrun_seconds: int = 0,
     ) -> types.Orders:
         """Renew the session and the given leases. Returns lost leases and the tasks to cancel.
 
@@ -69,6 +74,7 @@ class Work(Calls):
             lease_tokens: those of all leases that the worker holds.
             blocked_slots: the number of slots whose handlers keep running after they were cancelled
                 or timed out. These slots get no new tasks.
+            overrun_seconds: how long a lease may go on after its timeout, listed in `overdue`.
 
         Raises:
             RequestRefused: the worker's session has ended (`worker_unknown`, `worker_lost`).
@@ -76,6 +82,8 @@ class Work(Calls):
         body: dict[str, object] = {"id": worker_id, "lease_tokens": list(lease_tokens)}
         if blocked_slots:
             body["blocked_slots"] = blocked_slots
+        if overrun_seconds:
+            body["overrun_seconds"] = overrun_seconds
         return await self.call("heartbeat", body)
 
     async def complete(

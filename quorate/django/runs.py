@@ -153,13 +153,19 @@ class DjangoTaskRun:
         return normalized
 
     @property
+    def _stop_reason(self) -> str | None:
+        """Why the worker has stopped the run, if that has a bearing on its outcome."""
+        cancelled = self._context.cancelled
+        return None if cancelled.is_merely_late else cancelled.reason
+
+    @property
     def _has_lost_task(self) -> bool:
         """Whether the outcome no longer counts. It still does if a cancellation came too late."""
-        return self._context.cancelled.reason not in {None, "cancelled"}
+        return self._stop_reason not in {None, "cancelled"}
 
     def _fail(self, error: BaseException | None) -> None:
         """Send `task_finished` for a run without a result. *error* is None if it lost its task."""
-        reason = self._context.cancelled.reason  # Why the worker has stopped the run, if it has.
+        reason = self._stop_reason
         step_failure = adapters.failure(self._context)
         if reason == "suspended":  # The attempt goes on in a later run.
             return

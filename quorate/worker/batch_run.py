@@ -15,7 +15,15 @@ from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.worker.batches import Rows
 from quorate.worker.context import NotStarted, StopReason
 from quorate.worker.executor import HandlerRun, judge_start
-from quorate.worker.outcomes import CANCELLED, STOPPED, Completed, Failed, Outcome, failure
+from quorate.worker.outcomes import (
+    CANCELLED,
+    STOPPED,
+    TIMED_OUT,
+    Completed,
+    Failed,
+    Outcome,
+    failure,
+)
 from quorate.worker.runs.contexts import RunListener
 from quorate.worker.runs.large_values import LargeValues
 from quorate.worker.runs.traces import span_of_item
@@ -41,10 +49,11 @@ class BatchRun:
         self._left_out: dict[int, Outcome] = {}
         self._cancelled = {lease["lease_token"] for lease in leases if lease["cancel_requested"]}
         self._active_tokens = set(self._leases) - self._cancelled  # Neither stopped nor left out.
+        self._overdue: set[int] = set()
         self._new_run = new_run
         self._listener = listener
         self._large = large
-        self._run: HandlerRun | None = None
+        self.run: HandlerRun | None = None
         self._ended: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         self._work = asyncio.create_task(self._serve())
         self._work.add_done_callback(self._on_end)
@@ -56,15 +65,25 @@ class BatchRun:
             self._cancelled.add(token)
         if self._active_tokens:
             return
-        if self._run is None:
+        if self.run is None:
             self._work.cancel()
         else:
-            self._run.stop(reason)
+            self.run.stop(reason)
+
+    def time_out(self, token: int) -> None:
+        """Like `stop`, for an item that keeps its lease."""
+        self._overdue.add(token)
+        if not self._active_tokens <= self._overdue:
+            return
+        if self.run is not None:
+            self.run.time_out()
+        elif not self._ended.done():  # The data is still being fetched.
+            self._work.cancel()
 
     async def abandon(self) -> None:
         """Stop the handler, and wait as `HandlerRun.abandon` does."""
-        if self._run is not None:
-            await self._run.abandon()
+        if self.run is not None:
+            await self.run.abandon()
         self._work.cancel()
         await asyncio.wait([self._work])
 
@@ -73,7 +92,7 @@ class BatchRun:
 
     def on_outcome(self, token: int, outcome: Outcome) -> None:  # noqa: ARG002 - There is one run.
         """Receive the outcome of the run, which `_serve` splits into those of the items."""
-        self._run = None
+        self.run = None
         if not self._ended.done():
             self._ended.set_result(outcome)
 
@@ -85,11 +104,11 @@ class BatchRun:
         # The run itself is recorded in the trace of the first item.
         spans = [None, *map(span_of_item, leases[1:])]
         merged = _merge_leases(leases)
-        self._run = self._new_run(merged, self)
+        self.run = self._new_run(merged, self)
         # Otherwise, erasing the first item's tenant would delete what was submitted for others.
         has_one_tenant = bool(merged["tenant"] or merged.get("origin_tenant"))
-        self._run.context._is_origin = len(leases) == 1 or has_one_tenant
-        self._run.start()
+        self.run.context._is_origin = len(leases) == 1 or has_one_tenant
+        self.run.start()
         outcomes = _split_outcome(await self._ended, leases)
         for lease, outcome, span in zip(leases, outcomes, spans, strict=True):
             if span is not None:
@@ -126,7 +145,9 @@ class BatchRun:
 
     def _on_end(self, work: asyncio.Task[None]) -> None:
         for token in list(self._leases):
-            self._finish(token, self._left_out.get(token, STOPPED))
+            self._finish(
+                token, self._left_out.get(token, TIMED_OUT if token in self._overdue else STOPPED)
+            )
         if not work.cancelled():
             work.result()  # Raises if `_serve` has failed, so that the event loop logs the error.
 

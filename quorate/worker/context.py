@@ -124,14 +124,20 @@ _REPEATED_LOCK = (
 class Cancellation:
     """Whether a handler should stop. Set on the worker's event loop, and readable on any thread."""
 
-    __slots__ = ("__weakref__", "_event", "reason", "was_noticed")
+    __slots__ = ("__weakref__", "_event", "is_overdue", "reason", "was_noticed")
 
     def __init__(self) -> None:
         # Why the run was stopped, or None. Reading this does not count as noticing.
         self.reason: StopReason | None = None
         self.was_noticed = False  # Whether the handler has learnt that it should stop.
+        self.is_overdue = False  # Whether a thread has timed out, but still has its lease.
         # Created only when `wait` is called, because few handlers call it.
         self._event: threading.Event | None = None
+
+    @property
+    def is_merely_late(self) -> bool:
+        """Whether the outcome counts in spite of a timeout, which the thread has not seen."""
+        return self.is_overdue and not self.was_noticed
 
     def set(self, reason: StopReason = "cancelled") -> None:
         """Ask the handler to stop."""

@@ -1,7 +1,7 @@
 """Runs a handler on one task: starts it, stops it, and determines the outcome.
 
 It does no network I/O: the worker's session reports the outcome. It has no timer for a task's
-timeout either: the cluster ends the lease (`cluster/state_machine/tasks/deadlines.py`).
+timeout either: the cluster says when a run is overdue (`cluster/state_machine/tasks/timeouts.py`).
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ import contextlib
 import contextvars
 import logging
 import threading
+import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from concurrent.futures import Future
 from dataclasses import replace
@@ -28,6 +29,7 @@ from quorate.worker.handler import Handler
 from quorate.worker.outcomes import (
     CANCELLED,
     STOPPED,
+    TIMED_OUT,
     Completed,
     Failed,
     Outcome,
@@ -64,8 +66,8 @@ UNCHECKED_STARTS_MAX = 5
 _LINK_LOCK = threading.Lock()  # One is enough for all runs, because each holds it only briefly.
 
 _THREAD_GOES_ON = (
-    "a thread cannot be stopped, so a retry may run beside it. Call context.raise_if_cancelled() in"
-    " the handler, or use process=True"
+    "a thread cannot be stopped, so it keeps its slot. Call context.raise_if_cancelled() in the"
+    " handler, or use process=True"
 )
 
 log = logging.getLogger(__name__)
@@ -84,7 +86,8 @@ class HandlerRun:
     _thread: HandlerThread | None = None
     _activity: Activity | None = None
     _kill_timer: asyncio.TimerHandle | None = None  # For the process of a cancelled workflow.
-    _is_killed = False
+    _is_killed = _is_uploading = False
+    _timed_out_at: float | None = None  # By `time.monotonic`.
     _warning: Future[None] | None = None  # The call that gives the task its warnings.
 
     def __init__(
@@ -246,6 +249,29 @@ class HandlerRun:
         if self._handler.in_process and is_new and rules_of(self._lease).protects_compensations:
             self._kill_timer = self._loop.call_later(KILL_SECONDS, self._kill_unless_spared)
 
+    def time_out(self) -> None:
+        """Ask the handler to stop, while the run keeps its lease. This may be called again."""
+        if self._work is None or self._work.done() or self._is_uploading:
+            return  # The handler has ended, and its outcome is on its way.
+        engine = self.context._engine
+        if engine is None or engine.time_out():
+            self.context.cancelled.is_overdue = self._thread is not None
+            self._interrupt("timeout", self._link if engine is None else None)
+
+    @property
+    def timed_out_at(self) -> float | None:
+        """When the handler or a step timed out, if it still runs. By `time.monotonic`."""
+        if (engine := self.context._engine) is None:
+            return self._timed_out_at
+        with engine.lock:
+            return engine.attempts.timed_out_at() or self._timed_out_at
+
+    def stop_waiting(self, before: float) -> None:
+        """Go on without the threads of the steps that timed out *before*."""
+        if (engine := self.context._engine) is not None:
+            with engine.lock:
+                engine.attempts.stop_waiting(before)
+
     def _kill_unless_spared(self) -> None:
         """Kill a cancelled workflow's process that hangs. The task's next run compensates."""
         if not self._is_stopped and "spare" not in self._get_link().reports:
@@ -287,17 +313,25 @@ class HandlerRun:
         return self._link
 
     def _stop(self, reason: StopReason) -> None:
-        if reason != "cancelled" and self._output is not None:
-            self._output.discard()
-        if reason != "cancelled" and self._warning is not None:
-            self._warning.cancel()
+        if reason != "cancelled":  # The lease is over.
+            self.context.cancelled.is_overdue = False
+            if self._output is not None:
+                self._output.discard()
+            if self._warning is not None:
+                self._warning.cancel()
+        self._interrupt(reason, self._link)
+
+    def _interrupt(self, reason: StopReason, link: RunLink | None) -> None:
+        """Stop the handler, and with *link* its steps too."""
+        if reason == "timeout" and self._timed_out_at is None:
+            self._timed_out_at = time.monotonic()
         if self._is_stopped:
             return
         self.variables_for_logs().run(self._log_stop, reason)
         self._is_stopped = True
         self.context.cancelled.set(reason)
-        if self._link is not None:
-            self._link.notify("stop")
+        if link is not None:
+            link.notify("stop")
         if isinstance(self._work, asyncio.Task):  # A thread cannot be cancelled.
             self._work.cancel()
 
@@ -386,7 +420,11 @@ class HandlerRun:
             outcome = STOPPED if is_partial else result
             if self.context.parent is not None and isinstance(outcome, Completed):
                 outcome = self._check_child_result(outcome)
+        if self.context.cancelled.reason == "timeout" and type(outcome) is not Suspended:
+            has_seen_stop = isinstance(work, asyncio.Task) or self.context.cancelled.was_noticed
+            outcome = STOPPED if has_seen_stop else outcome
         if isinstance(outcome, Completed) and outcome.size > PAYLOAD_BYTES_MAX and self._large:
+            self._is_uploading = True
             self._work = self._large.upload_result(self.context.task_id, outcome.result)
             self._work.add_done_callback(self._on_uploaded)
         else:
@@ -403,6 +441,8 @@ class HandlerRun:
         """Release all that the run holds, settle its outcome, and report that after its output."""
         # Break the reference cycles, which would keep the task's data and exception in memory.
         self.context._source, self._work = ENDED, None
+        if outcome is STOPPED and self.context.cancelled.reason == "timeout":
+            outcome = TIMED_OUT
         if self._activity is not None and self._steps is not None:
             self._activity.close()
             self._activity = None

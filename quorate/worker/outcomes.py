@@ -88,6 +88,7 @@ Outcome = Completed | Failed | Suspended
 STOPPED = Failed("stopped before it finished")
 # The cluster would retry a cancelled task with steps that is only `STOPPED`.
 CANCELLED = Failed(STOPPED.error, choice={"cancelled": True})
+TIMED_OUT = Failed("timeout", cause={"crashed": True})
 
 
 class HandlerExitedError(Exception):

@@ -8,11 +8,13 @@ worker's clock.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import contextvars
 import logging
 import os
 import socket
 import sys
+import time
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -23,6 +25,7 @@ from quorate.client.declarations import Limit
 from quorate.client.defaults import cluster_of_worker
 from quorate.client.middleware import Middleware
 from quorate.client.urls import parse_urls
+from quorate.cluster.constants import OVERRUN_SECONDS_MAX
 from quorate.cluster.errors import NoQuorum
 from quorate.conversion.encryption import places
 from quorate.logs import is_on_terminal
@@ -42,6 +45,7 @@ from quorate.worker.outcomes import STOP_SIGNAL_SECONDS, Completed, Failed, Outc
 from quorate.worker.processes.process_exit import note_abandoned_run
 from quorate.worker.processes.process_pool import Processes, ProcessSetup
 from quorate.worker.processes.process_resources import open_where_needed
+from quorate.worker.runs import hung_runs
 from quorate.worker.runs.blocked_runs import BlockedRuns
 from quorate.worker.runs.contexts import RunListener
 from quorate.worker.runs.handler_threads import HandlerThreads
@@ -246,7 +250,8 @@ class _Runner(SessionDriver):
         self._stop_requested = asyncio.Event()  # Set only if the program has called `stop`.
         self._blocked = BlockedRuns(settings.restart_when_blocked)
         self._timed_runs: watch_board.Rows | None = None  # Set by the first run with a timeout.
-        self.wants_restart = False  # `run` has ended because too many slots are blocked.
+        self._hung: frozenset[int] = frozenset()  # The leases of the runs that hang.
+        self.wants_restart = False  # `run` has ended because of blocked slots, or a run that hangs.
 
     def _process_setup(self) -> ProcessSetup:
         if not any(handler.in_process for handler in self._handlers.values()):
@@ -273,7 +278,11 @@ class _Runner(SessionDriver):
 
     async def run(self) -> None:
         """Open the resources, create the limits, and work until the session has drained."""
-        with LOGGER_HANDLE, POOL_SUBMIT:
+        restarter = self._restarter = hung_runs.restarter.get()
+        # A worker that can end a thread keeps its lease until then. Any other lets the retry go.
+        self._overrun_seconds = OVERRUN_SECONDS_MAX if restarter else round(hung_runs.HUNG_SECONDS)
+        restarts = restarter.including(self) if restarter else contextlib.nullcontext()
+        with LOGGER_HANDLE, POOL_SUBMIT, restarts:
             await (self._run_burst() if self._settings.burst else self._run())
 
     async def _run_burst(self) -> None:
@@ -402,10 +411,10 @@ class _Runner(SessionDriver):
                 await self._until(is_done)
             if self._is_blocked:
                 with self._lock:
-                    session.give_up()
+                    self._give_up()
         except TimeoutError:
             with self._lock:
-                unreported, unfinished = session.unreported, session.give_up()
+                unreported, unfinished = session.unreported, self._give_up()
             if unfinished:
                 log.warning("tasks did not finish in time and are requeued: %d", len(unfinished))
             if unreported:
@@ -417,19 +426,56 @@ class _Runner(SessionDriver):
     def _is_blocked(self) -> bool:
         """Whether only handlers that cannot be stopped are still running."""
         with self._lock:
-            return self._session.holds_only(self._blocked.lasting)
+            lasting = self._blocked.lasting
+            # The drain waits for a run that has timed out and has its lease, unless it hangs.
+            hopeless = lasting if self._blocked.is_restart_due else lasting & self._session.blocked
+            return self._session.holds_only(hopeless | self._hung)
 
     def count_blocked_slots(self) -> int:
-        """Return how many handlers still run without a lease. If there are too many, restart."""
+        """Return how many handlers still run without a lease. Restart if that is due."""
         with self._lock:
-            blocked = self._session.blocked
-            self._blocked.update(blocked)
+            blocked, timed_out = self._session.blocked, self._timed_out()
+            self._blocked.update(blocked | self._session.leases.slots_of(timed_out))
             if self._blocked.is_restart_due and not self._session.is_draining:
                 log.warning("too many slots are blocked: the worker restarts")
-                self.wants_restart = True
-                self.stop_by_itself()
+                self.drain_for_restart()
+            self._handle_hung_runs(timed_out)
             self._changed.set()
             return len(blocked)
+
+    def _timed_out(self) -> dict[int, float]:
+        """For each lease whose handler or step goes on after a timeout, the time of that."""
+        runs = {**self._runs, **{token: batch.run for token, batch in self._batches.items()}}
+        times = {token: run.timed_out_at for token, run in runs.items() if run is not None}
+        return {token: at for token, at in times.items() if at is not None}
+
+    def _handle_hung_runs(self, timed_out: Mapping[int, float]) -> None:
+        before = time.monotonic() - hung_runs.HUNG_SECONDS
+        hung = self._session.leases.slots_of(t for t, at in timed_out.items() if at <= before)
+        for token in hung - self._hung:
+            if run := self._runs.get(token) or getattr(self._batches.get(token), "run", None):
+                hung_runs.report(run.context, can_restart=self._restarter is not None)
+        self._hung = hung
+        if self._restarter is None:
+            for token in hung & self._runs.keys():
+                self._runs[token].stop_waiting(before)
+        elif hung and not self._session.is_draining:
+            self._restarter.restart_unless_busy()
+
+    def _give_up(self) -> tuple[int, ...]:
+        return self._session.give_up(self._timed_out())
+
+    # The methods of `Restartable`.
+
+    def longest_run_seconds(self) -> float:
+        with self._lock:
+            leases = self._session.leases
+            healthy = leases.running().keys() - self._timed_out().keys()
+            return max(map(leases.seconds_run, healthy), default=0)
+
+    def drain_for_restart(self) -> None:
+        self.wants_restart = True
+        self.stop_by_itself()
 
     # The methods of `RunListener`.
 
@@ -483,6 +529,12 @@ class _Runner(SessionDriver):
             run.stop(reason)
         else:
             self._batches[token].stop(token, reason)
+
+    def _time_out(self, token: int) -> None:
+        if run := self._runs.get(token):
+            run.time_out()
+        elif batch := self._batches.get(token):
+            batch.time_out(token)
 
     def _publish_timeout(self, lease: Mapping[str, Any]) -> None:
         if board := watch_board.current:

@@ -91,16 +91,22 @@ def test_a_result_that_is_not_json_fails_with_its_own_exception(
     assert finished.get(timeout=60) == outcome_of(result)
 
 
-@pytest.mark.parametrize("task", [tasks.linger, tasks.wait_for_ever], ids=["plain", "async"])
-def test_the_signal_says_that_a_task_has_timed_out(task, work, finish, finished, caplog):
+@pytest.mark.parametrize(
+    ("task", "outcome"),
+    [(tasks.linger, ("SUCCESSFUL", [])), (tasks.wait_for_ever, ("FAILED", ["TaskFailed"]))],
+    ids=["plain", "async"],
+)
+def test_the_signal_says_how_a_task_has_ended_after_its_timeout(
+    task, outcome, work, finish, finished, caplog
+):
     tasks.may_return.clear()
     work()
 
-    result = finish(task.using(timeout=1, max_attempts=1).enqueue())
+    enqueued = task.using(timeout=1, max_attempts=1).enqueue()
     until(lambda: "timed out after" in caplog.text)
     tasks.may_return.set()
 
-    assert finished.get(timeout=20) == outcome_of(result) == ("FAILED", ["TaskFailed"])
+    assert finished.get(timeout=20) == outcome_of(finish(enqueued)) == outcome
 
 
 def test_the_signal_says_that_a_task_was_cancelled(shop, work, finish, finished):

@@ -165,7 +165,9 @@ def told_reply(reply: Any) -> str:
     if isinstance(reply, Refused):
         return f"refused {reply.refusal}: {reply.detail}"
     values = ", ".join(
-        f"{name} {told_value(value)}" for name, value in zip(reply._fields, reply, strict=True)
+        f"{name} {told_value(value)}"
+        for name, value in zip(reply._fields, reply, strict=True)
+        if (name, value) != ("overdue", ())
     )
     return f"{type(reply).__name__.lower()}: {values}"
 

@@ -437,3 +437,18 @@ def test_a_lease_is_kept_while_its_response_is_on_the_way(start, submit, proxy):
     start()
 
     assert handle.ended(timeout=60)["deliveries"] == 1
+
+
+@everywhere
+@pytest.mark.parametrize(("listens", "end"), [(False, ("completed", 0)), (True, ("failed", 1))])
+def test_after_a_timeout_the_handler_decides_the_outcome(
+    start, exporting, proxy, gate, listens, end
+):
+    start()
+    handle = exporting(listens=listens, timeout=0.5, max_attempts=1)
+
+    await_heartbeats(proxy, 3)
+    gate.touch()
+
+    assert outcome(handle) == end
+    assert handle.task()["error"] == ("timeout" if listens else None)

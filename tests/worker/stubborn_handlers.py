@@ -16,7 +16,8 @@ def hold(_context: Context, seconds: int) -> str:
 
 
 @task("ignore")
-def ignore(_context: Context, seconds: int) -> str:
+def ignore(context: Context, seconds: int) -> str:
     """Sleep in a C function, which cannot be interrupted."""
+    context.progress("begun")
     ctypes.CDLL(None).sleep(seconds)
     return "done"

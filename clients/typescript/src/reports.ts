@@ -7,11 +7,12 @@ import type { Lease, Outcome, Reported } from "./messages.js";
 import { isMembers, type Members, type Plain, pack } from "./msgpack.js";
 import type { Operation } from "./requests.js";
 import { messageOf } from "./thrown.js";
-import { sleep } from "./waiting.js";
+import { nowSeconds, sleep } from "./waiting.js";
 
 const BATCH_VALUES_MAX = 1_000;
 const BATCH_BYTES_MAX = 512 * 1024;
 const LOST = "the task's lease is lost";
+const TIMED_OUT = { error: "timeout", crashed: true };
 const PAUSE_SECONDS = 1;
 const REFUSALS_MAX = 5; // How often a report is sent if its refusal may be a passing fault.
 
@@ -25,6 +26,8 @@ export interface Listener {
 export class Reports {
 	isLost = false;
 	hasOutcome = false;
+	hasTimedOut = false;
+	#arrivedAt = nowSeconds();
 	#isCompleted = false;
 	#output: { reported: Reported; bytes: number }[] = [];
 	#offset = 0;
@@ -49,6 +52,13 @@ export class Reports {
 		this.#sending ??= this.#sendAll();
 	}
 
+	/** The cluster counts a timeout from the lease, which may have reached the worker late. */
+	timeOut(): void {
+		if (this.hasOutcome || nowSeconds() < this.#arrivedAt + (this.lease.timeout ?? 0)) return;
+		this.hasTimedOut = true;
+		this.listener.stop("the task has timed out");
+	}
+
 	lose(): void {
 		if (!this.isLost) this.listener.stop(LOST);
 		this.isLost = true;
@@ -57,6 +67,7 @@ export class Reports {
 	async end(outcome: Outcome): Promise<void> {
 		this.hasOutcome = !("isHandedBack" in outcome);
 		await this.#sending;
+		if (this.hasTimedOut && "failure" in outcome) return this.#post("fail", TIMED_OUT);
 		if ("isHandedBack" in outcome && this.#failure === undefined) return this.#post("release", {});
 		if ("result" in outcome && this.#failure === undefined) {
 			await this.#report("result", async () => {

@@ -15,6 +15,7 @@ import {
 	type Start,
 	type ToSession,
 } from "./messages.js";
+import type { Members } from "./msgpack.js";
 import { Reports } from "./reports.js";
 import type { Request } from "./requests.js";
 import { Stalls } from "./stalls.js";
@@ -30,10 +31,13 @@ interface Orders {
 	cancel: string[];
 	lost: number[];
 	drain: boolean;
+	overdue?: number[];
 }
 
 const POLL_SECONDS = 5;
 const PATIENCE_SECONDS = 10; // After this time without an answer, the worker warns and tries again.
+// How long the retry waits for a handler that goes on after its timeout. Nothing can end it.
+const OVERRUN_SECONDS = 60;
 const LEAVE_SECONDS = 5;
 const PAUSE_SECONDS = 1;
 // A silent poll may be delivering leases until it has timed out, and the next one has begun.
@@ -63,6 +67,9 @@ class Session {
 	#outcomes: [lease: number, Outcome][] = [];
 	#gathering: ReturnType<typeof setTimeout> | undefined;
 	#stalls = new Stalls();
+	#stallsAtHeartbeat = 0;
+	/** Overdue leases that got time until the next heartbeat, because the process had stalled. */
+	#spared = new WeakSet<Reports>();
 	#programStalls: Int32Array;
 
 	constructor({ urls, token, webSocket, encryptionKeys, registration, programStalls }: Start) {
@@ -176,15 +183,37 @@ class Session {
 			const next = nowSeconds() + session.heartbeat_seconds;
 			const orders = await this.#heartbeat(session, signal);
 			due = next;
-			for (const [token, run] of this.#runs) {
-				if (orders.lost.includes(token)) run.lose();
-				else if (orders.cancel.includes(run.lease.id)) run.listener.stop("the task is cancelled");
-			}
-			if (orders.drain) this.#drain();
+			this.#follow(orders);
 		});
 	}
 
-	#heartbeat(session: Registered, signal: AbortSignal): Promise<Orders> {
+	#follow(orders: Orders): void {
+		const stalls = this.#stalls.count();
+		const hasStalled = stalls > this.#stallsAtHeartbeat;
+		this.#stallsAtHeartbeat = stalls;
+		for (const [token, run] of this.#runs) {
+			if (orders.lost.includes(token)) {
+				if (run.hasTimedOut && !run.isLost && !run.hasOutcome) warnOfOverrun(run.lease);
+				run.lose();
+			} else if (orders.cancel.includes(run.lease.id)) run.listener.stop("the task is cancelled");
+			if (!orders.overdue?.includes(token)) continue;
+			if (hasStalled && !this.#spared.has(run)) this.#spared.add(run);
+			else run.timeOut();
+		}
+		if (orders.drain) this.#drain();
+	}
+
+	async #heartbeat(session: Registered, signal: AbortSignal): Promise<Orders> {
+		try {
+			return await this.#sendHeartbeat(session, signal, { overrun_seconds: OVERRUN_SECONDS });
+		} catch (error) {
+			// A node of the last release does not know that field.
+			if (!(error instanceof RequestRefused && error.status === 422)) throw error;
+			return this.#sendHeartbeat(session, signal, {});
+		}
+	}
+
+	#sendHeartbeat(session: Registered, signal: AbortSignal, fields: Members): Promise<Orders> {
 		return this.#call({
 			name: "heartbeat",
 			// A repetition with the earlier tokens would give up the leases since then.
@@ -192,6 +221,7 @@ class Session {
 				id: session.worker_id,
 				lease_tokens: [...this.#runs.keys()],
 				blocked_slots: [...this.#runs.values()].filter((run) => run.isLost).length,
+				...(this.#runs.size > 0 && fields),
 				...(nowSeconds() < (this.#arrivingUntil ?? 0) && { arriving_after: 0 }),
 			}),
 			signal,
@@ -328,6 +358,10 @@ class Session {
 
 function isFinal(error: unknown): boolean {
 	return error instanceof RequestRefused && error.status !== 429 && error.status < 500;
+}
+
+function warnOfOverrun({ id, type }: Lease): void {
+	warn(`task ${id} of type '${type}' still runs after its timeout, so a retry may run beside it`);
 }
 
 function hasSessionEnded(error: unknown): boolean {

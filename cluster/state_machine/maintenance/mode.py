@@ -93,6 +93,9 @@ def _extend_sessions(state: State) -> None:
 
 def _restart_timeouts(state: State) -> None:
     """Restart the timeouts of all runs, which may have waited for the cluster meanwhile."""
-    for task in list(state.timeouts):
+    held = [task_id for worker in state.sessions.values() for task_id in worker.leases.values()]
+    for task in [state.tables.tasks[task_id] for task_id in held]:
         run = transitions.run_of(state, task)
-        leases.restart_timeout(state, task, run, max(0, run.stepped_at_ms - state.now.cluster_ms))
+        if not run.awaits_start:
+            untimed_ms = max(0, run.stepped_at_ms - state.now.cluster_ms)
+            leases.restart_timeout(state, task, run, untimed_ms)

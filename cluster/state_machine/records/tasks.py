@@ -256,6 +256,7 @@ class TaskRun:
     drops: tuple[int, int] | None = None
     # Whether the task is prefetched, and its timeout has not taken effect: see `leases.grant`.
     awaits_start: bool = False
+    is_overdue: bool = False  # Whether the running task is past its timeout: see `timeouts.py`.
     steps: Steps | None = None
     timeout: int | None = None  # The cluster time at which the run times out, encoded by `due_key`.
 
@@ -313,7 +314,7 @@ def blank_run() -> TaskRun:
     run.losses = run.suspects_max = run.killed_in_company = 0
     run.cancel_requested = run.is_suspect = run.is_kept = run.other_code_was_cut_off = False
     run.output = run.logs = run.steps = run.item = run.drops = None
-    run.timeline, run.awaits_start = (0,), False
+    run.timeline, run.awaits_start, run.is_overdue = (0,), False, False
     run.unstarted_by = run.exceptions = run.failed_on = ()
     return run
 

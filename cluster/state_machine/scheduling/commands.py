@@ -96,6 +96,7 @@ class Renewed(NamedTuple):
     cancel: tuple[str, ...]
     lost: tuple[int, ...]
     drain: bool
+    overdue: tuple[int, ...] = ()  # The leases whose runs are past their timeouts, and must stop.
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +104,8 @@ class Heartbeat(Command[Renewed | Refused]):
     """Extend the session.
 
     Leases that the heartbeat does not list are revoked if they are older than a heartbeat interval.
-    If it lists a lease that has timed out, the run goes on and keeps its key and its limits.
+    If it lists a lease that is *overrun_ms* past its timeout, the attempt fails. For as long as
+    heartbeats list it after that, the run keeps its key and its limits.
     *blocked_slots* is the number of slots that cannot take tasks. A slot is blocked if its handler
     keeps running after it was told to stop, or if a handler blocks the whole worker.
     """
@@ -116,6 +118,7 @@ class Heartbeat(Command[Renewed | Refused]):
     # If false, the heartbeat only extends the session and says nothing about leases.
     names_leases: bool = field(default=True, metadata={"since": 3})
     blocked_slots: int = field(default=0, metadata={"since": 3})
+    overrun_ms: int = field(default=0, metadata={"since": 11})
 
 
 class Left(NamedTuple):

@@ -13,11 +13,14 @@ from typing import Final
 from quorate.cluster.state_machine.model import TaskStatus, WorkerStatus
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun, ends_cancelled
 from quorate.cluster.state_machine.records.workers import Worker
-from quorate.cluster.state_machine.rule_versions import DROPPED_LEASES_FROM
+from quorate.cluster.state_machine.rule_versions import DROPPED_LEASES_FROM, OVERDUE_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, transitions
 
 DROPS_MAX: Final = 10
+# A worker notices only stalls of a second or more, after which it starts no lease that has waited.
+# A lease can sit unread through two shorter ones, so it must not be revoked before this.
+DELIVERY_MS: Final = 3_000
 _ERROR: Final = (
     f"workers dropped {DROPS_MAX} leases of this task in a row without reporting an outcome: look"
     " in the worker's log for a refused report, or for lost responses to its requests for tasks"
@@ -52,6 +55,8 @@ def _revoke(state: State, task: Task, *, counts: bool) -> None:
     # A recent lease may still be on its way. After a drop it gets more time, because a worker that
     # stalls again and again sends each heartbeat before it reads the lease that has been waiting.
     grace_ms = state.lease_ms if drops else state.heartbeat_ms
+    if state.machine_version >= OVERDUE_FROM:
+        grace_ms = max(grace_ms, DELIVERY_MS)
     if run.leased_at_ms + grace_ms > state.now.cluster_ms:
         return
     if drops + 1 == DROPS_MAX and not ends_cancelled(task, run):

@@ -75,7 +75,7 @@ from quorate.cluster.state_machine.scheduling.queries import GetWorker
 from quorate.cluster.state_machine.scope import ChoosesName, Scope, UsesQueue, all_queues, of_worker
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import newest_replay
-from quorate.cluster.state_machine.tasks import leases, overruns, suspects, transitions
+from quorate.cluster.state_machine.tasks import leases, overruns, suspects, timeouts, transitions
 from quorate.cluster.state_machine.type_options.records import OptionsByType
 
 LOST_REMEMBERED_MS: Final = 3_600_000  # How long a lost worker stays listed, in cluster time.
@@ -213,12 +213,13 @@ def heartbeat(state: State, command: Heartbeat) -> Renewed | Refused:
     if blocked_slots != worker.blocked_slots:
         state.groups.block(worker, blocked_slots)
         leases.update_free_slots(state, worker)
-    lost = tuple(token for token in command.lease_tokens if token not in worker.leases)
     reported = dict.fromkeys(command.lease_tokens)
+    overdue = timeouts.confirm(state, worker, reported, command.overrun_ms)
+    lost = tuple(token for token in command.lease_tokens if token not in worker.leases)
     dropped_leases.revoke(state, worker, reported, was_silent=was_silent)
     cancel = _renew_reported(state, worker, reported)
     overruns.reconcile(state, worker, reported)
-    return Renewed(cancel, lost, drain=worker.status is WorkerStatus.DRAINING)
+    return Renewed(cancel, lost, worker.status is WorkerStatus.DRAINING, overdue)
 
 
 def _renew_reported(state: State, worker: Worker, reported: Mapping[int, None]) -> tuple[str, ...]:

@@ -1,4 +1,4 @@
-"""What becomes due for tasks: timeouts, starts, retries, expiries and removals.
+"""What becomes due for tasks: starts, retries, expiries and removals.
 
 The functions come in pairs, as a `Timer` needs them. `timers.py` decides when they are called.
 """
@@ -9,40 +9,9 @@ from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.memory import disk_quota, quota
 from quorate.cluster.state_machine.model import SCHEDULED, due_key, due_ms
 from quorate.cluster.state_machine.records.tasks import Task, is_dead_letter
-from quorate.cluster.state_machine.rule_versions import FAILURES_COUNTED_FROM, OVERRUNS_FROM
-from quorate.cluster.state_machine.state import State, by_timeout, by_timer
+from quorate.cluster.state_machine.state import State, by_timer
 from quorate.cluster.state_machine.store.records import Store
-from quorate.cluster.state_machine.tasks import leases, outcomes, overruns, transitions, urgency
-
-
-def next_timeout_ms(state: State) -> int | None:
-    """The cluster time at which the next run times out."""
-    task = state.timeouts.first
-    return None if task is None else due_ms(by_timeout(task))
-
-
-def time_out(state: State) -> bool:
-    """End a run that took too long.
-
-    The worker learns of the timeout later, when the cluster tells it that it has lost the lease.
-    """
-    task = state.timeouts.first
-    if task is None or due_ms(by_timeout(task)) > state.now.cluster_ms:
-        return False
-    state.last_task = task.id
-    run = transitions.run_of(state, task)
-    is_suspect = run.is_suspect
-    if state.machine_version >= OVERRUNS_FROM:
-        overruns.begin(state, task, run)
-    worker = leases.take_back(state, task)
-    leases.mark_if_silent(state, worker, run)
-    if state.machine_version >= FAILURES_COUNTED_FROM:
-        worker.tasks_processed += 1
-    outcomes.avoid_worker(state, run, worker.id)
-    outcomes.cut_off(state, task, "timeout", worker.id)
-    # A suspect that times out stays a suspect, because it may have crashed the worker.
-    run.is_suspect = is_suspect
-    return True
+from quorate.cluster.state_machine.tasks import transitions, urgency
 
 
 def next_timer_ms(state: State) -> int | None:

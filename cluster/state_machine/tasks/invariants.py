@@ -136,7 +136,7 @@ def _due(state: State) -> Iterator[str]:
         limit_ms = task.spec.policy.timeout_ms
         if task.status is TaskStatus.PROCESSING and limit_ms is not None and task.run is not None:
             since_ms = max(task.run.leased_at_ms or 0, task.run.stepped_at_ms)
-            if not task.run.awaits_start:
+            if not (task.run.awaits_start or task.run.is_overdue):
                 timeouts.append(due_key(since_ms + limit_ms, task.number))
     if sorted(timers) != [task.timer for task in state.timers]:
         yield "the timers do not match the tasks"

@@ -70,8 +70,7 @@ def grant(
 
     A rider joins the batch of the previous lease, and uses neither a slot nor a turn.
 
-    The timeout of a prefetched task takes effect only with `confirm_start`. So a task that never
-    starts loses no attempt, however often new leaders extend the session of its dead worker.
+    The timeout of a prefetched task takes effect only with `confirm_start`.
     """
     state.last_task = task.id
     if task.spec.has_limiters or task.spec.queue_record.is_shared_fairly:
@@ -164,13 +163,18 @@ def running_count(state: State, worker: Worker) -> int:
     return count
 
 
+def deadline_ms(run: TaskRun, timeout_ms: int) -> int:
+    """The cluster time at which a running task is overdue."""
+    assert run.leased_at_ms is not None, "a running task must have a lease start time"
+    return max(run.leased_at_ms, run.stepped_at_ms) + timeout_ms
+
+
 def set_timeout(state: State, task: Task, timeout_ms: int) -> None:
     """Set the time at which a running task times out."""
     run = task.run
     assert run is not None, "a running task must have a Run record"
-    assert run.leased_at_ms is not None, "a running task must have a lease start time"
-    run.awaits_start = False
-    run.timeout = due_key(max(run.leased_at_ms, run.stepped_at_ms) + timeout_ms, task.number)
+    run.awaits_start = run.is_overdue = False
+    run.timeout = due_key(deadline_ms(run, timeout_ms), task.number)
     state.timeouts.add(task)
 
 
@@ -187,7 +191,7 @@ def restart_timeout(state: State, task: Task, run: TaskRun, after_ms: int) -> No
     """Count the timeout of a running task anew, because it has added a step."""
     timeout_ms = task.spec.policy.timeout_ms
     if timeout_ms is not None:
-        if not run.awaits_start:
+        if run.timeout is not None:
             state.timeouts.remove(task)
         run.stepped_at_ms = state.now.cluster_ms + after_ms
         set_timeout(state, task, timeout_ms)
@@ -218,7 +222,7 @@ def take_back(state: State, task: Task) -> Worker:
     if run.timeout is not None:
         state.timeouts.remove(task)
         run.timeout = None
-    run.awaits_start = False
+    run.awaits_start = run.is_overdue = False
     if worker.is_reserved and run.is_suspect:
         state.groups.release(worker)
     if len(worker.leases) - worker.riders < worker.slots:

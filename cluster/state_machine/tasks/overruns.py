@@ -1,6 +1,6 @@
 """Overruns: a run that has timed out keeps what excludes other runs, until its handler stops.
 
-An overrun changes nothing about its own task, which is retried or fails as soon as it times out.
+An overrun changes nothing about its own task, which is retried or fails once the timeout counts.
 
 A timeout ends a lease, but a worker cannot always stop the handler. So the run keeps its task's
 ordering key and its units of all limits, and its schedule counts it as an unfinished task.

@@ -43,7 +43,7 @@ from quorate.cluster.state_machine.records.tasks import (
 )
 from quorate.cluster.state_machine.rule_versions import BOUNDED_BLOCKS_FROM
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import deadlines, overruns, restoring
+from quorate.cluster.state_machine.tasks import deadlines, overruns, restoring, timeouts
 from quorate.cluster.state_machine.tasks.invariants import check
 
 KEYS_A_STEP = 1_000  # `_free` pauses after this many ordering keys.
@@ -57,7 +57,14 @@ _TASKS = Layout(
 )
 _RUNS = Layout(
     TaskRun,
-    last={2: "timeline", 3: "code_version", 4: "stepped_at_ms", 5: "item", 9: "kept_until_ms"},
+    last={
+        2: "timeline",
+        3: "code_version",
+        4: "stepped_at_ms",
+        5: "item",
+        9: "kept_until_ms",
+        10: "awaits_start",
+    },
     derived=("steps", "timeout"),  # Steps have their own sections.
     shared=("worker_id", "progress_content_type", "result_content_type", "code_version"),
 )
@@ -262,7 +269,7 @@ TASKS = Part(
     check=check,
     bytes_used=_bytes_used,
     timers=(
-        Timer(Clock.CLUSTER, deadlines.next_timeout_ms, deadlines.time_out, Urgency.URGENT),
+        Timer(Clock.CLUSTER, timeouts.next_ms, timeouts.pass_deadline, Urgency.URGENT),
         Timer(Clock.CLUSTER, overruns.next_ms, overruns.end_due, Urgency.URGENT),
         Timer(Clock.WALL, deadlines.next_timer_ms, deadlines.fire_timer),
     ),

@@ -69,7 +69,8 @@ def put_in(state: State, task: Task) -> None:
     timeout_ms = task.spec.policy.timeout_ms
     if task.status is TaskStatus.PROCESSING:
         usage.count(state, task.spec)
-        if timeout_ms is not None and not transitions.run_of(state, task).awaits_start:
+        run = transitions.run_of(state, task)
+        if timeout_ms is not None and not (run.awaits_start or run.is_overdue):
             leases.set_timeout(state, task, timeout_ms)
     if not task.status.is_final:
         state.task_opened(task)

@@ -146,6 +146,7 @@ class Orders(TypedDict):
     cancel: list[Id]
     lost: list[LeaseToken]
     drain: bool
+    overdue: NotRequired[list[LeaseToken]]
 
 
 class Draining(Success):

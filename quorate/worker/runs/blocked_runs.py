@@ -1,4 +1,4 @@
-"""Tracks handlers that keep running after their lease is lost, as Python cannot stop a thread.
+"""Tracks handlers that go on after a timeout or a lost lease, as Python cannot stop a thread.
 
 Each such handler blocks a slot of its worker until it returns.
 """

@@ -82,7 +82,8 @@ def after_pending_records(job: _Job) -> None:
 
 def log_end(level: int, context: Context, outcome: Outcome, seconds: float) -> None:
     """Log the end of a run, except for failures and timeouts, which are logged elsewhere."""
-    if isinstance(outcome, Completed) and context.cancelled.reason in (None, "cancelled"):
+    counts = context.cancelled.reason in (None, "cancelled") or context.cancelled.is_merely_late
+    if isinstance(outcome, Completed) and counts:
         how = "completed in"
     elif outcome in (STOPPED, CANCELLED) and context.cancelled.reason == "cancelled":
         how = "was cancelled after"

@@ -41,6 +41,12 @@ class Stop(NamedTuple):
     token: int
 
 
+class TimeOut(NamedTuple):
+    """Stop a task that is past its timeout. It keeps its lease, so its outcome is reported."""
+
+    token: int
+
+
 class Joined(NamedTuple):
     """The worker is registered: send heartbeats for it."""
 
@@ -54,7 +60,7 @@ class MoveOn(NamedTuple):
     why: str
 
 
-Action = Ask | Start | StartBatch | Stop | Joined | MoveOn
+Action = Ask | Start | StartBatch | Stop | TimeOut | Joined | MoveOn
 
 
 class Calls:

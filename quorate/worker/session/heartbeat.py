@@ -32,6 +32,7 @@ from quorate.cluster.system.loops import keep_reading
 from quorate.cluster.system.sockets import socket_pair
 from quorate.logs import Rarely
 from quorate.runtime.threads import real_popen
+from quorate.worker.runs import hung_runs
 from quorate.worker.session import heartbeat_process, watch_board
 from quorate.worker.session.lease_board import LeaseBoard
 
@@ -69,6 +70,15 @@ class Beat:
     worker_id: str
     interval_seconds: float  # A third of the lease duration.
     slots: int
+    overrun_seconds: int = 0  # How long after its timeout a run may keep its lease.
+
+    @property
+    def frozen_overrun_seconds(self) -> int:
+        """The same while the worker does not respond, and so can neither report nor restart."""
+        board = watch_board.current
+        if board is not None and board.watch.kills_when_frozen:
+            return 0  # After the kill, the timeout would count as a crash.
+        return min(self.overrun_seconds, round(hung_runs.HUNG_SECONDS))
 
     @property
     def answer_seconds(self) -> float:
@@ -175,6 +185,8 @@ class HeartbeatSender:
                 interval_seconds=beat.interval_seconds,
                 answer_seconds=beat.answer_seconds,
                 slots=beat.slots,
+                overrun_seconds=beat.overrun_seconds,
+                frozen_overrun_seconds=beat.frozen_overrun_seconds,
                 urls=list(self._nodes),
                 cluster_id=self._cluster.id,
                 credentials=asdict(self._credentials),

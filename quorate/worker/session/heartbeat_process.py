@@ -43,6 +43,7 @@ _CLUSTER_ID = "Quorate-Cluster-Id"
 _CHUNK_BYTES = 64 * 1024
 _ACCEPTED = 200
 _REFUSED = (401, 403)
+_INVALID = 422
 _FULL = 429
 _FAILED = 500
 _SESSION_OVER = frozenset({"worker_unknown", "worker_lost"})
@@ -72,7 +73,7 @@ class HeartbeatLoop:
         self._is_reported_stuck = False  # The last heartbeat said that all slots are blocked.
         self._refused_since = math.inf  # Since when each heartbeat has been refused for its token.
         self.lease_seconds = math.inf
-        self.lost: Collection[int] = ()  # The leases that the last response has revoked.
+        self.lost: Collection[int] = ()  # The leases that the last response calls lost or overdue.
 
     def tokens(self) -> list[int]:
         """The leases that the worker holds."""
@@ -155,13 +156,11 @@ class HeartbeatLoop:
         self._plan(session["interval_seconds"])
         if self._worker_pid is not None and self._is_suspended(self._worker_pid):
             return  # A suspended worker must lose its leases.
-        self._is_reported_stuck = self._is_reply_due
-        blocked = session["slots"] if self._is_reply_due else self._blocked_slots
-        tokens = self.tokens()
+        body = self._body(session)
         refusals = {}
         for url in tuple(session["urls"]):
             try:
-                status, reply = self._send(url, session, tokens, blocked)
+                status, reply = self._send(url, session, body)
             except (OSError, http.client.HTTPException, ValueError) as error:
                 self._notify("failed", url, describe(error))
                 continue
@@ -192,19 +191,31 @@ class HeartbeatLoop:
         self._ask_at = self._beat_at = math.inf
         self._notify("over", session["worker_id"], *refusal)
 
-    def _send(self, url: str, session: Any, tokens: list[int], blocked: int) -> tuple[int, Any]:
-        endpoint = f"{url}/workers/{session['worker_id']}/heartbeat"
-        body: dict[str, object] = {"lease_tokens": tokens}
-        if blocked:
+    def _body(self, session: Any) -> dict[str, object]:
+        is_frozen = self._is_reported_stuck and self._is_reply_due  # For a whole interval.
+        self._is_reported_stuck = self._is_reply_due
+        body: dict[str, object] = {"lease_tokens": self.tokens()}
+        if blocked := session["slots"] if self._is_reply_due else self._blocked_slots:
             body["blocked_slots"] = blocked
         if self._arriving_after is not None and not self._is_reply_due:
             body["arriving_after"] = self._arriving_after
-        return self._node.request(endpoint, body, seconds=session["answer_seconds"])
+        overrun_seconds = session["frozen_overrun_seconds" if is_frozen else "overrun_seconds"]
+        if overrun_seconds and body["lease_tokens"]:
+            body["overrun_seconds"] = overrun_seconds
+        return body
+
+    def _send(self, url: str, session: Any, body: dict[str, object]) -> tuple[int, Any]:
+        endpoint = f"{url}/workers/{session['worker_id']}/heartbeat"
+        status, reply = self._node.request(endpoint, body, seconds=session["answer_seconds"])
+        if status == _INVALID and "overrun_seconds" in body:  # A node of the last release.
+            known = {name: value for name, value in body.items() if name != "overrun_seconds"}
+            return self._send(url, session, known)
+        return status, reply
 
     def _handle_reply(self, session: Any, status: int, reply: Any) -> bool:
         """Handle a response. Return False if the heartbeat must be sent to another node."""
         if status == _ACCEPTED and "lost" in reply:
-            self.lost = reply["lost"]
+            self.lost = [*reply["lost"], *reply.get("overdue", ())]
             self._notify("orders", session["worker_id"], reply)
         elif status == _FULL:  # The node is busy but working.
             self._plan(min(AGAIN_SECONDS, session["interval_seconds"]))

@@ -159,8 +159,16 @@ class HeldLeases:
 
     def slots(self, *holds: Hold) -> frozenset[int]:
         """Like `with_hold`, but the first token of a batch stands for all its leases."""
-        leases = [self._by_token[token] for token in self.with_hold(*holds)]
+        return self.slots_of(self.with_hold(*holds))
+
+    def slots_of(self, tokens: Iterable[int]) -> frozenset[int]:
+        """A token for each slot in which these leases are."""
+        leases = [self._by_token[token] for token in tokens]
         return frozenset([held.batch.tokens[0] if held.batch else held.token for held in leases])
+
+    def running(self) -> dict[int, HeldLease]:
+        """The leases whose handlers run, by token."""
+        return {token: held for token, held in self._by_token.items() if held.hold is RUNNING}
 
     # Starting and stopping.
 

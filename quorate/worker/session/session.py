@@ -20,16 +20,17 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import replace
 from typing import Any
 
 from quorate.cluster.state_machine.step_values import NEWEST_REPLAY
 from quorate.worker.context import StopReason
-from quorate.worker.outcomes import Outcome
-from quorate.worker.session.actions import NOW, Action, Ask, Calls, Joined, MoveOn, Object
+from quorate.worker.outcomes import TIMED_OUT, Outcome
+from quorate.worker.session.actions import NOW, Action, Ask, Calls, Joined, MoveOn, Object, TimeOut
 from quorate.worker.session.description import Description
 from quorate.worker.session.held_leases import LOST, REPORTING, RUNNING, HeldLeases, Hold
+from quorate.worker.session.overdue_leases import OverdueLeases
 from quorate.worker.session.prefetch import Prefetcher
 
 log = logging.getLogger(__name__)
@@ -62,6 +63,9 @@ class Session:
         self.stalls_at = math.inf  # When the lack of a tick becomes a stall.
         self.refused: tuple[int, Object] | None = None  # Status and body of a failed registration.
         self._description = description
+        self._overdue = OverdueLeases()
+        # The timeouts that `give_up` must report before the worker leaves, by lease token.
+        self._last_failures: dict[int, Object] = {}
         self._new_id = new_id
         self._has_given_up = False  # If true, deregister at once, even while handlers still run.
         self._is_stop_requested = False
@@ -128,11 +132,18 @@ class Session:
     def tick(self) -> None:
         """Note that the worker's loop runs. If it has stalled, stop asking for tasks."""
         now = self._clock()
-        is_late = now >= self.stalls_at
-        self.stalls_at = now + STALL_SECONDS
-        if not is_late:
-            return
+        stalled_at, self.stalls_at = self.stalls_at, now + STALL_SECONDS
+        if now >= stalled_at:
+            self._on_stall(now - stalled_at + STALL_SECONDS)
+        self._time_out(now)
+
+    def _time_out(self, now: float) -> None:
+        if self._overdue.tokens and now < self.stalls_at:  # Otherwise the next tick does it.
+            self.calls.actions += map(TimeOut, self._overdue.take_due(self.leases.running(), now))
+
+    def _on_stall(self, seconds: float) -> None:
         self._has_stalled = True
+        self._overdue.note_stall(self.leases.with_hold(RUNNING), seconds)
         if self._offered is not None and not self.is_draining:
             # The offer goes first, or each outcome would bring a task that must go back.
             others, self.calls.actions = self.calls.actions, []
@@ -154,6 +165,7 @@ class Session:
             self._offer()
         self._announce_stop()
         self.leases.report_again()
+        self._report_last_failures()
         self._leave_if_done()
 
     def disconnected(self) -> None:
@@ -174,10 +186,13 @@ class Session:
             self.calls.actions.append(MoveOn(str(content or "the node is stopping")))
 
     def ordered(self, orders: Object) -> None:
-        """Stop the tasks that the cluster reports as lost or cancelled, and drain if it asks."""
+        """Stop the tasks that the cluster calls lost, cancelled or overdue. Drain if it asks."""
         self._lose(orders["lost"])
         if orders["cancel"]:
             self.leases.cancel(frozenset(orders["cancel"]))
+        if "overdue" in orders:
+            self._overdue.tokens.update(orders["overdue"])
+            self._time_out(self._clock())
         if orders["drain"]:
             self.drain()
 
@@ -206,6 +221,9 @@ class Session:
             self.has_left = True
         elif ask.name == "complete_batch":
             self.leases.batch_replied(ask, status, value)
+            self._leave_if_done()
+        elif ask.name == "fail" and ask.token is None:
+            self._last_failures.pop(ask.body["lease_token"], None)
             self._leave_if_done()
         elif ask.token is None:  # A call about the worker: an offer, `drain` or `announce_stop`.
             self._offer_replied(ask, status, value)
@@ -269,16 +287,25 @@ class Session:
             self.calls.ask("drain", {"id": self.worker_id})
         self._leave_if_done()
 
-    def give_up(self) -> tuple[int, ...]:
+    def give_up(self, timed_out: Collection[int] = ()) -> tuple[int, ...]:
         """Stop all tasks and deregister, so that the cluster requeues them.
 
-        Returns the lease tokens of the tasks that were running.
+        The leases *timed_out* fail instead. Returns the tokens of the others that were running.
         """
         self.leases.is_draining = True
         self._has_given_up = True
+        failure = {"error": TIMED_OUT.error, **(TIMED_OUT.cause or {})}
+        for token, held in self.leases.running().items():
+            if token in timed_out:
+                self._last_failures[token] = {"id": held.task_id, "lease_token": token, **failure}
+        self._report_last_failures()
         tokens = self._lose(self.leases)
         self._leave_if_done()
-        return tokens
+        return tuple(token for token in tokens if token not in timed_out)
+
+    def _report_last_failures(self) -> None:
+        for body in self._last_failures.values():
+            self.calls.ask("fail", body)
 
     # Registration and free slots.
 
@@ -408,7 +435,7 @@ class Session:
     def _leave(self) -> None:
         if self.heartbeat_seconds is None:
             self.has_left = True  # The worker is not registered.
-        elif not self._is_leaving:
+        elif not (self._is_leaving or self._last_failures):
             self._is_leaving = self.calls.is_connected  # Without a connection, nothing is sent.
             self.calls.ask("leave", {"id": self.worker_id})
 

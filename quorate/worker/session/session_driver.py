@@ -19,7 +19,16 @@ from quorate.protocol.wire.frames import PushFrame
 from quorate.protocol.wire.ids import new_id
 from quorate.runtime.child_process import announce
 from quorate.worker.outcomes import Outcome
-from quorate.worker.session.actions import Action, Ask, Joined, MoveOn, Start, StartBatch, Stop
+from quorate.worker.session.actions import (
+    Action,
+    Ask,
+    Joined,
+    MoveOn,
+    Start,
+    StartBatch,
+    Stop,
+    TimeOut,
+)
 from quorate.worker.session.connection import WorkerConnection
 from quorate.worker.session.description import Description
 from quorate.worker.session.heartbeat import Beat, HeartbeatSender
@@ -37,6 +46,7 @@ class SessionDriver(ABC):
     """
 
     _loop: asyncio.AbstractEventLoop  # A subclass sets it before it calls `_work`.
+    _overrun_seconds = 0  # As in `Beat`. Without it, the next heartbeat ends an overdue lease.
 
     def __init__(
         self, description: Description, urls: tuple[str, ...], credentials: Credentials
@@ -70,6 +80,13 @@ class SessionDriver(ABC):
     def _stop(self, token: int) -> None:
         """Ask a task to stop. Its end must still be reported."""
 
+    def _time_out(self, token: int) -> None:  # noqa: B027 - See `_overrun_seconds`.
+        """Ask a task to stop because of its timeout. Its outcome must say whether it has."""
+
+    def _give_up(self) -> tuple[int, ...]:
+        """See `Session.give_up`. The caller holds the lock."""
+        return self._session.give_up()
+
     @abstractmethod
     async def _drain(self) -> None:
         """Wait for the running tasks, or give them up."""
@@ -90,7 +107,7 @@ class SessionDriver(ABC):
             except asyncio.CancelledError:
                 serving.cancel()
                 with self._lock:
-                    self._session.give_up()
+                    self._give_up()
                 await self._leave()
                 raise
             finally:
@@ -268,12 +285,15 @@ class SessionDriver(ABC):
                 self._start_batch(leases)
             case Stop(token):
                 self._stop(token)
+            case TimeOut(token):
+                self._time_out(token)
             case Joined(worker_id, heartbeat_seconds):
                 self._has_joined = True
                 self._changed.set()
                 log.info("registered as %s with %d slots", worker_id, self._slots)
                 announce(session=worker_id)
                 assert self._heartbeats is not None, "a worker registers only while it runs"
-                self._heartbeats.keep(Beat(worker_id, heartbeat_seconds, self._slots))
+                beat = Beat(worker_id, heartbeat_seconds, self._slots, self._overrun_seconds)
+                self._heartbeats.keep(beat)
             case MoveOn(why):
                 self._link.leave(self._link.url, why)

@@ -31,7 +31,7 @@ class Heartbeats(Protocol):
     """What the heartbeats of a worker know."""
 
     lease_seconds: float
-    lost: Collection[int]  # The leases that the last response has revoked.
+    lost: Collection[int]  # The leases that the last response calls lost or overdue.
 
     def tokens(self) -> list[int]:
         """The leases that the worker holds."""

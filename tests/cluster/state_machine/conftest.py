@@ -74,6 +74,13 @@ class Driver:
     def heartbeat(self, worker_id: str = "w", *tokens: int) -> Any:
         return self.do(Heartbeat(worker_id, tokens, "n1"))
 
+    def time_out(self, ms: int) -> None:
+        """Let *ms* pass. Then each busy worker sends a heartbeat, which confirms its timeouts."""
+        self.after(ms)
+        for worker in list(self.machine.state.sessions.values()):
+            if worker.leases:
+                self.heartbeat(worker.id, *worker.leases)
+
     def complete(self, task_id: str, token: int | None = None, result: bytes = b"r") -> Any:
         return self.do(Complete(task_id, token or self.token(task_id), result))
 

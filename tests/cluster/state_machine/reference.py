@@ -243,6 +243,9 @@ class Reference(Rules):
             return Renewed((), (), worker.status == "draining")
         worker.blocked = min(command.blocked_slots, worker.slots)
         worker.wanted = min(worker.wanted, worker.slots - worker.blocked - len(worker.held))
+        for token in command.lease_tokens:
+            if token in worker.held and self.is_overdue(worker.held[token]):
+                self.time_out(worker.held[token])
         lost = tuple(token for token in command.lease_tokens if token not in worker.held)
         cancel = []
         is_working = worker.status == "active" and not was_silent and worker.blocked < worker.slots
@@ -253,6 +256,7 @@ class Reference(Rules):
                 drops += 1
             age_ms = self.cluster_ms - task.leased_ms
             is_old = age_ms >= (self.lease_ms if drops else self.heartbeat_ms)
+            is_old &= self.version < 11 or age_ms >= 3_000
             if is_old and token not in command.lease_tokens:
                 task.dropped += [task.deliveries] if counts else []
                 self.give_back(task)  # No random history has ten such drops in a row.

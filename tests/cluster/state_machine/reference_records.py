@@ -47,6 +47,7 @@ class KnownTask:
     witness_of: str | None = None
     # None: the worker was lost.
     unstarted_by: list[KnownWorker | None] = field(default_factory=list)
+    overdue: tuple | None = None  # Its token and the end of the last maintenance at that time.
     failed_on: list[KnownWorker] = field(default_factory=list)
     worker_id: str | None = None
     token: int | None = None
@@ -268,7 +269,7 @@ class Known:
         )
 
     def tell_of(self, task, kind):
-        if kind not in ("progress", "output", "removed"):
+        if kind not in ("progress", "output", "removed", "overdue"):
             task.story.append(kind)
         self.tell(kind, task.new.id)
 

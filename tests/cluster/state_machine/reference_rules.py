@@ -45,16 +45,28 @@ class Rules(Suspects):
             for task in limited
         ]
         for due_ms, _, task in sorted(due):
-            if due_ms <= self.cluster_ms:
-                is_suspect = task.is_suspect
-                worker = self.take_back(task)
-                if self.version >= 3 and worker.deadline_ms <= task.leased_ms + self.lease_ms:
-                    worker.is_silent = True
-                if self.version >= 3:
-                    worker.processed += 1
-                self.avoid(task, worker)
-                self.fail_attempt(task, "timeout", worker, may_retry=True)
-                task.is_suspect = is_suspect
+            if due_ms > self.cluster_ms or self.is_overdue(task):
+                continue
+            worker = next(each for each in self.workers.values() if task in each.held.values())
+            if self.version >= 3 and worker.deadline_ms <= task.leased_ms + self.lease_ms:
+                worker.is_silent = True
+            if self.version >= 11:
+                task.overdue = task.token, self.unheld_ms
+                self.tell_of(task, "overdue")
+            else:
+                self.time_out(task)
+
+    def is_overdue(self, task):
+        return task.overdue == (task.token, self.unheld_ms)
+
+    def time_out(self, task):
+        is_suspect = task.is_suspect
+        worker = self.take_back(task)
+        if self.version >= 3:
+            worker.processed += 1
+        self.avoid(task, worker)
+        self.fail_attempt(task, "timeout", worker, may_retry=True)
+        task.is_suspect = is_suspect
 
     def lose_who_is_silent(self):
         for worker in sorted(self.workers.values(), key=lambda worker: worker.heard):

@@ -7,6 +7,7 @@ import subprocess
 import sys
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import Any
 
 import aiohttp
@@ -66,6 +67,10 @@ async def blocked_worker(client: Client, url: str, slots: int) -> dict[str, Any]
     )
 
 
+async def has_begun(handle: Any) -> bool:
+    return (await handle.task())["last_progress"] == "begun"
+
+
 def workers_table(url: str) -> str:
     """The output of `quorate workers`."""
     command = [sys.executable, "-m", "quorate", "workers", "--url", url]
@@ -77,7 +82,11 @@ async def test_blocked_slots_are_shown_and_a_waiting_task_says_so(url: str) -> N
     async with Client(url) as client:
         with worker_process(url, "--slots", "2"):
             for _ in range(2):
-                await client.submit("ignore", 600, timeout=0.3, max_attempts=1)
+                stubborn = await client.submit("ignore", 600)
+                await wait_until(
+                    partial(has_begun, stubborn), what="a run", timeout_seconds=END_SECONDS
+                )
+                await stubborn.cancel(force=True)
             worker = await blocked_worker(client, url, 2)
             waiting = await (await client.submit("ignore", 0)).task()
             table = await asyncio.to_thread(workers_table, url)
@@ -117,7 +126,7 @@ async def test_a_worker_that_never_responds_again_loses_its_task_to_the_timeout(
     async with Client(url) as client:
         with worker_process(url, "--slots", "2"):
             submitted = await client.submit("hold", 600, timeout=0.5, max_attempts=1)
-            ended = await submitted.ended(timeout=END_SECONDS)
+            ended = await submitted.ended(timeout=60 + END_SECONDS)
             worker = await blocked_worker(client, url, 2)
 
     assert (ended["status"], ended["error"]) == ("failed", "timeout")

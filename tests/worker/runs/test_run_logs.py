@@ -134,22 +134,6 @@ async def test_a_timeout_is_called_one(quorate_cluster, caplog):
     assert f"task {handle.id} of type slow timed out after 0.05 s: stopping it" in caplog.messages
 
 
-def test_the_timeout_of_a_plain_handler_warns_of_the_retry_beside_it(quorate_cluster, caplog):
-    both = threading.Barrier(2)
-
-    @task("slow", timeout=0.2, max_attempts=2, backoff={"initial": 0.01})
-    def slow(context):
-        if context.attempt == 1:
-            context.cancelled.wait(END_SECONDS)
-        both.wait(END_SECONDS)
-
-    quorate_cluster.serve(slow)
-    slow.submit().ended(END_SECONDS)
-
-    assert not both.broken
-    assert "a thread cannot be stopped, so a retry may run beside it" in caplog.text
-
-
 async def test_a_log_handler_that_raises_hides_no_failure(quorate_cluster, capsys):
     class Table(logging.Handler):
         def emit(self, _record):

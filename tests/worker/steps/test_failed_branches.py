@@ -254,18 +254,13 @@ def test_a_child_can_be_awaited_again_after_a_timeout(quorate_cluster):
     assert (handle.status(), calls) == ("completed", ["remind", "paid"])
 
 
-@pytest.mark.parametrize("how", ["race", "timeout"])
-def test_a_compensation_that_overtakes_a_thread_gives_a_warning(quorate_cluster, how):
+def test_a_compensation_that_overtakes_the_loser_of_a_race_gives_a_warning(quorate_cluster):
     go = threading.Event()
 
     @task("flow", max_attempts=1)
     async def flow(context):
         charge = context.step("charge", go.wait, 30)
-        with contextlib.suppress(StepFailed):
-            if how == "race":
-                await context.first(charge, context.step("other", int))
-            else:
-                await charge.using(timeout=0.01)
+        await context.first(charge, context.step("other", int))
         with context.compensating():
             await context.step("refund", go.set)
 

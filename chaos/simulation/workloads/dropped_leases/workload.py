@@ -85,7 +85,7 @@ DROPPED = WorkloadProfile(
     (8.0, 15.0),
     {
         "nodes": (3,),
-        "seconds": (45.0,),
+        "seconds": (60.0,),
         **NO_COMMON_CLIENTS,
         "pause_seconds": (1.0,),
         "lease_seconds": (1.5,),

@@ -113,7 +113,7 @@ class RetryPromises:
 
     def _check_event(self, event: Event) -> Iterator[Finding]:
         task_id = event.task_id or ""
-        if event.kind in ("step", "warning", "woken"):
+        if event.kind in ("step", "warning", "woken", "overdue"):
             return
         due_ms = self._due_ms.pop(task_id, None)
         if event.kind == "submitted":

@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import contextvars
 import logging
+import time
 from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
@@ -58,7 +59,8 @@ class Attempts:
         self._functions: dict[Single, FunctionRun] = {}  # With the losers of races.
         self._threads: set[Single] = set()  # The plain ones, without the losers.
         self._deadlines: dict[FunctionRun, float] = {}  # Of those with a timeout of their own.
-        self._timed_out: list[FunctionRun] = []  # Their threads may still run.
+        # When the plain functions timed out, by `time.monotonic`. Their threads may still run.
+        self._timed_out: dict[FunctionRun, float] = {}
         # The last failed attempt of each function that has attempts left, until it is logged.
         self._raised: dict[Single, tuple[FunctionRun, BaseException]] = {}
 
@@ -116,11 +118,38 @@ class Attempts:
         """How long the functions with a timeout of their own may still run."""
         return max(0, max(self._deadlines.values()) - self._loop.time()) if self._deadlines else 0
 
+    def cut_off(self) -> bool:
+        """If a thread runs a function, stop all functions for the task's timeout, and return True.
+
+        The run then starts no further step, but saves a result that the thread still returns.
+        """
+        running = [self._functions[step] for step in self._replay.running]
+        if not any(function.occupies_thread for function in running):
+            return False
+        self._replay.phases.take("leave")
+        for function in running:
+            function.is_cut_off = True
+            if function.occupies_thread:
+                self._timed_out.setdefault(function, time.monotonic())
+            function.interrupt("timeout")
+        return True
+
+    def timed_out_at(self) -> float | None:
+        """The earliest timeout of a function that still runs on its thread."""
+        timed_out = self._timed_out.items()
+        return min((at for function, at in timed_out if function.occupies_thread), default=None)
+
+    def stop_waiting(self, before: float) -> None:
+        """End the attempts whose own timeouts were *before*, although their threads go on."""
+        for function, at in list(self._timed_out.items()):
+            if at <= before and function.occupies_thread and not function.is_cut_off:
+                self._settle(function, asyncio.CancelledError())
+
     def warn_of_overtaking(self, undoing: Part) -> None:
         """Warn if a function that has timed out or lost a race still runs on its thread."""
         losers = (call for call in self._functions.values() if call.step.is_needless)
         for function in (*losers, *self._timed_out):
-            if function.is_on_thread and function.has_started and not function.has_returned:
+            if function.occupies_thread:
                 self._replay.backlog.warn(
                     f"the compensation {base_of(undoing.name)!r} began while the function of"
                     f" {base_of(function.step.name)!r} still ran on its thread: make that function"
@@ -250,13 +279,12 @@ class Attempts:
                 return
             function.has_timed_out = not function.is_interrupted
             function.interrupt("timeout")
-            if function.is_on_thread:  # It cannot be stopped, except with its process.
-                if self._in_process:
-                    self._link.tell("retire")
-                    self._replay.phases.take("leave")
-                else:
-                    self._timed_out.append(function)
+            if function.is_on_thread and self._in_process:  # It ends with its process.
+                self._link.tell("retire")
+                self._replay.phases.take("leave")
                 self._on_end(function, asyncio.CancelledError())
+            elif function.is_on_thread:  # The attempt lasts until the thread has returned.
+                self._timed_out.setdefault(function, time.monotonic())
 
     def _on_end(self, function: FunctionRun, ended: Ended) -> None:
         if self._is_draining or isinstance(ended, Completed) or not is_interruption(ended):
@@ -269,7 +297,7 @@ class Attempts:
         """Pass the end of an attempt to the replay: as a result, an interruption or an error."""
         step, replay = function.step, self._replay
         with self._lock:
-            # 1. A plain function times out. Its thread goes on, but its attempt ends.
+            # 1. A plain function hangs. Its thread goes on, but `stop_waiting` ends its attempt.
             # 2. The thread returns later, perhaps while the step's next attempt is running.
             # 3. That outcome must not count for the new attempt.
             if self._functions.get(step) is not function:
@@ -288,6 +316,8 @@ class Attempts:
             elif function.has_timed_out:
                 seconds = step.options["timeout"]
                 self._on_error(function, TimeoutError(f"the step took more than {seconds:g} s"))
+            elif function.is_cut_off:
+                self._on_cut_off(function, ended)
             elif isinstance(ended, Completed) or function.is_interrupted or is_cancelled:
                 if step.is_alert and step.name not in replay.saved:
                     # After a retry, another item's alert may get this name, and so this key.
@@ -297,6 +327,14 @@ class Attempts:
                 replay.raised(step, ended)  # The worker then returns the task to its queue.
             else:
                 self._on_error(function, ended)
+
+    def _on_cut_off(self, function: FunctionRun, ended: Ended) -> None:
+        """End the run as timed out, unless the function has an error of its own."""
+        if isinstance(ended, Completed | asyncio.CancelledError):
+            self._cancelled.set("timeout")
+            self._replay.raised(function.step, asyncio.CancelledError())
+        else:
+            self._on_error(function, ended)
 
     def _on_error(self, function: FunctionRun, error: BaseException) -> None:
         """Fail the step for good, or fail the task's attempt, or let the function back off."""

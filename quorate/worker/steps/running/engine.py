@@ -72,6 +72,7 @@ class Engine:
     wakeup: asyncio.Handle | None = None  # The next `advance` cancels it.
     forgotten: Sequence[Step[Any]] = ()  # The steps without a wait when the handler ended.
     _is_scheduled = False
+    _is_overdue = False  # If true, the next new wait ends the run.
     _ending: Suspended | BaseException | None = None  # It replaces the handler's outcome.
     _must_interrupt_root = True  # False once the handler learns of the ending in another way.
     _suspended: Set[Owner] | None = None  # All known branches, if the run has not waited for more.
@@ -264,6 +265,8 @@ class Engine:
 
     def _begin(self, waiter: Waiter) -> None:
         """Hand a new wait to the shell, or turn it away if the run has ended."""
+        if self._is_overdue:
+            self.notify("stop")
         if self.phases.lease != "ended":
             self.stay.on_wait()
             if self.branches.uses:  # Reading its dependencies does not make a task a workflow.
@@ -326,6 +329,18 @@ class Engine:
                 # The notice lacks the position of the step `cancel`, which orders the outcomes.
                 self.saver.must_read = True
             self.schedule()
+
+    def time_out(self) -> bool:
+        """Handle the task's timeout. Returns False if a step may still be saved, which ends it."""
+        with self.lock:
+            if self.phases.lease != "ended" and (self.attempts.cut_off() or self.saver.is_busy):
+                self.schedule()
+                return False
+            self._is_overdue = True
+            # A plain handler that is past its last step may still return its result.
+            if self.replay.waits or isinstance(self.branches.root, asyncio.Task):
+                self.notify("stop")
+            return True
 
     def close(self, error: BaseException | None) -> Future[None] | None:
         """Note that the handler has ended. If other branches must finish, wait for the result."""

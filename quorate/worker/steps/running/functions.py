@@ -81,6 +81,7 @@ class FunctionRun:
 
     has_started = False  # Until then, it waits for the cluster to save that it begins.
     has_timed_out = has_returned = False
+    is_cut_off = False  # By the timeout of its task. `has_timed_out` is about that of its step.
     timer: asyncio.TimerHandle | None = None
 
     def __init__(
@@ -105,6 +106,11 @@ class FunctionRun:
     def is_on_thread(self) -> bool:
         """Whether it is a plain function that has not returned something to await."""
         return not self.is_async and self._task is None
+
+    @property
+    def occupies_thread(self) -> bool:
+        """Whether it runs on a thread, where nothing can stop it."""
+        return self.is_on_thread and self.has_started and not self.has_returned
 
     def start(self) -> None:
         """Start an async function on the loop, and a plain one on a new thread."""

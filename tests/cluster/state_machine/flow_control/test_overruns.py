@@ -129,10 +129,11 @@ def test_a_heartbeat_that_may_be_older_than_the_lease_does_not_end_the_run(drive
 @pytest.mark.parametrize("how", ["leaves", "is lost"])
 def test_the_key_is_free_when_the_session_of_the_worker_ends(driver, how):
     driver.submit("a", "b", key="k", **ONCE)
-    driver.after(TIMEOUT_MS)
+    driver.time_out(TIMEOUT_MS)
+    driver.after(1)
     driver.worker("other")
 
-    driver.do(Leave("w")) if how == "leaves" else driver.after(LEASE_MS - TIMEOUT_MS)
+    driver.do(Leave("w")) if how == "leaves" else driver.after(LEASE_MS - 1)
 
     assert driver.held("other") == ["b"]
 

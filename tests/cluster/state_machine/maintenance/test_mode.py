@@ -129,10 +129,10 @@ def test_a_timeout_counts_anew_after_the_mode(driver):
     driver.after(5_000)
 
     driver.do(END)
-    driver.after(999)
+    driver.time_out(999)
 
     assert driver.status("a") == "processing"
-    driver.after(1)
+    driver.time_out(1)
     assert driver.task("a").error == "timeout"
 
 

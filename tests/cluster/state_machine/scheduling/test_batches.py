@@ -440,7 +440,7 @@ def test_a_timeout_of_a_batch_uses_no_attempt(driver):
     driver.batcher()
     driver.do(Cancel("c"))
 
-    driver.after(500)
+    driver.time_out(500)
 
     assert [driver.status(each) for each in "abc"] == ["retrying", "retrying", "cancelled"]
     assert driver.task("a").error == "its batch of 3 failed: timeout"

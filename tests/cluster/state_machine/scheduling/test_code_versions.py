@@ -42,7 +42,7 @@ def test_only_failed_attempts_count_as_failed(deploying):
 
 def test_a_timeout_is_a_failed_attempt_of_its_worker(deploying):
     deploying.submit("a", timeout_ms=1_000)
-    deploying.after(1_000)
+    deploying.time_out(1_000)
 
     worker = deploying.session("old")
     assert (worker.tasks_processed, worker.attempts_failed) == (1, 1)

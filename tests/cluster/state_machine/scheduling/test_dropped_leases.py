@@ -3,7 +3,13 @@
 import pytest
 
 from quorate.cluster.state_machine.rule_versions import DROPPED_LEASES_FROM
-from quorate.cluster.state_machine.scheduling.commands import Drain, Heartbeat, Leave, Offer
+from quorate.cluster.state_machine.scheduling.commands import (
+    BeginTerm,
+    Drain,
+    Heartbeat,
+    Leave,
+    Offer,
+)
 from quorate.cluster.state_machine.tasks.commands import Cancel, Release, Retry
 from tests.cluster.state_machine.conftest import Driver
 
@@ -118,3 +124,16 @@ def test_prefetched_leases_do_not_count(driver):
 
     assert driver.task("a").deliveries >= 11
     assert driver.task("a").status != "failed"
+
+
+@pytest.mark.parametrize(("age_ms", "deliveries"), [(2_999, 1), (3_000, 2)])
+def test_a_short_lease_outlasts_the_stalls_that_its_worker_cannot_notice(age_ms, deliveries):
+    driver = Driver()
+    driver.do(BeginTerm("n1", lease_ms=3_000, heartbeat_ms=1_000))
+    driver.worker()
+    driver.submit("a")
+    driver.after(age_ms)
+
+    driver.heartbeat("w")
+
+    assert driver.task("a").deliveries == deliveries

@@ -47,7 +47,7 @@ def test_a_timeout_counts_as_a_failure():
     driver = with_a_busy_worker(timeout_ms=5)
     driver.after(2)
     driver.heartbeat("idle", driver.token("a"))
-    driver.after(3)
+    driver.time_out(3)
     driver.after(1)
 
     assert driver.task("a").worker_id == "busy"

@@ -54,7 +54,7 @@ def test_it_times_out_one_second_later_than_another_task(driver):
 
     run_for(driver, TIMEOUT_MS + 999)
     assert driver.task("waiting").status == "processing"
-    driver.after(1)
+    driver.time_out(1)
     assert (driver.task("waiting").error, driver.task("waiting").attempts) == ("timeout", 1)
 
 
@@ -67,7 +67,7 @@ def test_a_step_starts_its_timeout_before_any_heartbeat(driver):
 
     run_for(driver, TIMEOUT_MS - 1)
     assert driver.task("waiting").status == "processing"
-    driver.after(1)
+    driver.time_out(1)
     assert driver.task("waiting").error == "timeout"
 
 

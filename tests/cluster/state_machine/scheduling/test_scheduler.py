@@ -9,6 +9,7 @@ from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.scheduling.commands import Offer
 from quorate.cluster.state_machine.tasks.commands import Cancel, Release, Submit
 from quorate.cluster.state_machine.tasks.transitions import next_sort_key
+from tests.cluster.state_machine.conftest import Driver
 
 
 def test_a_task_is_leased_in_the_command_that_submits_it(driver):
@@ -232,7 +233,8 @@ def test_what_a_match_left_is_due_at_once(driver):
 
 
 @pytest.mark.slow
-def test_more_expired_tasks_of_two_types_than_fit_are_left_to_the_next(driver):
+def test_more_expired_tasks_of_two_types_than_fit_are_left_to_the_next():
+    driver = Driver(version=10)  # Its clock frees the slots in the same entry.
     driver.worker("v", types=("t0",))
     driver.worker("w", types=("t1",))
     for kind in ("t0", "t1"):

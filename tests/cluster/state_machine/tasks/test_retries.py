@@ -57,9 +57,9 @@ def test_a_failure_that_must_not_be_retried_makes_a_dead_letter(driver):
 def test_a_run_that_takes_too_long_fails(driver):
     driver.worker()
     driver.submit("a", timeout_ms=1_000)
-    driver.after(999)
+    driver.time_out(999)
     before = driver.status("a")
-    driver.after(1)
+    driver.time_out(1)
 
     task = driver.task("a")
     assert (before, task.status, task.error, task.attempts) == (
@@ -73,7 +73,7 @@ def test_a_run_that_takes_too_long_fails(driver):
 def test_a_timeout_kills_the_token(driver):
     driver.worker()
     driver.submit("a", timeout_ms=1_000)
-    driver.after(1_000)
+    driver.time_out(1_000)
 
     assert driver.complete("a", 1).detail == "lease 1 on task a has ended: the task is retrying"
     assert driver.heartbeat("w", 1).lost == (1,)
@@ -94,7 +94,7 @@ def test_a_run_to_be_cancelled_that_takes_too_long_is_cancelled(driver):
     driver.submit("a", timeout_ms=1_000)
     driver.do(Cancel("a"))
 
-    driver.after(1_000)
+    driver.time_out(1_000)
 
     assert driver.status("a") == "cancelled"
 

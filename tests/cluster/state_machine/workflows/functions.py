@@ -41,8 +41,8 @@ class FunctionDriver(WorkflowDriver):
     def kill_process(self, error="killed", **fields):
         return self.do(Fail("a", self.token("a"), error, has_crashed=True, **fields))
 
-    def time_out(self):
-        self.after(TIMEOUT_MS)
+    def time_out(self, ms=TIMEOUT_MS):
+        super().time_out(ms)
 
     def fill_memory(self):
         self.do(BeginTerm("n1", memory_bytes_max=self.machine.bytes_used + 500))

@@ -355,9 +355,9 @@ def test_the_timeout_of_the_task_waits_for_that_of_a_function(driver):
     driver.add("a", begun("f"), untimed_ms=5_000)
     driver.reload()
 
-    driver.after(5_000 + TIMEOUT_MS - 1)
+    driver.time_out(5_000 + TIMEOUT_MS - 1)
     before = driver.status("a")
-    driver.after(1)
+    driver.time_out(1)
 
     assert (before, driver.status("a")) == ("processing", "retrying")
 

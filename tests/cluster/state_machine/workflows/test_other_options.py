@@ -76,7 +76,7 @@ def test_the_timeout_counts_from_the_newest_step(driver):
     driver.reload()
     assert driver.status("a") == "processing"
 
-    driver.after(1)
+    driver.time_out(1)
 
     assert driver.task("a").error == "timeout"
 
