@@ -18,13 +18,14 @@ from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.debounce.part import GetMerged
 from quorate.cluster.state_machine.idempotency.records import KEYS_MAX, Keys
-from quorate.cluster.state_machine.model import FAILED
+from quorate.cluster.state_machine.model import FAILED, TaskStatus
 from quorate.cluster.state_machine.records.sizes import KEY_BYTES
 from quorate.cluster.state_machine.rule_versions import HELD_CANCEL_FROM
 from quorate.cluster.state_machine.searches.queries import GetStatus, GetTask, TaskView
 from quorate.cluster.state_machine.tasks.commands import Accepted, Cancel, DeleteTask, RunNow
 from quorate.cluster.state_machine.tasks.queries import GetCounts, GetTimeline, TaskTimeline
-from quorate.gateway.access.roles import MONITOR, OPERATE, SUBMIT
+from quorate.gateway.access.permits import current_caller
+from quorate.gateway.access.roles import MONITOR, OPERATE, SUBMIT, Role
 from quorate.gateway.access.scopes import unknown_task
 from quorate.gateway.resources.previews import delete_tree, spared_by_cancel
 from quorate.gateway.responses.tasks import serialize_task
@@ -162,7 +163,7 @@ async def cancel(call: Call, task_id: str, query: FieldValues) -> Reply[types.Ca
 @resource.route(
     "POST",
     "/{id}/delete",
-    roles=OPERATE,
+    roles=OPERATE + SUBMIT,
     scope=OWN_QUEUES,
     retry=RetrySafety.NEVER,
     is_audited=True,
@@ -172,7 +173,9 @@ async def delete_task(call: Call, task_id: str) -> Reply[types.Deleted]:
     """Delete a task permanently, with its descendants.
 
     It is refused for a running task, and for a workflow that has not ended: cancel those first.
+    The role `submit` suffices for a completed or cancelled task that is no part of a workflow.
     """
+    await _check_deletion(call, task_id)
     return await delete_tree(call, DeleteTask(task_id))
 
 
@@ -192,6 +195,19 @@ async def run_now(call: Call, task_id: str) -> Reply[types.MovedTask]:
     Any other unfinished task stays as it is.
     """
     return await move_task(call, RunNow(task_id))
+
+
+async def _check_deletion(call: Call, task_id: str) -> None:
+    """Without the role `operate`, refuse to delete a task that a resume or a workflow may need."""
+    caller = current_caller()
+    if caller is None or caller.has_everywhere(Role.OPERATE):
+        return
+    task = (await call.service.read(GetTask(task_id), queries.FRESH)).value
+    if task is None:
+        raise unknown_task(task_id)
+    is_alone = not (task.spec.has_steps or task.spec.is_child)
+    if not (is_alone and task.status in (TaskStatus.COMPLETED, TaskStatus.CANCELLED)):
+        caller.acting_as(OPERATE).check_queue(task.queue)
 
 
 async def check_rules_if_failed(call: Call, task_id: str, needed: int, what: str) -> None:

@@ -12,21 +12,25 @@ import sys
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from functools import partial, wraps
 from typing import Any
 
 from celery import exceptions, maybe_signature, states
+from celery._state import get_current_worker_task
 from celery.backends.base import KeyValueStoreBackend
 from celery.result import AsyncResult, GroupResult, ResultSet, allow_join_result
 from celery.utils.functional import _regen
 from celery.utils.serialization import UnpickleableExceptionWrapper
+from kombu.exceptions import KombuError
 from kombu.utils.compat import detect_environment
 
 from quorate.celery.address import parse_address, valid_name
 from quorate.celery.chords import Chord
+from quorate.celery.forgetting import delete_tasks
 from quorate.celery.groups import Send, leaves_of, read_ahead, send_soon
 from quorate.celery.link import OUTAGES, ClusterUnavailable, link_to, retrying
-from quorate.celery.messages import Object
+from quorate.celery.messages import RUNS_AS, Object
 from quorate.celery.patience import CallOptions, backend_timeouts, call_options
 from quorate.celery.settings import report_for_backend
 from quorate.celery.values import Value, Values, ttl_of
@@ -91,6 +95,22 @@ class Backend(KeyValueStoreBackend):
     def delete(self, key: str) -> None:
         send_soon(self._link, partial(self._results.delete, valid_name(key)))
 
+    def _forget(self, task_id: str) -> None:
+        # A task that forgets its own result must not wait for its end.
+        running = get_current_worker_task()
+        is_own = running is not None and running.request.id == task_id
+        send_soon(self._link, partial(self._delete_with_tasks, task_id, is_own=is_own))
+
+    async def _delete_with_tasks(self, task_id: str, *, is_own: bool) -> None:
+        key = valid_name(self.get_key_for_task(task_id))
+        (value,) = await self._results.get_many([key])
+        meta: Object = {}
+        with suppress(KombuError):  # A result that cannot be decoded must still be deleted.
+            meta = {} if value is None else self.decode(value)
+        is_ending = meta.get("status") in (states.SUCCESS, states.FAILURE) and not is_own
+        await delete_tasks(self._link.client, str(task_id), meta.get(RUNS_AS), is_ending=is_ending)
+        await self._results.delete(key)
+
     def _store_result(
         self,
         task_id: str,
@@ -102,6 +122,9 @@ class Backend(KeyValueStoreBackend):
     ) -> object:
         traceback = scrubbed(traceback) if isinstance(traceback, str) else traceback
         meta = self._get_result_meta(result, state, traceback, request) | {"task_id": str(task_id)}
+        runs_as = (getattr(request, "properties", None) or {}).get(RUNS_AS)
+        if runs_as not in (None, meta["task_id"]) and getattr(request, "id", None) == task_id:
+            meta[RUNS_AS] = runs_as  # A retry has an id of its own, which `forget` needs.
         seconds = self.expires
         if state == states.FAILURE:
             seconds = self.prepare_expires(self.app.conf.get("result_failure_expires"))

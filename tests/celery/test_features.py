@@ -6,6 +6,7 @@ import pytest
 from celery import chord, exceptions, group
 
 from quorate import Submission
+from quorate.client.errors import TaskUnknown
 from quorate.protocol.wire.ids import new_id
 from tests.celery.conftest import WAIT, Site
 from tests.intervals import DECADE
@@ -75,6 +76,27 @@ def test_a_dead_letter_outlasts_forget_and_revoke_but_does_not_run_again(site):
     assert site.ended(result)["status"] == "failed"
     site.client.resume(result.id)
     assert site.ended(result)["status"] == "cancelled"
+
+
+@pytest.mark.parametrize("job", [("add", 1, 2), ("retry_once",)], ids=["once", "retried"])
+def test_forget_deletes_the_finished_task_and_its_retries(site, job):
+    kept, result = site.job("add", 3, 4).delay(), site.job(*job).delay()
+    result.get(WAIT)
+
+    result.forget()
+
+    assert site.tasks(meta={"celery_id": result.id}) == []
+    with pytest.raises(TaskUnknown):
+        site.client.task(result.id)
+    assert site.ended(kept)["status"] == "completed"
+
+
+def test_forget_leaves_a_task_that_has_not_run(site):
+    result = site.job("add", 1, 2).apply_async(countdown=600)
+
+    result.forget()
+
+    assert site.client.cancel(result.id)["status"] == "cancelled"
 
 
 def test_a_canvas_runs_and_leaves_only_results(site):
