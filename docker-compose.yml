@@ -48,6 +48,8 @@ x-node-environment: &node-environment
   QUORATE_CLUSTER: node1=node1-raft:7600,node2=node2-raft:7600,node3=node3-raft:7600
   QUORATE_RAFT_BIND: 0.0.0.0:7600
   QUORATE_HTTP: 0.0.0.0:5000
+  # The ports are published only on 127.0.0.1. Before you change that, give the nodes tokens.
+  QUORATE_ALLOW_OPEN_PORT: "1"
   QUORATE_DATA: /data
   # The three volumes share one disk, so each node gets a third of the usual 80%.
   QUORATE_DISK_BYTES_MAX: ${QUORATE_DISK_BYTES_MAX:-26%}

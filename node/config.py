@@ -221,21 +221,18 @@ def parse_tls(certificate: str | None, key: str | None, authority: str | None) -
     return files
 
 
-def refuse_open_bind(addresses: dict[str, Address], *, is_proved: bool) -> None:
-    """Refuse addresses that other hosts can reach, unless the nodes authenticate each other.
+def refuse_open_bind(raft: Address, *, is_proved: bool) -> None:
+    """Refuse a Raft address that other hosts can reach, unless the nodes authenticate each other.
 
     Raises:
         ConfigurationError: such an address is used without a secret and without TLS.
     """
-    if is_proved:
-        return
-    for option, address in addresses.items():
-        if not address.is_loopback:
-            raise ConfigurationError(
-                f"{option} {address} can be reached from other hosts, but the cluster has no"
-                " secret: create one with `openssl rand -hex 32 > quorate.secret` and give every"
-                " node --secret-file quorate.secret, or bind to 127.0.0.1"
-            )
+    if not (is_proved or raft.is_loopback):
+        raise ConfigurationError(
+            f"--raft-bind {raft} can be reached from other hosts, but the cluster has no secret:"
+            " create one with `openssl rand -hex 32 > quorate.secret` and give every node"
+            " --secret-file quorate.secret, or bind to 127.0.0.1"
+        )
 
 
 def is_free(host: str, port: int) -> bool:

@@ -34,7 +34,6 @@ from quorate.cluster.raft import identity
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.system.support import FOR_DEVELOPMENT, IS_POSIX
-from quorate.cluster.system.volumes import transient_kind
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.shared_settings import DEFAULT_SHARED, SharedSettings
 from quorate.gateway.access.tls import ServerTls
@@ -149,13 +148,6 @@ def _log_data(settings: ReplicaSettings, *, is_new: bool) -> None:
         _log.info("STARTING EMPTY: %s had no data. If it had tasks, its volume is missing", data)
     else:
         _log.info("starting with the empty data directory %s", data)
-    if settings.is_single and (kind := transient_kind(data)):
-        _log.warning(
-            "%s is on a file system of the type %s, so ALL TASKS ARE LOST when its container is"
-            " replaced or its host restarts: mount a volume there",
-            data,
-            kind,
-        )
 
 
 def _log_build() -> None:
@@ -279,20 +271,24 @@ async def run_gateway(
     allowed_hosts: frozenset[str] = frozenset(),
     tls: ServerTls | None = None,
     trust: Credentials | None = None,
+    needs_closed_nodes: bool = False,
 ) -> int:
     """Serve until SIGTERM or SIGINT, then finish the requests in progress.
 
-    *trust* names the TLS files for connections to the nodes.
+    *trust* names the TLS files for connections to the nodes. `create_proxy` explains the rest.
 
     Raises:
         AddressUnavailable: the address cannot be bound.
+        ConfigurationError: the gateway would expose a node that needs no token.
     """
     asked_to_stop = stop_signal()
     _check_aiohttp()
     with explained(str(http), "--http"):
         # Each client may need its own connection to a node.
         limit = connection_limit(files_per_client=2)
-        proxy = create_proxy(urls, allowed_hosts=allowed_hosts, trust=trust)
+        proxy = create_proxy(
+            urls, allowed_hosts=allowed_hosts, trust=trust, needs_closed_nodes=needs_closed_nodes
+        )
         runner = await serve(proxy, http.host, http.port, limit=limit, tls=tls)
     try:
         listening = Address(*runner.addresses[0][:2])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
+from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 
@@ -48,6 +49,11 @@ def server_tls_credentials(
     return replace(credentials, client_cert=str(http_tls_cert), client_key=str(http_tls_key))
 
 
+def is_exposed(http: Address, tls_files: Mapping[str, Path | None]) -> bool:
+    """Whether other hosts can reach the HTTP port without a client certificate."""
+    return not http.is_loopback and tls_files["http_tls_client_ca"] is None
+
+
 def node_security(
     node_id: str,
     secret: bytes | None,
@@ -55,18 +61,24 @@ def node_security(
     second_secret: bytes | None = None,
     *,
     tokens_file: Path | None,
+    allows_open_port: bool,
     **http_tls: Path | None,
 ) -> tuple[Authenticator, ServerTls | None]:
     """The tokens and TLS settings of a node's HTTP port.
 
     Raises:
-        ConfigurationError: a file cannot be used.
+        ConfigurationError: a file cannot be used, or the port would be open to other hosts.
     """
     tls = server_tls(**http_tls)
     peers = Peers(node_id, secret, server_tls_credentials(**http_tls), second_secret=second_secret)
-    is_exposed = not http.is_loopback and http_tls["http_tls_client_ca"] is None
     text = os.environ.get(tokens.VARIABLE)
     if text is not None and tokens_file is not None:
         _log.warning("%s is ignored, because there is a --tokens-file", tokens.VARIABLE)
     fixed = () if text is None or tokens_file is not None else tokens.read_variable(text)
-    return Authenticator(tokens_file, peers, is_exposed=is_exposed, fixed=fixed), tls
+    exposed = is_exposed(http, http_tls)
+    authenticator = Authenticator(tokens_file, peers, is_exposed=exposed, fixed=fixed)
+    if exposed and authenticator.is_open and not allows_open_port:
+        raise ConfigurationError(
+            f"--http {http} can be reached from other hosts, so it needs tokens. {tokens.REMEDY}"
+        )
+    return authenticator, tls

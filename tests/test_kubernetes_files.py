@@ -154,7 +154,7 @@ def test_the_certificate_of_the_page_covers_all_addresses():
 async def test_the_autoscaler_reads_how_many_tasks_can_start(
     quorate_cluster: MemoryCluster,
 ) -> None:
-    [scaled] = objects("autoscaling.yaml")
+    scaled, _ = objects("autoscaling.yaml")
     async with Client(quorate_cluster.url) as client:
         for key in "aaabc":
             await client.submit("noop", None, key=key)
@@ -163,7 +163,7 @@ async def test_the_autoscaler_reads_how_many_tasks_can_start(
 
 
 def test_one_more_wanted_slot_exceeds_the_tolerance_of_kubernetes():
-    [scaled] = objects("autoscaling.yaml")
+    scaled, _ = objects("autoscaling.yaml")
 
     for slots in range(1, 1_000):
         full, more = (
@@ -177,7 +177,6 @@ def test_work_in_any_of_the_queues_keeps_the_last_worker():
     values = 'autoscaling={"enabled": true, "min": 0, "queue": ["a", "b"], "idleSeconds": null}'
     options = (
         "--show-only=templates/autoscaling.yaml",
-        "--set=tokensSecret=s",
         "--set-json",
         values,
     )

@@ -25,3 +25,13 @@ spec:
         url: http://quorate.quorate:5000/queues/default
         valueLocation: wanted_slots
         targetValue: "4"
+        authMode: bearer
+      authenticationRef: {name: quorate-autoscaler}
+---
+apiVersion: keda.sh/v1alpha1
+kind: TriggerAuthentication
+metadata:
+  name: quorate-autoscaler
+spec:
+  secretTargetRef:
+    - {parameter: token, name: quorate-tokens, key: autoscaler}

@@ -141,6 +141,10 @@ spec:
               value: "/secret/second"
             - name: "QUORATE_SECRET_FILE"
               value: "/secret/cluster"
+            - name: "QUORATE_TOKEN"
+              valueFrom: {"secretKeyRef":{"key":"admin","name":"quorate-tokens","optional":true}}
+            - name: "QUORATE_TOKENS_FILE"
+              value: "/tokens/tokens.toml"
           ports:
             - {name: http, containerPort: 5000}
             - {name: raft, containerPort: 7600}
@@ -175,11 +179,18 @@ spec:
             - {name: data, mountPath: /data}
             - {name: secret, mountPath: /secret, readOnly: true}
             - {name: tmp, mountPath: /tmp}
+            - {name: tokens, mountPath: /tokens, readOnly: true}
       volumes:
         - name: secret
           secret: {secretName: quorate, defaultMode: 0440}
         - name: tmp
           emptyDir: {sizeLimit: 100Mi}
+        - name: tokens
+          secret:
+            secretName: quorate-tokens
+            defaultMode: 0440
+            items:
+              - {key: tokens.toml, path: tokens.toml}
   volumeClaimTemplates:
     - metadata:
         name: data

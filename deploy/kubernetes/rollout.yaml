@@ -67,7 +67,7 @@ spec:
       annotations:
         # Each change of the nodes starts a new pod here, which is ready when they are up to date.
         # So `kubectl rollout status` and `helm upgrade --wait` wait for the nodes.
-        checksum/nodes: d3908177c1bc19aac5bf1a3b623f5704e286f91edefb97f5839430d4272cf419
+        checksum/nodes: e0ac4823d511fa59b688cbe4e2c36943ac631969fe845257f616ade68dc77cab
     spec:
       serviceAccountName: quorate-rollout
       # Otherwise Kubernetes sets variables such as QUORATE_PORT, which Quorate reads as settings.

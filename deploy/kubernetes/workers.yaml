@@ -43,6 +43,8 @@ spec:
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
           env:
+            - name: QUORATE_TOKEN
+              valueFrom: {secretKeyRef: {name: quorate-tokens, key: worker}}
             - name: "QUORATE_LIVENESS_FILE"
               value: "/tmp/quorate-liveness"
             - name: "QUORATE_SLOTS"

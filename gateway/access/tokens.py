@@ -27,6 +27,11 @@ from quorate.protocol.wire import timestamps
 from quorate.protocol.wire.ids import random_bits
 
 VARIABLE = "QUORATE_TOKENS"
+REMEDY = (  # For a port that would be open to other hosts.
+    "Run `quorate token new admin --role admin >> tokens.toml`, and start each node with"
+    f" `quorate node --tokens-file tokens.toml`. Or set {VARIABLE} to a long random text. If a"
+    " proxy authenticates all requests, give --allow-open-port instead"
+)
 TOKENS_MAX = 1_000
 GRANTS_MAX = 100
 _PREFIX = "quorate_"  # Lets people and secret scanners recognize a token.

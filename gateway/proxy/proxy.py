@@ -98,8 +98,8 @@ class _NotReached(Exception):
 class Proxy:
     """Forwards requests while its application runs."""
 
-    def __init__(self, urls: Mapping[str, str], trust: Credentials | None) -> None:
-        self._upstreams = Upstreams(urls, trust)
+    def __init__(self, upstreams: Upstreams) -> None:
+        self._upstreams = upstreams
         self._session: aiohttp.ClientSession | None = None
         self._is_stopping = False
 
@@ -113,12 +113,12 @@ class Proxy:
             response_class=SentOnce,
             ws_response_class=ClientSocket,
         )
-        await self._upstreams.probe_all(self._session)
-        watching = asyncio.create_task(self._upstreams.watch(self._session))
-        yield
-        watching.cancel()
-        await asyncio.gather(watching, return_exceptions=True)
-        await self._session.close()
+        async with self._session:
+            await self._upstreams.probe_all(self._session)
+            watching = asyncio.create_task(self._upstreams.watch(self._session))
+            yield
+            watching.cancel()
+            await asyncio.gather(watching, return_exceptions=True)
 
     async def end_streams(self, _app: web.Application) -> None:
         """End all streams, because the proxy is stopping. Their readers can reconnect elsewhere."""
@@ -280,13 +280,15 @@ def create_proxy(
     *,
     allowed_hosts: Collection[str] = (),
     trust: Credentials | None = None,
+    needs_closed_nodes: bool = False,
 ) -> web.Application:
     """Create a proxy for the nodes in *urls*, which maps their names to their URLs.
 
     *allowed_hosts* are as in `create_app`. *trust* names the certificate files for TLS connections
-    to the nodes. Tokens are forwarded with the requests, and the nodes check them.
+    to the nodes. Tokens are forwarded with the requests, and the nodes check them. With
+    *needs_closed_nodes*, a node that needs no token gets no requests, and prevents the start.
     """
-    proxy = Proxy(urls, trust)
+    proxy = Proxy(Upstreams(urls, trust, needs_closed_nodes=needs_closed_nodes))
     app = web.Application(middlewares=[handle_errors], client_max_size=BODY_BYTES_MAX)
     app.router.add_get("/livez", proxy.livez)
     # Forward requests for fault-injection reports, because the files are on the nodes.

@@ -1,7 +1,8 @@
 """The nodes behind a proxy: which are up, and which is tried first.
 
 The proxy regularly requests `/livez` from each node. These probes also detect nodes that still
-accept connections but no longer respond, and nodes of another cluster.
+accept connections but no longer respond, and nodes of another cluster. If the proxy must not expose
+open nodes, the first probe after each interruption also checks that the node asks for a token.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ import logging
 import ssl
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager
+from http import HTTPStatus
 from typing import Literal
 
 import aiohttp
@@ -20,6 +22,8 @@ from quorate.client.credentials import Credentials
 from quorate.client.known_cluster import OtherCluster, known_cluster
 from quorate.client.rotation import Rotation
 from quorate.client.urls import without_password
+from quorate.cluster.errors import ConfigurationError
+from quorate.gateway.access import tokens
 from quorate.gateway.schema.problems import Problem
 from quorate.protocol.wire.headers import CLUSTER_ID
 
@@ -51,14 +55,18 @@ def is_refused(error: BaseException) -> bool:
     )
 
 
+class OpenNode(ConfigurationError):
+    """The proxy would let other hosts use a node that needs no token."""
+
+
 class Upstream:
     """One node, and the requests in progress on it."""
 
-    def __init__(self, name: str, url: str) -> None:
+    def __init__(self, name: str, url: str, *, is_up: bool = True) -> None:
         self.name = name
         self.url = url
-        # Assume that the node is up until a connection attempt fails or several probes fail.
-        self.is_up = True
+        self.is_up = is_up  # It stays up until a connection attempt fails or several probes fail.
+        self._has_logged = is_up  # A node that begins as down still needs its reason in the log.
         # The requests in progress. The value is True if the request is an endless stream.
         self._requests: dict[asyncio.Timeout, bool] = {}
 
@@ -103,9 +111,9 @@ class Upstream:
             self.abort_requests(streams_only=False)
 
     def _set_health(self, *, is_up: bool, why: str) -> None:
-        if is_up == self.is_up:
+        if is_up == self.is_up and self._has_logged:
             return  # Log only changes.
-        self.is_up = is_up
+        self.is_up, self._has_logged = is_up, True
         level = logging.INFO if is_up else logging.WARNING
         _log.log(level, "%s at %s is %s: %s", self.name, self, "up" if is_up else "down", why)
 
@@ -113,9 +121,18 @@ class Upstream:
 class Upstreams:
     """All nodes. The node that responded most recently is tried first, then the others in order."""
 
-    def __init__(self, urls: Mapping[str, str], trust: Credentials | None = None) -> None:
+    def __init__(
+        self,
+        urls: Mapping[str, str],
+        trust: Credentials | None = None,
+        *,
+        needs_closed_nodes: bool = False,
+    ) -> None:
+        self._needs_closed_nodes = needs_closed_nodes
         self._trust = trust or Credentials()
-        self._all = Rotation(Upstream(name, url) for name, url in urls.items())
+        self._all = Rotation(
+            Upstream(name, url, is_up=not needs_closed_nodes) for name, url in urls.items()
+        )
         self._cluster = known_cluster(urls.values())
 
     @property
@@ -137,11 +154,17 @@ class Upstreams:
             upstream.abort_requests(streams_only=True)
 
     async def probe_all(self, session: aiohttp.ClientSession) -> None:
-        """Probe every node once. The first in the list that responds decides on the cluster."""
+        """Probe every node once. The first in the list that responds decides on the cluster.
+
+        Raises:
+            OpenNode: a node needs no token, but must.
+        """
         nodes = list(self._all)
-        probes = (self._probe(upstream, session) for upstream in nodes)
+        probes = (self._probe(upstream, session, may_be_new=True) for upstream in nodes)
         results = await asyncio.gather(*probes, return_exceptions=True)
         for upstream, cluster_id in zip(nodes, results, strict=True):
+            if isinstance(cluster_id, OpenNode):
+                raise OpenNode(f"{cluster_id}. {tokens.REMEDY}")
             if isinstance(cluster_id, str):
                 self._responded(upstream, cluster_id)
 
@@ -158,19 +181,35 @@ class Upstreams:
         failed_probes = 0
         while True:
             try:
-                cluster_id = await self._probe(upstream, session)
+                may_be_new = failed_probes > 0 or not upstream.is_up
+                cluster_id = await self._probe(upstream, session, may_be_new=may_be_new)
             except Exception as error:  # noqa: BLE001 - Any error is a failed probe; probing must continue.
                 failed_probes += 1
-                if failed_probes >= FAILED_PROBES_MAX or is_refused(error):
+                is_certain = is_refused(error) or isinstance(error, OpenNode)
+                if failed_probes >= FAILED_PROBES_MAX or is_certain:
                     upstream.mark(is_up=False, why=str(error) or "no response")
             else:
                 failed_probes = 0
                 self._responded(upstream, cluster_id)
             await asyncio.sleep(PROBE_SECONDS)
 
-    async def _probe(self, upstream: Upstream, session: aiohttp.ClientSession) -> str:
-        """Return the id of the node's cluster, which may be empty."""
+    async def _probe(
+        self, upstream: Upstream, session: aiohttp.ClientSession, *, may_be_new: bool
+    ) -> str:
+        """Return the id of the node's cluster, which may be empty.
+
+        Only a restart can open a node. Other probes do not ask, because a node counts each 401.
+        """
         timeout = aiohttp.ClientTimeout(total=PROBE_TIMEOUT_SECONDS)
+        if self._needs_closed_nodes and may_be_new:
+            async with session.get(
+                f"{upstream.url}/access", timeout=timeout, ssl=self.tls
+            ) as access:
+                if access.status != HTTPStatus.UNAUTHORIZED:
+                    access.raise_for_status()
+                    raise OpenNode(
+                        f"{upstream.name} needs no token, and other hosts can reach this gateway"
+                    )
         async with session.get(f"{upstream.url}/livez", timeout=timeout, ssl=self.tls) as response:
             await response.read()
             return response.headers.get(CLUSTER_ID, "")

@@ -8,22 +8,15 @@ import click
 
 from quorate.logs import configure_logging
 from quorate.node.commands.options import (
-    FILE,
     allowed_hosts_option,
     http_tls_options,
     log_level_option,
+    open_port_option,
     option,
-    protection_option,
 )
-from quorate.node.config import (
-    parse_address,
-    parse_hosts,
-    parse_nodes,
-    read_secret,
-    refuse_open_bind,
-)
+from quorate.node.config import parse_address, parse_hosts, parse_nodes
 from quorate.node.coordinator import run_gateway
-from quorate.node.http_security import server_tls, server_tls_credentials
+from quorate.node.http_security import is_exposed, server_tls, server_tls_credentials
 from quorate.runtime.event_loop import run
 
 
@@ -36,12 +29,7 @@ from quorate.runtime.event_loop import run
     help="HTTP addresses of all nodes: node1=http://127.0.0.1:5000,node2=http://…",
 )
 @option("--http", variable="QUORATE_HTTP", default="127.0.0.1:5000", help="Address to listen on.")
-@protection_option(
-    "--secret-file",
-    variable="QUORATE_SECRET_FILE",
-    type=FILE,
-    help="File with the cluster's secret; required if --http can be reached from other hosts.",
-)
+@open_port_option
 @http_tls_options
 @allowed_hosts_option
 @log_level_option
@@ -49,7 +37,7 @@ def gateway(
     *,
     nodes: str,
     http: str,
-    secret_file: Path | None,
+    allows_open_port: bool,
     allowed_hosts: str,
     log_level: str,
     **http_tls: Path | None,
@@ -60,13 +48,15 @@ def gateway(
     forwards event streams and WebSockets. It skips a node that refuses connections, responds with
     503, or has not answered /livez for about four seconds.
 
+    The nodes check the tokens. So if other hosts can reach the gateway without a client
+    certificate, it serves no node that needs no token.
+
     If a node dies during an idempotent request, the gateway sends the request to another node. Any
     other request gets 504 outcome_unknown. The gateway answers /livez itself, and forwards /readyz.
     """
     configure_logging("gateway", level=log_level)
     urls = parse_nodes(nodes)
     address = parse_address(http)
-    refuse_open_bind({"--http": address}, is_proved=read_secret(secret_file) is not None)
     return run(
         run_gateway(
             urls,
@@ -74,5 +64,6 @@ def gateway(
             allowed_hosts=parse_hosts(allowed_hosts),
             tls=server_tls(**http_tls),
             trust=server_tls_credentials(**http_tls),
+            needs_closed_nodes=is_exposed(address, http_tls) and not allows_open_port,
         )
     )

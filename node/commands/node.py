@@ -21,7 +21,7 @@ from quorate.cluster.settings import (
 )
 from quorate.cluster.state_machine.idempotency.records import REMEMBERED_MS
 from quorate.cluster.system.allocator import share_one_heap
-from quorate.gateway.access.authenticator import Authenticator
+from quorate.cluster.system.volumes import transient_kind
 from quorate.gateway.server.member_views import ANY_HOSTS
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.logs import configure_logging
@@ -39,6 +39,7 @@ from quorate.node.commands.options import (
     http_tls_options,
     log_level_option,
     memory_option,
+    open_port_option,
     option,
     protection_option,
 )
@@ -82,8 +83,8 @@ _SINGLE_RAFT = "127.0.0.1:0"  # Nobody connects to it, so any free port will do.
     "--http",
     variable="QUORATE_HTTP",
     default="127.0.0.1:5000",
-    help="HTTP address for clients and workers. :5000 means all addresses of IPv4 and IPv6, and "
-    "needs tokens.",
+    help="HTTP address for clients and workers. :5000 means all addresses of IPv4 and IPv6. Any "
+    "address but loopback needs tokens or client certificates.",
 )
 @option(
     "--data",
@@ -91,6 +92,13 @@ _SINGLE_RAFT = "127.0.0.1:0"  # Nobody connects to it, so any free port will do.
     required=True,
     type=DIRECTORY,
     help="Directory for this node's log and snapshots; created if missing.",
+)
+@option(
+    "--ephemeral",
+    "is_ephemeral",
+    variable="QUORATE_EPHEMERAL",
+    is_flag=True,
+    help="Let a single node keep its data in memory, or in a container without a volume.",
 )
 @option(
     "--raft-bind",
@@ -188,6 +196,7 @@ _SINGLE_RAFT = "127.0.0.1:0"  # Nobody connects to it, so any free port will do.
     help="TOML file with the access tokens for the HTTP API; reloaded when it changes. The "
     "variable QUORATE_TOKENS may have the tokens themselves instead.",
 )
+@open_port_option
 @shared_options
 @http_tls_options
 @memory_option
@@ -227,6 +236,7 @@ def _settings(
     members: str | None,
     http: str,
     data: Path,
+    is_ephemeral: bool,
     raft_bind: str | None,
     tls_cert: str | None,
     tls_key: str | None,
@@ -236,7 +246,6 @@ def _settings(
     allowed_hosts: str,
     **others: Any,
 ) -> NodeSettings:
-
     tuning = {name: others.pop(name) for name in _REPLICA_OPTIONS}
     unchanged = {name: others.pop(name) for name in ("reports", "backups", "shared")}
     raft_addresses = {node_id: _SINGLE_RAFT} if members is None else _raft_members(node_id, members)
@@ -246,7 +255,9 @@ def _settings(
     bind = parse_address(raft_bind or raft_addresses[node_id])
     tls = parse_tls(tls_cert, tls_key, tls_ca)
     authenticator, https = node_security(node_id, secret, http_address, second, **others)
-    _refuse_open(http_address, bind, authenticator, is_proved=bool(secret or tls))
+    refuse_open_bind(bind, is_proved=bool(secret or tls))
+    if members is None and not is_ephemeral:
+        _refuse_transient(data)
     return NodeSettings(
         replica=ReplicaSettings(
             node_id=node_id,
@@ -276,16 +287,14 @@ def _advertised_url(http: Address, *, is_https: bool) -> str:
     return f"{'https' if is_https else 'http'}://{http._replace(host=http.host or ANY_HOSTS[0])}"
 
 
-def _refuse_open(http: Address, raft: Address, access: Authenticator, *, is_proved: bool) -> None:
-    """Refuse unprotected addresses. Tokens suffice if Raft is on loopback. `:PORT` needs tokens."""
-    has_tokens = not access.is_open
-    if not (http.host or has_tokens):
+def _refuse_transient(data: Path) -> None:
+    """Refuse a single node's directory if it vanishes. No other node could fill it again."""
+    if kind := transient_kind(data):
         raise ConfigurationError(
-            f"--http {http} can be reached from other hosts, so it needs tokens: set QUORATE_TOKENS"
-            " to the output of `openssl rand -hex 32`, or use --tokens-file"
+            f"--data {data} is on a file system of the type {kind}, so all tasks would be lost when"
+            " its container is replaced or its host restarts: mount a volume there or, for a"
+            " trial, give --ephemeral"
         )
-    if not (has_tokens and raft.is_loopback):
-        refuse_open_bind({"--http": http, "--raft-bind": raft}, is_proved=is_proved)
 
 
 def _raft_members(node_id: str, members: str) -> dict[str, str]:

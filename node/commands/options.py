@@ -159,6 +159,15 @@ def protection_option(*names: str, variable: str, **settings: Any) -> Callable[[
     return option(*names, variable=variable, callback=check, **settings)
 
 
+open_port_option = option(
+    "--allow-open-port",
+    "allows_open_port",
+    variable="QUORATE_ALLOW_OPEN_PORT",
+    is_flag=True,
+    help="Serve other hosts although nothing authenticates them, as behind a proxy that does.",
+)
+
+
 def combine(*decorators: Callable[[Any], Any]) -> Callable[[F], F]:
     """Merge several decorators into one, as if they were stacked in this order."""
 

@@ -6,7 +6,6 @@ name server is ours. No network policy is enforced, and the volumes are small di
 
 import asyncio
 import contextlib
-import ctypes
 import json
 import os
 import shutil
@@ -18,6 +17,7 @@ from secrets import token_hex
 from tests.crash import disks
 from tests.deploy import dns, kubernetes
 from tests.deploy.kubernetes import SERVICES, WAIT_SECONDS, ControlPlane
+from tests.deploy.networks import own_network
 from tests.waiting import wait_until
 
 PROGRAMS = (
@@ -30,10 +30,8 @@ ADDRESS = str(PODS[1])
 PAUSE_IMAGE = "registry.example.com/quorate:pause"  # Its process holds the namespaces of a pod.
 VOLUMES = 5
 _NODE = "/api/v1/nodes/host"
-_CLONE_NEWNET = 0x40000000  # linux/sched.h
 # A bridge without a fixed hardware address would change it as pods come and go.
 _NETWORK = f"""
-link set lo up
 link add pods address 02:00:00:00:00:01 type bridge
 address add {ADDRESS}/{PODS.prefixlen} dev pods
 link set pods up
@@ -78,7 +76,7 @@ class Host:
         """*images* is a file from `docker save`, which must include `PAUSE_IMAGE`."""
         self._write_settings()
         async with contextlib.AsyncExitStack() as stack:
-            stack.enter_context(_own_network())
+            stack.enter_context(own_network(_NETWORK))
             await stack.enter_async_context(self.api.running())
             for number in range(VOLUMES):
                 disk = disks.SmallDisk(self.folder / f"disk-{number}", kibibytes=disk_kibibytes)
@@ -173,16 +171,3 @@ def _volume(path):
         "nodeAffinity": {"required": {"nodeSelectorTerms": [on_host]}},
     }
     return {"metadata": {"name": path.name}, "spec": spec}
-
-
-@contextlib.contextmanager
-def _own_network():
-    """Move this thread, and the threads and processes that it starts, to a new network."""
-    libc = ctypes.CDLL(None, use_errno=True)
-    with Path("/proc/thread-self/ns/net").open("rb") as former:
-        assert libc.unshare(_CLONE_NEWNET) == 0, os.strerror(ctypes.get_errno())
-        try:
-            subprocess.run(["ip", "-batch", "-"], input=_NETWORK, text=True, check=True)
-            yield
-        finally:
-            assert libc.setns(former.fileno(), _CLONE_NEWNET) == 0, os.strerror(ctypes.get_errno())

@@ -17,15 +17,18 @@ from tests.ports import HOST, next_port
 GROUP = "external.metrics.k8s.io"
 METRICS = f"{GROUP}/v1beta1"
 SCHEMA = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
-DEFINITION = {
-    "metadata": {"name": "scaledobjects.keda.sh"},
-    "spec": {
+
+
+def definition(kind):
+    """The CustomResourceDefinition of one of KEDA's kinds."""
+    plural = f"{kind.lower()}s"
+    spec = {
         "group": "keda.sh",
         "scope": "Namespaced",
-        "names": {"kind": "ScaledObject", "plural": "scaledobjects"},
+        "names": {"kind": kind, "plural": plural},
         "versions": [{"name": "v1alpha1", "served": True, "storage": True, "schema": SCHEMA}],
-    },
-}
+    }
+    return {"metadata": {"name": f"{plural}.keda.sh"}, "spec": spec}
 
 
 def evaluate(spec, values):
@@ -33,10 +36,11 @@ def evaluate(spec, values):
     return eval(spec["advanced"]["scalingModifiers"]["formula"], {}, values)  # noqa: S307
 
 
-async def read(spec, url):
+async def read(spec, url, token=None):
     """The formula's value, with the triggers read from the node at *url*; None if one fails."""
     values = {}
-    async with aiohttp.ClientSession(url) as http:
+    headers = {"Authorization": f"Bearer {token}"} if token else {}
+    async with aiohttp.ClientSession(url, headers=headers) as http:
         for trigger in spec["triggers"]:
             async with http.get(urlsplit(trigger["metadata"]["url"]).path) as answer:
                 queue = await answer.json()
@@ -44,24 +48,24 @@ async def read(spec, url):
     return None if None in values.values() else evaluate(spec, values)
 
 
-async def run(api, url):
+async def run(api, url, token):
     """Scale by the node at *url*, until cancelled."""
     [scaled] = (await api.call("GET", "/apis/keda.sh/v1alpha1/scaledobjects"))["items"]
     spec, namespace = scaled["spec"], scaled["metadata"]["namespace"]
-    runner = await _serve(api, spec, url)
+    runner = await _serve(api, spec, url, token)
     try:
         await _register(api, namespace, runner.addresses[0][1])
         await _create_autoscaler(api, namespace, spec)
-        await _switch_on_and_off(api, namespace, spec, url)
+        await _switch_on_and_off(api, namespace, spec, url, token)
     finally:
         await runner.cleanup()
 
 
-async def _switch_on_and_off(api, namespace, spec, url):
+async def _switch_on_and_off(api, namespace, spec, url, token):
     name, clock = spec["scaleTargetRef"]["name"], asyncio.get_running_loop().time
     path, active_at = f"/apis/apps/v1/namespaces/{namespace}/deployments/{name}/scale", clock()
     while True:
-        value = await read(spec, url)
+        value = await read(spec, url, token)
         if value:
             active_at = clock()
             if not (await api.call("GET", path))["spec"].get("replicas"):
@@ -71,14 +75,14 @@ async def _switch_on_and_off(api, namespace, spec, url):
         await asyncio.sleep(spec["pollingInterval"])
 
 
-async def _serve(api, spec, url):
+async def _serve(api, spec, url, token):
     async def resources(_request):
         listed = {"kind": "APIResourceList", "apiVersion": "v1", "groupVersion": METRICS}
         one = {"name": "formula", "namespaced": True, "kind": "ExternalMetricValueList"}
         return web.json_response(listed | {"resources": [one | {"verbs": ["get"]}]})
 
     async def metric(_request):
-        if (value := await read(spec, url)) is None:
+        if (value := await read(spec, url, token)) is None:
             raise web.HTTPInternalServerError
         item = {"metricName": "formula", "timestamp": now(), "value": f"{int(value * 1_000)}m"}
         listed = {"kind": "ExternalMetricValueList", "apiVersion": METRICS}

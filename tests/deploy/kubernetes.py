@@ -182,6 +182,13 @@ class Kubelet:
     def log(self, name):
         return self._folder / f"{name}.log"
 
+    async def secret(self, name):
+        secret = await self._api.call("GET", f"{self._path}/secrets/{name}")
+        return {key: base64.b64decode(text) for key, text in secret["data"].items()}
+
+    async def token(self, name):
+        return (await self.secret("quorate-tokens"))[name].decode()
+
     def local(self, text, name=None):
         """Translate the addresses in a text, as the pod *name* would read them."""
         address = r"(?:0\.0\.0\.0|([\w-]+)\.quorate-nodes):(\d+)"
@@ -246,6 +253,9 @@ class Kubelet:
             "KUBERNETES_SERVICE_PORT": str(self._api.port),
         }
         for each in container.get("env", ()):
+            if key := each.get("valueFrom", {}).get("secretKeyRef"):
+                variables[each["name"]] = (await self.secret(key["name"]))[key["key"]].decode()
+                continue
             text = each.get("value") or fields[each["valueFrom"]["fieldRef"]["fieldPath"]]
             variables[each["name"]] = self._local(text, name, folders)
         program = PROGRAM
@@ -288,9 +298,7 @@ class Kubelet:
 
     async def _files(self, pod, volume):
         if "secret" in volume:
-            name = volume["secret"]["secretName"]
-            secret = await self._api.call("GET", f"{self._path}/secrets/{name}")
-            return {file: base64.b64decode(text) for file, text in secret["data"].items()}
+            return await self.secret(volume["secret"]["secretName"])
         if "projected" in volume:
             path = f"{self._path}/serviceaccounts/{pod['spec']['serviceAccountName']}/token"
             return {

@@ -22,11 +22,13 @@ VALUES = '--set-json=autoscaling={"enabled": true, "min": 0, "max": 4, "idleSeco
 async def test_the_workers_follow_the_work_that_can_start(tmp_path):
     async with ControlPlane(tmp_path).running() as api, namespace(api) as (kubelet, helm):
         definitions = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
-        await api.call("POST", definitions, keda.DEFINITION)
+        for kind in ("ScaledObject", "TriggerAuthentication"):
+            await api.call("POST", definitions, keda.definition(kind))
         await helm("install", ROOT / CHART, VALUES, "--set=nodes.replicas=1", *WAIT)
         url = kubelet.url("quorate-0")
-        async with Client(url) as client, asyncio.TaskGroup() as group:
-            scaling = group.create_task(keda.run(api, url))
+        admin, autoscaler = await kubelet.token("admin"), await kubelet.token("autoscaler")
+        async with Client(url, token=admin) as client, asyncio.TaskGroup() as group:
+            scaling = group.create_task(keda.run(api, url, autoscaler))
             await vary_the_work(client, kubelet)
             scaling.cancel()
 

@@ -170,6 +170,19 @@ def test_the_values_of_the_last_release_give_the_same_objects(render, tmp_path):
     assert render(values, chart=chart) == render(values)
 
 
+def test_the_nodes_are_open_only_on_request(render):
+    closed, opened = (pods(render({"allowOpenPort": each})) for each in (False, True))
+
+    assert "QUORATE_TOKENS_FILE" in variables(closed["q"]).keys() - variables(opened["q"]).keys()
+    assert (
+        "QUORATE_ALLOW_OPEN_PORT" in variables(opened["q"]).keys() - variables(closed["q"]).keys()
+    )
+    assert "QUORATE_TOKEN" in variables(opened["q-worker"])
+    with pytest.raises(subprocess.CalledProcessError) as refusal:
+        render({"tokensSecret": ""})
+    assert "the nodes need tokens" in refusal.value.stderr
+
+
 @pytest.mark.integration
 def test_the_values_of_the_manual_match_the_schemas_of_kubernetes(render):
     schemas = pytest.importorskip("kubernetes_validate")

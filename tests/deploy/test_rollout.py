@@ -12,6 +12,7 @@ import pytest_asyncio
 
 from quorate.client.client import Client
 from tests.deploy.kubernetes import BROKEN_IMAGE, WAIT_SECONDS, ControlPlane, Kubelet
+from tests.deploy.tokens import new_tokens
 from tests.upgrade.released import LAST, NotInHistory, unpack
 from tests.waiting import wait_until
 
@@ -43,8 +44,10 @@ async def namespace(api):
     name = f"test-{token_hex(4)}"
     labels = {"pod-security.kubernetes.io/enforce": "restricted"}
     await api.call("POST", "/api/v1/namespaces", {"metadata": {"name": name, "labels": labels}})
-    secret = {"metadata": {"name": "quorate"}, "stringData": {"cluster": token_hex(32)}}
-    await api.call("POST", f"/api/v1/namespaces/{name}/secrets", secret)
+    tokens = new_tokens(api.folder / f"{name}-tokens")
+    for secret, files in {"quorate": {"cluster": token_hex(32)}, "quorate-tokens": tokens}.items():
+        body = {"metadata": {"name": secret}, "stringData": files}
+        await api.call("POST", f"/api/v1/namespaces/{name}/secrets", body)
     kubelet = Kubelet(api, name)
 
     async def helm(action, source, *options, image=None):
@@ -98,7 +101,8 @@ async def test_an_upgrade_from_the_last_release_waits_for_a_node_that_is_down(
         )
 
         assert kubelet.stopped == []
-        async with Client([kubelet.url(name) for name in NODES]) as client:
+        urls = [kubelet.url(name) for name in NODES]
+        async with Client(urls, token=await kubelet.token("app")) as client:
             handle = await client.submit("noop", None)
             kubelet.down.clear()
             await wait_until(

@@ -13,7 +13,7 @@ from tests.manual.pages import blocks
 pytestmark = pytest.mark.integration
 
 CHART = Path(__file__).parents[2] / "deploy/helm/quorate"
-VALUES = "tokensSecret=tokens,workers.serviceAccount=workers,workers.tokenAudience=quorate"
+VALUES = "workers.serviceAccount=workers,workers.tokenAudience=quorate"
 NAMESPACE = "/api/v1/namespaces/quorate"
 
 

@@ -11,6 +11,7 @@ import pytest
 
 from tests.crash.conftest import skip_out_loud
 from tests.manual.pages import ROOT
+from tests.runbooks import pages
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(300)]
 
@@ -142,3 +143,30 @@ def test_the_node_stops_after_the_worker_has_reported_its_result(host):
     host.run("systemctl stop quorate-worker quorate-node; systemctl start quorate-node")
 
     assert json.loads(host.run(read))["status"] == "completed"
+
+
+def test_the_steps_of_the_manual_give_a_cluster_that_refuses_strangers(host):
+    """One host stands for all three: its unit runs the first node, and a shell the others."""
+    _user, secrets, install, start, look = pages.blocks("deploy.md#set-up-the-nodes")
+    install_worker, start_worker = pages.blocks("deploy.md#set-up-the-workers")
+    addresses = "for n in 1 2 3; do ip address add 10.0.0.$n/32 dev lo; done"
+    others = """for n in 2 3; do
+        env $(grep -v '^#' /etc/quorate/node.env) QUORATE_ID=node$n QUORATE_HTTP=10.0.0.$n:5000 \\
+            quorate node --data /var/lib/node$n >> /var/log/quorate 2>&1 &
+    done"""
+    handler = "import quorate; greet = quorate.task('my_tasks.greet')(lambda name: f'Hi {name}')"
+    steps = [
+        f"mkdir /var/tmp/clone; cd /var/tmp/clone; ln -s {ROOT}/deploy; PATH=$PATH:/sbin:/usr/sbin",
+        f'echo "{handler}" > /srv/quorate-worker/my_tasks.py',
+        *(addresses, secrets, install, others, start, look.partition("journalctl")[0]),
+        *(install_worker.partition("\n")[2], start_worker),  # The user exists.
+    ]
+    # The test's systemd has the units already, and no target that could enable them.
+    script = "\n".join(steps).replace("enable --now", "start").replace("/opt/quorate/bin/", "")
+
+    output = host.run(script)
+
+    assert "Hi World" in output
+    ask = "curl -s -o /dev/null -w '%{http_code} ' http://10.0.0.$n:5000/cluster/backup"
+    assert host.run(f"for n in 1 2 3; do {ask}; done") == "401 401 401"
+    assert host.run("stat -c %a /etc/quorate/worker.env /var/tmp/clone/tokens") == "600\n700"

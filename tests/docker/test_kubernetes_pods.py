@@ -16,7 +16,7 @@ import trustme
 
 from quorate.chaos.targets.engine import Engine
 from quorate.client.client import Client
-from quorate.runtime.child_process import PROGRAM
+from tests.deploy.tokens import new_tokens
 from tests.docker.pods import SECRETS, Pods, Secrets
 from tests.waiting import wait_until
 
@@ -46,20 +46,29 @@ def running(manifests: Path, secrets: Secrets) -> Iterator[Pods]:
 
 
 @pytest.fixture(scope="module")
-def pods() -> Iterator[Pods]:
+def secrets(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Secrets]:
+    """The Secrets of the installation. The clients of the tests use the administrator's token."""
+    tokens = new_tokens(tmp_path_factory.mktemp("secrets") / "tokens")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("QUORATE_TOKEN", tokens["admin"])
+        yield SECRETS | {"quorate-tokens": tokens}
+
+
+@pytest.fixture(scope="module")
+def pods(secrets: Secrets) -> Iterator[Pods]:
     """The pods of the manifests in the repository."""
-    with running(ROOT / "deploy" / "kubernetes", SECRETS) as pods:
+    with running(ROOT / "deploy" / "kubernetes", secrets) as pods:
         yield pods
 
 
 @pytest.fixture
-def secured_pods(tmp_path: Path) -> Iterator[Pods]:
+def secured_pods(tmp_path: Path, secrets: Secrets) -> Iterator[Pods]:
     """The pods of the chart with tokens and HTTPS."""
     if shutil.which("helm") is None:
         pytest.skip("helm is not installed: scripts/install-helm DIRECTORY, which is in PATH")
-    options = ("--set", "tokensSecret=tokens,httpsSecret=https")
+    options = ("--set", "httpsSecret=https")
     subprocess.run([ROOT / "scripts" / "kubernetes-manifests", tmp_path, *options], check=True)
-    with running(tmp_path, SECRETS | {"tokens": tokens(), "https": certificate()}) as pods:
+    with running(tmp_path, {**secrets, "https": certificate()}) as pods:
         yield pods
 
 
@@ -212,13 +221,6 @@ async def test_with_tokens_and_https_nodes_workers_and_clients_find_each_other(
     assert "a secret" in ended.output
     async with http.get(f"https://{pods.addresses[pods.nodes[0]]}:5000/tasks", ssl=False) as answer:
         assert answer.status == 401
-
-
-def tokens() -> dict[str, str]:
-    """A Secret with a token that may submit and run tasks, as `quorate token new` makes it."""
-    command = (*PROGRAM, "token", "new", "worker", "--role", "work", "--role", "submit")
-    made = subprocess.run(command, capture_output=True, text=True, check=True)
-    return {"tokens.toml": made.stdout, "worker": made.stderr.split()[-1]}
 
 
 def certificate() -> dict[str, str]:

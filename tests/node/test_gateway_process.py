@@ -67,14 +67,6 @@ async def test_clients_and_workers_of_a_gateway_notice_no_nodes_death(
         assert process.wait(timeout=30) == 0
 
 
-def test_a_gateway_stays_on_the_loopback_without_a_secret(command_line: CommandLine) -> None:
-    options = ("--cluster", "node1=http://127.0.0.1:5000", "--http", "0.0.0.0:5000")
-    done = command_line.run("gateway", *options)
-
-    assert done.returncode == 2
-    assert "can be reached from other hosts" in done.stderr
-
-
 @pytest.mark.faults
 def test_a_taken_port_is_told(command_line: CommandLine, small_cluster: list[str]) -> None:
     taken = small_cluster[0].removeprefix("http://")

@@ -29,6 +29,7 @@ from tests.ports import next_port
 from tests.waiting import until
 
 TOKEN, OTHER = "c2VjcmV0+b2Yv/YSBwbGF0Zm9ybQ==", "0123456789abcdef01234567"
+MEMORY = Path("/dev/shm")  # noqa: S108
 SECRET = "the secret of all three nodes"  # noqa: S105
 
 
@@ -48,7 +49,8 @@ def get(url, token=TOKEN, **headers):
 @contextmanager
 def running(command_line, port, log=None, *, waits_for="readyz", **variables):
     """A node that has no options. When it has stopped, its output is added to *log*."""
-    given = {"DATA": "data", "HTTP": f"127.0.0.1:{port}", "TOKENS": TOKEN} | variables
+    given = {"EPHEMERAL": "1"}  # The tests may run in a container.
+    given |= {"DATA": "data", "HTTP": f"127.0.0.1:{port}", "TOKENS": TOKEN} | variables
     with command_line.running("node", **{f"QUORATE_{n}": v for n, v in given.items()}) as node:
         url = f"http://127.0.0.1:{port}"
         until(lambda: get(f"{url}/{waits_for}")[0] == 200 or node.poll() is not None)
@@ -73,8 +75,8 @@ def has_ipv6():
         ("--http :5000", {"SECRET": SECRET}, "needs tokens"),
         ("--http :5000", {"TOKENS": ""}, "QUORATE_TOKENS is set but empty"),
         ("", {"TOKENS": " , "}, "QUORATE_TOKENS is set but empty"),
-        ("--http 0.0.0.0:5000", {}, "has no secret"),
-        ("--http [::]:5000", {}, "has no secret"),
+        ("--http 0.0.0.0:5000", {"SECRET": SECRET}, "quorate token new admin"),
+        ("--http [::]:5000", {"ALLOW_OPEN_PORT": "0"}, "needs tokens"),
         ("--http 0.0.0.0:5000", {"SECRET": ""}, "QUORATE_SECRET holds 0 bytes"),
         ("--raft-bind 0.0.0.0:7600", {"TOKENS": TOKEN}, "has no secret"),
         ("--raft-bind :7600", {"TOKENS": TOKEN, "SECRET": SECRET}, "is not an address"),
@@ -164,7 +166,9 @@ def test_it_grows_into_three_which_can_then_move_to_other_addresses(command_line
         with BlockingClient(f"http://127.0.0.1:{ports['node3']}", token=TOKEN) as client:
             assert client.task(handle.id)["type"] == "mail"
 
-    alone = command_line.run("node", "--data", "node1", "--http", f"127.0.0.1:{ports['node1']}")
+    alone = command_line.run(
+        "node", "--ephemeral", "--data", "node1", "--http", f"127.0.0.1:{ports['node1']}"
+    )
     assert "belongs to a cluster with node2, node3" in alone.stderr
 
 
@@ -208,6 +212,16 @@ def test_a_directory_outside_any_volume_is_noticed(tmp_path, path, kind):
     (tmp_path / "mounts").write_text("overlay / overlay rw 0 0\n/dev/b /my\\040disk ext4 rw 0 0\n")
 
     assert transient_kind(Path(path), tmp_path / "mounts") == kind
+
+
+@pytest.mark.skipif(not transient_kind(MEMORY), reason="it needs a file system in memory")
+def test_a_single_node_refuses_a_directory_that_would_vanish(command_line):
+    data = MEMORY / f"quorate-test-{next_port()}"
+
+    done = command_line.run("node", "--data", str(data))
+
+    assert (done.returncode, data.exists()) == (2, False)
+    assert "mount a volume there or, for a trial, give --ephemeral" in done.stderr
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="it has no user ids")

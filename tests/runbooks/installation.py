@@ -18,11 +18,11 @@ SECONDS = 90.0  # For one step, on a busy machine.
 class Node:
     """A node that serves HTTP at this address."""
 
-    def __init__(self, http):
-        self.http = http
+    def __init__(self, http, token=None):
+        self.http, self._token = http, token
 
     def client(self):
-        return Client(f"http://{self.http}", patience_seconds=0)
+        return Client(f"http://{self.http}", token=self._token, patience_seconds=0)
 
     async def view(self):
         async with self.client() as client:
@@ -48,11 +48,17 @@ class Installation:
         (self.folder / "bin" / name).chmod(0o755)
 
     @property
+    def token(self):
+        """The administrator's token, if the installation has made one."""
+        file = self.folder / "tokens/admin"
+        return file.read_text() if file.exists() else None
+
+    @property
     def urls(self):
         return ",".join(f"http://{node.http}" for node in self.running)
 
     def client(self):
-        return Client(self.urls, patience_seconds=SECONDS)
+        return Client(self.urls, token=self.token, patience_seconds=SECONDS)
 
     async def settled(self):
         """Wait until the running nodes have one state, with a quota of each, and return a view."""

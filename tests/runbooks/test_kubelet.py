@@ -73,7 +73,9 @@ class Namespace(Installation):
         return [await self.get(f"pods/{name}") for name in NODES]
 
     async def settled(self):
-        self.running = [Node(f"{pod['status']['podIP']}:5000") for pod in await self.pods()]
+        self.running = [
+            Node(f"{pod['status']['podIP']}:5000", self.token) for pod in await self.pods()
+        ]
         return await super().settled()
 
     async def wait_for(self, state, *names):
@@ -104,7 +106,8 @@ class Namespace(Installation):
 
     async def launch(self, script):
         config = str(self.folder / "config")
-        return await super().launch(script, KUBECONFIG=config, HOME=str(self.folder))
+        token = {"QUORATE_TOKEN": self.token} if self.token else {}
+        return await super().launch(script, KUBECONFIG=config, HOME=str(self.folder), **token)
 
     async def run(self, script):
         return await super().run(script, seconds=ROLLOUT_SECONDS)
@@ -162,7 +165,9 @@ async def test_an_upgrade_under_load_loses_no_task(site):
     acknowledged, is_over = set(), asyncio.Event()
 
     async def submit():
-        async with Client(f"http://{service}:5000", patience_seconds=SECONDS) as client:
+        async with Client(
+            f"http://{service}:5000", token=site.token, patience_seconds=SECONDS
+        ) as client:
             while not is_over.is_set():
                 # The delay limits the rate, so that the small disks keep all finished tasks.
                 handle = await client.submit("noop", delay=0.2)

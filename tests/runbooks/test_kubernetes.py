@@ -12,10 +12,13 @@ import shutil
 
 import pytest
 
+from quorate import Client
 from tests.crash.conftest import skip_out_loud
 from tests.crash.disks import SmallDisk, why_not
 from tests.deploy.kubernetes import ControlPlane, Kubelet
 from tests.manual.pages import ROOT
+from tests.node.test_single_node import get
+from tests.runbooks import pages
 from tests.runbooks.installation import Installation, Node
 from tests.runbooks.site import DISK_KIBIBYTES
 
@@ -25,13 +28,9 @@ ROLLOUT_SECONDS = 400
 KUBECTL = """
 [ "$3" = exec ] || exec {kubectl} "$@"
 case "$4" in {pods} esac
+export QUORATE_TOKEN="$(cat tokens/admin)"
 shift 5
 exec "$@"
-"""
-INSTALL = """
-kubectl create namespace quorate
-kubectl -n quorate create secret generic quorate --from-literal=cluster="$(printf %064d 7)"
-helm install quorate deploy/helm/quorate -n quorate --set workers.replicas=0
 """
 ROLLED_OUT = "kubectl -n quorate rollout status deployment/quorate-rollout"
 
@@ -56,7 +55,8 @@ class Namespace(Installation):
 
     @property
     def running(self):
-        return [Node(self.kubelet.url(name).removeprefix("http://")) for name in self.pods]
+        urls = map(self.kubelet.url, self.pods)
+        return [Node(url.removeprefix("http://"), self.token) for url in urls]
 
     async def launch(self, script):
         config = str(self.folder / "config")
@@ -71,14 +71,16 @@ class Namespace(Installation):
 
 
 @pytest.fixture
-async def site(tmp_path):
+async def site(tmp_path, request):
     if reason := why_not(loop=False):
         skip_out_loud(reason)
     async with ControlPlane(tmp_path).running() as api:
         site = Namespace(api)
         running = asyncio.create_task(site.kubelet.run())
         try:
-            await site.run(INSTALL + ROLLED_OUT)
+            _build, namespace, chart, _look = pages.blocks("kubernetes.md#install")
+            install = getattr(request, "param", None) or f"{chart.strip()} --set workers.replicas=0"
+            await site.run(f"{namespace}\n{install}\n{ROLLED_OUT}")
             yield site
         finally:
             running.cancel()
@@ -90,6 +92,20 @@ async def site(tmp_path):
 
 async def members(site):
     return [each["id"] for each in (await site.settled())["members"]]
+
+
+@pytest.mark.parametrize(
+    "site",
+    ["helm install quorate deploy/helm/quorate -n quorate", "kubectl apply -k deploy/kubernetes"],
+    ids=["chart", "manifests"],
+    indirect=True,
+)
+async def test_a_new_installation_runs_a_task_and_refuses_strangers(site):
+    async with Client(site.urls, token=(site.folder / "tokens/app").read_text()) as client:
+        assert await (await client.submit("echo", 7)).result(timeout=ROLLOUT_SECONDS) == 7
+
+    assert "quorate-2" in await site.run("kubectl -n quorate exec quorate-0 -- quorate cluster")
+    assert [get(f"http://{node.http}/cluster/backup")[0] for node in site.running] == [401] * 3
 
 
 async def test_the_cluster_grows_to_five_nodes_and_shrinks_again(site, tasks, runbook):
@@ -126,7 +142,6 @@ async def test_the_pods_are_upgraded(site, tasks, runbook):
     book = runbook("kubernetes.md#upgrade")
     book.unused.remove("quorate cluster upgrade")  # The text names the script's last command.
 
-    await book.run("patch")
     await book.run("--set image=")
 
     await tasks.check()

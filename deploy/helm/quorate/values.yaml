@@ -12,10 +12,13 @@ clusterName: ""
 # with which the nodes authenticate each other. In the nodes, each key is a file in /secret.
 secret: quorate
 
-# Access tokens (docs/operating/access.md): the name of a Secret with three keys. `tokens.toml` has the tokens
-# file, `worker` the token of the workers, and `autoscaler` the token of KEDA and Prometheus.
-# Without this Secret, every pod that the network policy admits may read and change everything.
-tokensSecret: ""
+# The name of a Secret with the files of deploy/new-tokens.sh, which you create before the installation.
+# `tokens.toml` is the nodes' tokens file (docs/operating/access.md). `worker` has the token of the workers,
+# `autoscaler` that of KEDA and Prometheus, and `admin`, which is optional, that of `kubectl exec`.
+tokensSecret: quorate-tokens
+# The nodes ask for no token, so every pod that the network policy admits may read and change everything.
+# The workers still send theirs, unless `tokensSecret` is empty.
+allowOpenPort: false
 # Further keys of that Secret which the tokens file names, such as an issuer's `client_secret_file`.
 tokensFiles: []
 

@@ -1,5 +1,10 @@
 # The nodes. docs/operating/kubernetes.md has the steps.
 {{- $name := .Release.Name }}
+{{- $tokens := and (not .Values.allowOpenPort) .Values.tokensSecret }}
+{{- $own := .Values.nodes.env | default dict }}
+{{- if not (or $tokens .Values.allowOpenPort .Values.nodes.envSecret $own.QUORATE_TOKENS $own.QUORATE_TOKENS_FILE) }}
+{{- fail "the nodes need tokens: set tokensSecret as docs/operating/kubernetes.md says or, behind a proxy that authenticates, allowOpenPort" }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -78,8 +83,12 @@ spec:
             {{- with .Values.clusterName }}
             {{- $_ := set $settings "QUORATE_CLUSTER_NAME" . }}
             {{- end }}
-            {{- if .Values.tokensSecret }}
+            {{- if .Values.allowOpenPort }}
+            {{- $_ := set $settings "QUORATE_ALLOW_OPEN_PORT" "1" }}
+            {{- else if $tokens }}
             {{- $_ := set $settings "QUORATE_TOKENS_FILE" "/tokens/tokens.toml" }}
+            {{- /* The node ignores this token. It is for the commands of `kubectl exec`. */}}
+            {{- $_ := set $settings "QUORATE_TOKEN" (dict "secretKeyRef" (dict "name" $tokens "key" "admin" "optional" true)) }}
             {{- end }}
             {{- if .Values.httpsSecret }}
             {{- $_ := set $settings "QUORATE_HTTP_TLS_CERT" "/https/tls.crt" }}
@@ -125,7 +134,7 @@ spec:
             - {name: data, mountPath: /data}
             - {name: secret, mountPath: /secret, readOnly: true}
             - {name: tmp, mountPath: /tmp}
-            {{- if .Values.tokensSecret }}
+            {{- if $tokens }}
             - {name: tokens, mountPath: /tokens, readOnly: true}
             {{- end }}
             {{- if .Values.httpsSecret }}
@@ -137,7 +146,7 @@ spec:
           secret: {secretName: {{ .Values.secret }}, defaultMode: 0440}
         - name: tmp
           emptyDir: {sizeLimit: 100Mi}
-        {{- with .Values.tokensSecret }}
+        {{- with $tokens }}
         - name: tokens
           secret:
             secretName: {{ . }}
