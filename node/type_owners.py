@@ -2,7 +2,8 @@
 
 A type belongs to the first application that applies it, and others may only apply it unchanged.
 Its *owner* is `APPLICATION:MODULE`, with the module that defines the handler. Without
-`--application`, each module counts as an application. Older records have only the application.
+`--application`, each top-level package or module counts as an application. Older records have only
+the application.
 """
 
 from __future__ import annotations
@@ -107,7 +108,8 @@ class TypeOwners:
             return self._application in (owner, application_of(owner))
         # A former name may belong to the module in which the handler has been before.
         is_former = type_ != self._handlers[type_].name
-        return owner == self._owner_of(type_) or (is_former and owner.startswith(":"))
+        is_same_package = owner.partition(".")[0] == self._owner_of(type_).partition(".")[0]
+        return is_same_package or (is_former and owner.startswith(":"))
 
     async def _changing(self, types: Mapping[str, str]) -> list[str]:
         """Those *types* whose options or whose rule on encryption would change."""

@@ -76,6 +76,12 @@ async def test_a_handler_can_move_within_its_application_or_be_imported(client):
     assert await apply(client, {"web": plain("common", "mail")["common"]}) == ["ttl: 1 -> unset"]
 
 
+async def test_without_applications_a_handler_can_move_within_its_package(client):
+    await apply(client, plain("shop.a", ttl=1))
+
+    assert await apply(client, plain("shop.b", ttl=2)) == ["ttl: 1 -> 2"]
+
+
 async def test_a_former_name_moves_with_its_handler(client):
     await apply(client, plain("old", "old.pay"))
 
