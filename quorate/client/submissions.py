@@ -120,8 +120,7 @@ class SubmitOptions(TaskOptions, total=False):
     tenant: str | int | None  # The tenant that the task belongs to, for example a customer.
     # Skip the submission if an equal task exists.
     unique: Literal["waiting", "unfinished"] | Duration | None
-    # For `unique`, tasks with the same `unique_key` are equal, even if their type, queue, tenant or
-    # data differ.
+    # For `unique` and `debounce`, compare this text instead of the data.
     unique_key: str | int | None
     # Run once, this many seconds after the last submission with the same `unique_key`, with the
     # newest data.

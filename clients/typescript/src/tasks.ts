@@ -71,9 +71,8 @@ export interface SubmitOptions {
 	 */
 	unique?: "waiting" | "unfinished" | number;
 	/**
-	 * For `unique`, tasks with the same `unique_key` are equal, even if their type, queue, tenant or
-	 * data differ. It matches only in the queues that the token may see. For `debounce`, it counts
-	 * within one type, queue and tenant.
+	 * For `unique` and `debounce`, compare this text instead of the data. It counts within one type,
+	 * queue and tenant.
 	 */
 	unique_key?: string;
 	/**
@@ -116,8 +115,7 @@ export interface SubmitOptions {
 	notify?: { type: string; queue?: string; on?: readonly Ending[] };
 	/**
 	 * The `origin_tenant` in the lease of the task whose handler submits this task. Unless this task
-	 * has a `tenant`, it is erased with that tenant, and a `unique_key` for `debounce` counts within
-	 * that tenant.
+	 * has a `tenant`, it is erased with that tenant, and a `unique_key` counts within that tenant.
 	 */
 	origin_tenant?: string;
 }
