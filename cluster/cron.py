@@ -118,6 +118,24 @@ def parse(expression: str) -> Cron:
     return Cron(expression)
 
 
+def check_steps(expression: str) -> None:
+    """Raise `ValueError` if a valid *expression* has a step beyond its field, such as `*/90`.
+
+    `parse` accepts such steps, because stored schedules may have them.
+    """
+    texts = _split(expression)
+    for field, text in zip(_FIELDS[-len(texts) :], texts, strict=True):
+        if field is _DAY and text[0] == "*" and "," in text and texts[-1][0] != "*":
+            continue  # In the idiom `*/100,1-7 * sun`, the star only makes both fields count.
+        period = 7 if field is _WEEKDAY else field.most - field.least + 1
+        for step in re.findall(r"/([0-9]+)", text):
+            if int(step) > period:
+                raise ValueError(
+                    f"the step of the {field.name} must be at most {period}, not {step:.32}:"
+                    " for a longer interval, use `every` instead of a cron expression"
+                )
+
+
 def without_wrapping(expression: str) -> str:
     """Return *expression* with each range that wraps split in two: `22-2` becomes `22-23,0-2`.
 

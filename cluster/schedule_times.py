@@ -22,13 +22,14 @@ from itertools import count, takewhile
 from typing import TYPE_CHECKING
 from zoneinfo import ZoneInfo
 
-from quorate.cluster.cron import Cron, parse
+from quorate.cluster.cron import Cron, check_steps, parse
 
 if TYPE_CHECKING:  # `@schedule` uses this module, and must not load the state machine.
     from quorate.cluster.state_machine.schedules.records import Timing
 
 _MINUTE = timedelta(minutes=1)
 _MINUTE_MS = 60_000
+_DAY_MS = 86_400_000
 _YEARS_MAX = 50  # How far ahead to search for a matching date.
 
 
@@ -41,13 +42,16 @@ def moments(timing: Timing, *, after_ms: int) -> Iterator[int]:
     starts_at_ms, ends_at_ms = timing.starts_at_ms, timing.ends_at_ms
     if starts_at_ms is not None:
         after_ms = max(after_ms, starts_at_ms - 1)
-    if timing.every_ms is not None:
-        since_ms = starts_at_ms or 0
-        passed = (after_ms - since_ms) // timing.every_ms
-        due_times: Iterator[int] = count(since_ms + (passed + 1) * timing.every_ms, timing.every_ms)
-    else:
+    if timing.every_ms is None:
         zone = zone_of(timing.timezone)
         due_times = _distinct(merge(*(_of_cron(cron, zone, after_ms) for cron in timing.cron)))
+    elif timing.counts_local_days:
+        zone = zone_of(timing.timezone)
+        due_times = _of_local_days(timing.every_ms, starts_at_ms, zone, after_ms)
+    else:
+        since_ms = starts_at_ms or 0
+        passed = (after_ms - since_ms) // timing.every_ms
+        due_times = count(since_ms + (passed + 1) * timing.every_ms, timing.every_ms)
     if ends_at_ms is None:
         return due_times
     return takewhile(lambda moment_ms: moment_ms <= ends_at_ms, due_times)
@@ -73,6 +77,34 @@ def check_cron(expression: str) -> None:
     """
     if next(_of_cron(expression, zone_of("UTC"), 0), None) is None:
         raise ValueError("it matches no date")
+    check_steps(expression)
+
+
+def check_interval(every_ms: float, timezone: str) -> None:
+    """Raise `ValueError` if the interval would ignore its time zone."""
+    if timezone != "UTC" and every_ms % _DAY_MS:
+        raise ValueError(
+            "applies only to an interval of whole days: leave it out, or use a cron expression"
+        )
+
+
+def _of_local_days(
+    every_ms: int, starts_at_ms: int | None, zone: ZoneInfo, after_ms: int
+) -> Iterator[int]:
+    """Yield the times of an interval of days: at the local time of its start, or at midnight."""
+    try:
+        first = datetime(1970, 1, 1, tzinfo=zone)
+        if starts_at_ms is not None:
+            first = datetime.fromtimestamp(starts_at_ms / 1000, zone)
+        # Begin one interval early, because the zone's offset may have changed since the start.
+        passed = max(0, (after_ms - round(first.timestamp() * 1000)) // every_ms - 1)
+        for number in count(passed):
+            # An addition keeps the local time, but forgets which of two equal hours it is in.
+            local_time = first + timedelta(milliseconds=number * every_ms) if number else first
+            if (moment_ms := round(local_time.timestamp() * 1000)) > after_ms:
+                yield (after_ms := moment_ms)
+    except (OverflowError, ValueError):  # Python's calendar ends with the year 9999.
+        return
 
 
 def _of_cron(expression: str, zone: ZoneInfo, after_ms: int) -> Iterator[int]:

@@ -175,11 +175,11 @@ def _plan(schedule: Unplanned, now_ms: int) -> _Work:
 
 
 def _late_intervals(timing: Timing, after_ms: int, until_ms: int) -> range:
-    """The due times of an interval schedule between *after_ms* and *until_ms*.
+    """The due times of a schedule with a constant interval between *after_ms* and *until_ms*.
 
     The result is a `range`, because building a list could take minutes.
     """
-    if timing.every_ms is None:
+    if timing.every_ms is None or timing.counts_local_days:
         return range(0)
     if timing.ends_at_ms is not None:
         until_ms = min(until_ms, timing.ends_at_ms)

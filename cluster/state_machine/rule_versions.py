@@ -316,3 +316,6 @@ FOURTH_REPLAY_FROM: Final = 11
 # A timeout counts only once the worker has confirmed it (`tasks/timeouts.py`). However short the
 # leases are, one has three seconds to reach its worker (`scheduling/dropped_leases.py`).
 OVERDUE_FROM: Final = 11
+# An interval of days can follow a time zone, and a schedule makes up the runs of a pause only if
+# it states a `catch_up` (`schedules/changes.py`).
+EXACT_SCHEDULES_FROM: Final = 11

@@ -11,10 +11,10 @@ from typing import NamedTuple, cast
 from prometheus_client.core import Metric
 
 from quorate.cluster.cron import without_wrapping
-from quorate.cluster.schedule_times import check_cron, moments, zone_of
+from quorate.cluster.schedule_times import check_cron, check_interval, moments, zone_of
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.owners.disowning import Kind
-from quorate.cluster.state_machine.rule_versions import RESUMED_RUNS_FROM
+from quorate.cluster.state_machine.rule_versions import EXACT_SCHEDULES_FROM, RESUMED_RUNS_FROM
 from quorate.cluster.state_machine.schedules.commands import (
     DeleteSchedule,
     PauseSchedule,
@@ -138,7 +138,10 @@ EVERY = Field(
     "`starts_at` or, without it, from the Unix epoch.",
 )
 TIMEZONE = Field(
-    "timezone", Check(_read_zone, _zone_text.schema), "Time zone of `cron`.", default="UTC"
+    "timezone",
+    Check(_read_zone, _zone_text.schema),
+    "Time zone of `cron`, or of an `every` of whole days.",
+    default="UTC",
 )
 TASK = Field("task", SCHEDULED_TASK.nested(), "The task to submit.", is_required=True)
 OVERLAP = Field(
@@ -152,9 +155,8 @@ OVERLAP = Field(
 CATCH_UP = Field(
     "catch_up",
     field_types.one_of({policy.value: policy for policy in CatchUp}),
-    "Which missed tasks to submit after an outage or a pause: the "
-    "`latest`, `all` (the newest 100), or `none`.",
-    default=CatchUp.LATEST.value,
+    "Which missed tasks to submit after an outage or a pause: the `latest`, `all` (the newest "
+    "100), or `none`. If omitted: the latest after an outage, and none after a pause.",
 )
 JITTER = Field(
     "jitter",
@@ -225,6 +227,7 @@ def _put_of(body: Body) -> _Put:
         timezone=fields[TIMEZONE],
         starts_at_ms=fields.get(STARTS_AT, None),
         ends_at_ms=fields.get(ENDS_AT, None),
+        counts_local_days=fields.has(EVERY) and fields[TIMEZONE] != "UTC",
     )
     definition = Definition(
         timing,
@@ -232,8 +235,10 @@ def _put_of(body: Body) -> _Put:
         task.spec._replace(schedule=body.call.path["name"]),
         task.extras,
         fields[OVERLAP],
-        fields[CATCH_UP],
+        fields.get(CATCH_UP, CatchUp.LATEST),
         fields[JITTER],
+        # Under older rules, every schedule makes up the latest run of a pause.
+        fields[CATCH_UP] is CatchUp.LATEST and service.rules >= EXACT_SCHEDULES_FROM,
     )
     return _Put(definition, fields[DRY_RUN], fields[owners.OWNERS])
 
@@ -243,6 +248,11 @@ def _check_timing(fields: FieldValues) -> None:
         return
     if fields.has(CRON) == fields.has(EVERY):
         fields.refuse("", "give either cron or every")
+    elif fields.has(EVERY):
+        try:
+            check_interval(fields[EVERY], fields[TIMEZONE])
+        except ValueError as error:
+            fields.refuse(TIMEZONE.name, str(error))
     starts_at_ms, ends_at_ms = fields.get(STARTS_AT, None), fields.get(ENDS_AT, None)
     if starts_at_ms is not None and ends_at_ms is not None and ends_at_ms < starts_at_ms:
         fields.refuse(ENDS_AT.name, "must not be before starts_at")
@@ -294,6 +304,7 @@ async def get_schedule(call: Call, name: str, reading: Reading) -> Reply[types.S
         "schedules_full",
         "cluster_full",
         "not_encrypted",
+        "upgrade_pending",
         *owners.PROBLEMS,
     ],
 )
@@ -303,9 +314,12 @@ async def put_schedule(call: Call, name: str, put: _Put) -> Reply[types.ChangedS
     await service.check_options([put.definition])
     command = PutSchedule(name, put.definition, owners=put.owners)
     command = cast("PutSchedule", await service.allowed(command))
-    old = (await service.read(GetSchedule(name), FRESH if put.is_dry_run else STALE)).value
+    is_exact = put.is_dry_run or put.definition.timing.counts_local_days
+    old = (await service.read(GetSchedule(name), FRESH if is_exact else STALE)).value
     if old is not None:
-        command = _in_stored_encoding(command, old)
+        command = _with_stored_times(_in_stored_encoding(command, old), old)
+    if command.definition.timing.counts_local_days:
+        await service.check_rules(EXACT_SCHEDULES_FROM, "an interval with a time zone")
     if put.is_dry_run:
         is_unchanged = old is not None and old.definition == command.definition
         return Reply(_change(is_new=old is None, is_unchanged=is_unchanged))
@@ -467,6 +481,17 @@ def _in_stored_encoding(command: PutSchedule, existing: ScheduleView) -> PutSche
     return replace(command, definition=new._replace(payload=old.payload, spec=spec))
 
 
+def _with_stored_times(command: PutSchedule, existing: ScheduleView) -> PutSchedule:
+    """Let an interval that ignores its zone keep its times, as long as the request names the same.
+
+    Otherwise a deployment would move the next run, and might repeat the last one.
+    """
+    timing = command.definition.timing._replace(counts_local_days=False)
+    if timing != existing.definition.timing:
+        return command
+    return replace(command, definition=command.definition._replace(timing=timing))
+
+
 async def _serialize(view: ScheduleView) -> types.Schedule:
     if _is_unplanned(view):
         schedule = await run_on_thread(_schedule_fields, view)
@@ -496,6 +521,7 @@ def _schedule_fields(view: ScheduleView) -> types.Schedule:
         "task": _serialize_task(definition),
         "overlap": definition.overlap.value,
         "catch_up": definition.catch_up.value,
+        "catches_up_pauses": definition.catches_up_pauses,
         "jitter": number(definition.jitter_ms),
         "starts_at": timestamps.format_ms(timing.starts_at_ms),
         "ends_at": timestamps.format_ms(timing.ends_at_ms),

@@ -1,21 +1,16 @@
-"""`quorate schedules`: list schedules, change one, or apply those that a program defines."""
+"""`quorate schedules`: list schedules, or change one."""
 
 from __future__ import annotations
-
-from collections.abc import AsyncIterator, Mapping
 
 import click
 
 from quorate.client.client import Client
 from quorate.client.failover import Object
-from quorate.cluster.errors import ConfigurationError
 from quorate.node.commands.calls import ListGroup, client_command, defer_to_subcommand, with_client
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import print_object, print_row, print_table
 from quorate.protocol import types
 from quorate.runtime.terminal import echo
-from quorate.worker.loading.declared import load_schedules
-from quorate.worker.schedules import Stated
 
 COLUMNS = (
     "name",
@@ -102,60 +97,6 @@ async def delete(client: Client, *, name: str, wants_json: bool) -> int:
     await client.delete_schedule(name)
     print_row({"name": name, "change": "deleted"}, wants_json=wants_json)
     return 0
-
-
-@schedules.command()
-@click.argument("modules", metavar="MODULE...", nargs=-1, required=True)
-@click.option(
-    "--prune",
-    is_flag=True,
-    help="Delete all schedules that MODULE does not define, whoever created them.",
-)
-@click.option("--dry-run", is_flag=True, help="Only show what would change.")
-@client_options
-def apply(
-    *,
-    modules: tuple[str, ...],
-    prune: bool,
-    dry_run: bool,
-    url: str,
-    patience: float,
-    wants_json: bool,
-) -> int:
-    """Create and update the schedules in MODULE. The module defines them with @schedule.
-
-    Unlike `quorate apply`, this command records no owners.
-    """
-    declared = load_schedules(modules)
-    if prune and not declared:
-        raise ConfigurationError(
-            f"no schedule is defined in {', '.join(modules)}: --prune would delete all schedules"
-        )
-
-    async def work(client: Client) -> int:
-        changes = _apply_changes(client, declared, prune=prune, dry_run=dry_run)
-        rows = [{"name": name, "change": change} async for name, change in changes]
-        print_table(rows, ("name", "change"), wants_json=wants_json)
-        return 0
-
-    return with_client(url, patience, work)
-
-
-async def _apply_changes(
-    client: Client, declared: Mapping[str, Stated], *, prune: bool, dry_run: bool
-) -> AsyncIterator[tuple[str, str]]:
-    """Create, update or delete the schedules, and yield each name with the change that was made."""
-    for name, (task, options) in declared.items():
-        changed = await client.put_schedule(name, task, dry_run=dry_run, **options)
-        yield name, "unchanged" if changed["change"] == "none" else changed["change"]
-    if not prune:
-        return
-    for schedule in await client.schedules():
-        name = schedule["name"]
-        if name not in declared:
-            if not dry_run:
-                await client.delete_schedule(name)
-            yield name, "deleted"
 
 
 def _row(schedule: types.Schedule) -> Object:

@@ -21,7 +21,7 @@ class ScheduleOptions(TypedDict, total=False):
 
     cron: str | Sequence[str] | None
     every: Duration | None  # The time from one task to the next.
-    timezone: str | None  # The time zone of `cron`; UTC if omitted.
+    timezone: str | None  # The time zone of `cron`, or of whole days in `every`; UTC if omitted.
     overlap: types.Overlap | None
     catch_up: types.CatchUp | None
     jitter: Duration | None

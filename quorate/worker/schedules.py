@@ -11,7 +11,8 @@ from typing import Any, NamedTuple, TypeVar, Unpack
 from quorate.client.schedules import ScheduleOptions
 from quorate.client.submissions import Submission, without_none
 from quorate.cluster.errors import ConfigurationError
-from quorate.cluster.schedule_times import check_cron, zone_of
+from quorate.cluster.schedule_times import check_cron, check_interval, zone_of
+from quorate.protocol.wire.timestamps import in_seconds
 from quorate.runtime.mistakes import suggestion
 from quorate.worker.context import NotStarted
 from quorate.worker.handler import Handler
@@ -63,16 +64,7 @@ def schedule(
         hint = suggestion(unknown, [*ScheduleOptions.__annotations__, "name", "arguments"])
         raise TypeError(f"unknown options of a schedule: {', '.join(sorted(unknown))}{hint}")
     options = without_none(options)
-    if ("cron" in options) == ("every" in options):
-        raise TypeError("a schedule needs either a cron expression or `every`")
-    expressions: Any = options.get("cron", ())
-    for expression in (expressions,) if isinstance(expressions, str) else expressions:
-        try:
-            check_cron(expression)
-        except ValueError as error:
-            raise ValueError(f"invalid cron expression {expression!r}: {error}") from None
-    if (timezone := options.get("timezone")) is not None:
-        zone_of(timezone)
+    _check_times(options)
 
     def decorate(handler: H) -> H:
         if not isinstance(handler, Handler):
@@ -90,6 +82,24 @@ def schedule(
         return handler
 
     return decorate
+
+
+def _check_times(options: ScheduleOptions) -> None:
+    if ("cron" in options) == ("every" in options):
+        raise TypeError("a schedule needs either a cron expression or `every`")
+    expressions: Any = options.get("cron", ())
+    for expression in (expressions,) if isinstance(expressions, str) else expressions:
+        try:
+            check_cron(expression)
+        except ValueError as error:
+            raise ValueError(f"invalid cron expression {expression!r}: {error}") from None
+    if (timezone := options.get("timezone")) is not None:
+        zone_of(timezone)
+        if isinstance(seconds := in_seconds(options.get("every")), int | float):
+            try:
+                check_interval(seconds * 1000, timezone)
+            except ValueError as error:
+                raise ValueError(f"the timezone of a schedule {error}") from None
 
 
 class Stated(NamedTuple):

@@ -162,3 +162,47 @@ def test_an_expression_that_means_no_moment_is_refused(expression: str, said: st
 def test_an_unknown_time_zone_is_refused(name: str) -> None:
     with pytest.raises(ValueError, match="unknown time zone"):
         zone_of(name)
+
+
+@pytest.mark.parametrize(
+    "expression",
+    ["*/61 * * * * *", "1,*/90 * * * *", "0 22-2/36 * * *", "0 0 */45 * *", "0 0 * * */14"],
+)
+def test_a_step_beyond_its_field_is_refused_but_stays_readable(expression):
+    with pytest.raises(ValueError, match="use `every`"):
+        check_cron(expression)
+
+    assert len(due(expression, after="2027-01-01T00:00+01:00")) == 3
+
+
+def test_a_step_of_a_whole_field_means_what_it_says():
+    check_cron("*/60 */24 * */12 */7")
+
+    assert due("*/60 */24 * * *", after="2027-01-01T12:00+01:00", count=2) == [
+        "01-02T00:00:00+0100",
+        "01-03T00:00:00+0100",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("days", "since", "after", "expected"),
+    [
+        (
+            14,
+            "2027-06-06T00:30+02:00",
+            "2027-10-20",
+            ["2027-10-24T00:30+02", "2027-11-07T00:30+01"],
+        ),
+        (1, None, "2027-03-27", ["2027-03-28T00:00+01", "2027-03-29T00:00+02"]),
+        (1, "2027-01-01T02:30+01:00", "2027-03-28", ["2027-03-28T03:30+02", "2027-03-29T02:30+02"]),
+        (1, "2027-01-01T02:30+01:00", "2027-10-31", ["2027-10-31T02:30+02", "2027-11-01T02:30+01"]),
+        (1, "2027-10-31T02:30+01:00", "2027-01-01", ["2027-10-31T02:30+01", "2027-11-01T02:30+01"]),
+        (2, "9999-12-30T12:00+01:00", "2027-01-01", ["9999-12-30T12:00+01"]),
+    ],
+)
+def test_an_interval_of_days_keeps_its_local_time(days, since, after, expected):
+    timing = Timing((), days * 86_400_000, BERLIN.key, since and ms(since), counts_local_days=True)
+
+    found = islice(moments(timing, after_ms=ms(f"{after}T00:00Z")), 2)
+
+    assert list(found) == [ms(each) for each in expected]

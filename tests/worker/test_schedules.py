@@ -13,7 +13,8 @@ import pytest
 from quorate import BlockingClient, Context, Submission, schedule, task
 from quorate.cluster.errors import ConfigurationError
 from quorate.testing.cluster import MemoryCluster
-from quorate.worker.loading.declared import load_schedules
+from quorate.worker.loading.handlers import load_handlers
+from quorate.worker.schedules import schedules_of
 
 
 @task("tell.moment")
@@ -86,7 +87,7 @@ urgent = report.using(priority="high")
 
 
 def test_the_schedules_of_a_program_are_found(module: Callable[[str], str]) -> None:
-    found = load_schedules([module(REPORT)])
+    found = schedules_of(load_handlers([module(REPORT)]).values())
 
     assert {name: stated.options for name, stated in found.items()} == {
         "often": {"every": 60, "jitter": 5},
@@ -100,7 +101,7 @@ def test_two_schedules_of_one_name_are_refused(module: Callable[[str], str]) -> 
     other = REPORT.replace('@task("report"', '@task("other"')
 
     with pytest.raises(ConfigurationError, match="two handlers have a schedule called 'often'"):
-        load_schedules([module(REPORT), module(other)])
+        schedules_of(load_handlers([module(REPORT), module(other)]).values())
 
 
 @pytest.mark.parametrize(
@@ -110,6 +111,8 @@ def test_two_schedules_of_one_name_are_refused(module: Callable[[str], str]) -> 
         ("@daily", {"every": 5}, "needs either a cron expression or `every`"),
         ("@daily", {"evry": 5}, "unknown options of a schedule: evry"),
         ("61 * * * *", {}, "invalid cron expression '61 \\* \\* \\* \\*': the minute must"),
+        ("*/90 * * * *", {}, "the step of the minute must be at most 60, not 90: .* use `every`"),
+        (None, {"every": 900, "timezone": "Asia/Tokyo"}, "only to an interval of whole days"),
         ("@daily", {"timezone": "Mars"}, "unknown time zone 'Mars'"),
         (
             "@daily",

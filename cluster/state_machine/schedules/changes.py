@@ -15,7 +15,11 @@ from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.tasks import is_dead_letter
 from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import RESUMED_RUNS_FROM, SCHEDULES_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    EXACT_SCHEDULES_FROM,
+    RESUMED_RUNS_FROM,
+    SCHEDULES_FROM,
+)
 from quorate.cluster.state_machine.schedules import due_occurrences
 from quorate.cluster.state_machine.schedules.commands import (
     DeleteSchedule,
@@ -205,6 +209,9 @@ def resume(state: State, command: ResumeSchedule) -> ScheduleChanged | Refused:
         return unknown(command.name)
     if not schedule.is_paused:
         return ScheduleChanged(schedule.name, is_duplicate=True)
+    if state.machine_version >= EXACT_SCHEDULES_FROM and not schedule.definition.catches_up_pauses:
+        schedule.paused_until_ms = calendar.date_ms(state, state.now.wall_ms)
+        due_occurrences.miss_paused(state, schedule)
     _set_paused(state, schedule, None, is_paused=False)
     due_occurrences.emit_event(state, "schedule_resumed", schedule)
     return ScheduleChanged(schedule.name)

@@ -77,7 +77,7 @@ class PauseSchedule(Command[ScheduleChanged | Refused]):
 class ResumeSchedule(Command[ScheduleChanged | Refused]):
     """Resume a paused schedule.
 
-    The schedule's `catch_up` setting decides whether the runs that it missed are made up.
+    The runs that it has missed are made up only if it states a `catch_up`.
     """
 
     op: ClassVar[str] = "resume_schedule"

@@ -82,7 +82,17 @@ def _set_occurrences(state: State, schedule: Schedule, new: Plan) -> None:
     schedule.occurrences = new.occurrences
     schedule.is_last_known = new.is_last_known
     schedule.is_behind = False
+    miss_paused(state, schedule)
     state.of(Schedules).refresh(schedule)
+
+
+def miss_paused(state: State, schedule: Schedule) -> None:
+    """Count the known occurrences up to the end of the last pause as missed."""
+    if schedule.paused_until_ms and (
+        count := bisect_right(schedule.occurrences, schedule.paused_until_ms)
+    ):
+        _miss(state, schedule, count)
+        _drop_occurrences(schedule, count)
 
 
 def take_due(state: State) -> bool:

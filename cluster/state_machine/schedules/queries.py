@@ -125,7 +125,7 @@ class ListUnplanned(Query[tuple[Unplanned, ...]]):
 
 @dataclass(frozen=True, slots=True)
 class ListZoned(Query[ZonedPage]):
-    """The non-UTC cron schedules whose next occurrences have already been computed."""
+    """The non-UTC schedules whose next occurrences have already been computed."""
 
     limit: int  # How many schedules are examined.
     cursor: str = ""  # The `next` cursor of the previous page.
@@ -181,7 +181,7 @@ def list_zoned(state: State, query: ListZoned) -> ZonedPage:
     zoned = (
         _unplanned(schedule)
         for schedule in page
-        if schedule.definition.timing.cron
+        if (schedule.definition.timing.cron or schedule.definition.timing.counts_local_days)
         and schedule.definition.timing.timezone != "UTC"
         and schedule.number not in state.of(Schedules).unplanned
     )
@@ -208,7 +208,7 @@ def _view(state: State, schedule: Schedule) -> ScheduleView:
         queue=state.of(OptionsByType).queue_of(schedule.definition.spec),
         is_paused=schedule.is_paused,
         note=schedule.note,
-        after_ms=schedule.after_ms,
+        after_ms=max(schedule.after_ms, schedule.paused_until_ms),
         occurrences=schedule.occurrences,
         is_last_known=schedule.is_last_known,
         queued_ms=schedule.queued_ms,

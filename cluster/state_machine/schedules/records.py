@@ -60,6 +60,8 @@ class Timing(NamedTuple):
     timezone: str = "UTC"
     starts_at_ms: int | None = None
     ends_at_ms: int | None = None
+    # Whether the interval counts days in `timezone`. Before rules 11, intervals ignored the zone.
+    counts_local_days: bool = False
 
 
 class Definition(NamedTuple):
@@ -72,11 +74,12 @@ class Definition(NamedTuple):
     overlap: Overlap = Overlap.SKIP
     catch_up: CatchUp = CatchUp.LATEST
     jitter_ms: int = 0
+    is_latest_stated: bool = False  # Whether the client asked for `LATEST`, which is the default.
 
     @classmethod
     def of_plain(cls, values: tuple[Any, ...]) -> Definition:
         """Build a definition from deserialized *values*. This is the inverse of `plain`."""
-        timing, payload, spec, extras, overlap, catch_up, jitter_ms = values
+        timing, payload, spec, extras, overlap, catch_up, *others = values
         return cls(
             Timing(*timing),
             payload,
@@ -84,14 +87,21 @@ class Definition(NamedTuple):
             None if extras is None else Extras.of_plain(extras),
             Overlap(overlap),
             CatchUp(catch_up),
-            jitter_ms,
+            *others,
         )
 
     @property
     def plain(self) -> tuple[Any, ...]:
-        """The values to pack."""
+        """The values to pack. Newer fields are omitted unless they are set, as in `codec.py`."""
+        timing = self.timing if self.timing.counts_local_days else self.timing[:-1]
         extras = values_of_extras(self.extras)
-        return self.timing, self.payload, values_of_spec(self.spec), extras, *self[4:]
+        values = timing, self.payload, values_of_spec(self.spec), extras, *self[4:]
+        return values if self.is_latest_stated else values[:-1]
+
+    @property
+    def catches_up_pauses(self) -> bool:
+        """Whether `catch_up` also applies to the occurrences that fall into a pause."""
+        return self.is_latest_stated or self.catch_up is CatchUp.ALL
 
 
 @dataclass(slots=True, eq=False)
@@ -120,6 +130,7 @@ class Schedule:
     # Missed occurrences that run one after the other because of `CatchUp.ALL`, oldest first.
     backlog: tuple[int, ...] = ()
     resumed_by: str | None = None  # The `RunSchedule.task_id` that has resumed `last_task_id`.
+    paused_until_ms: int = 0  # The occurrences up to this time are missed because of a pause.
     # The calendar time at which the schedule is next due, encoded by `due_key`.
     timer: int | None = None
     owners: tuple[str, ...] = ()  # See `owners/records.py`. `owners/part.py` stores them.
@@ -246,6 +257,7 @@ class Schedules:
         """
         in_order = list(self) if is_sorted else list(self.by_key.values())
         for schedule in in_order:
+            schedule.paused_until_ms = min(schedule.paused_until_ms, now_ms)
             if schedule.after_ms > now_ms + SET_BACK_MS:
                 self.begin_anew(schedule, now_ms)
 

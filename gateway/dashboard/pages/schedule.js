@@ -75,6 +75,8 @@ export const schedulePage = {
 
 function reasons(schedule) {
 	const { paused, note, next, queued, backlog, last, overlap, missed, skipped } = schedule;
+	const isDefault = schedule.catch_up === "latest" && !schedule.catches_up_pauses;
+	const exception = isDefault ? ", but none after a pause" : "";
 	return [
 		paused &&
 			`It is paused${note ? ` (${brief(note, 300)})` : ""}. It submits no tasks until it is resumed.`,
@@ -91,7 +93,7 @@ function reasons(schedule) {
 				overlap === "skip" && " Until then, due times are skipped.",
 			],
 		missed > 0 &&
-			`${counted(missed, "due time")} passed during an outage or a pause (catch_up: ${schedule.catch_up}).`,
+			`${counted(missed, "due time")} passed during an outage or a pause (catch_up: ${schedule.catch_up}${exception}).`,
 		skipped > 0 &&
 			`${counted(skipped, "due time")} came before the last task had ended (overlap: ${overlap}).`,
 	];

@@ -96,7 +96,10 @@ const cells = (schedule) => [
 
 /** Describe when a schedule runs, such as `every day at 09:00 (Europe/Berlin)` or `every 5 min`. */
 export function when({ cron, every, timezone }) {
-	if (!cron) return `every ${duration(every)}`;
+	if (!cron) {
+		const hasZone = timezone !== "UTC" && every % 86_400 === 0;
+		return `every ${duration(every)}${hasZone ? ` (${timezone})` : ""}`;
+	}
 	const all = [cron].flat();
 	return h(
 		"span.reason",

@@ -131,6 +131,7 @@ class Schedule(TypedDict):
     ]
     overlap: Overlap
     catch_up: CatchUp
+    catches_up_pauses: Annotated[bool, "Whether `catch_up` also applies after a pause."]
     jitter: Seconds
     starts_at: Time | None
     ends_at: Time | None

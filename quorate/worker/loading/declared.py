@@ -10,7 +10,7 @@ from typing import Any, Literal, NamedTuple
 from quorate.client.declarations import Declaration, Limit
 from quorate.cluster.errors import ConfigurationError
 from quorate.worker.handler import Handler
-from quorate.worker.loading.handlers import by_type, handlers_among, load_handlers, objects_of
+from quorate.worker.loading.handlers import by_type, handlers_among, objects_of
 from quorate.worker.schedules import Stated, schedules_of
 
 Kind = Literal["limit", "queue", "schedule"]
@@ -31,18 +31,6 @@ class Declared(NamedTuple):
 
 
 Modules = Mapping[str, Iterable[object]]  # The objects in each module, by its name or pattern.
-
-
-def load_schedules(module_names: Iterable[str]) -> dict[str, Stated]:
-    """Import the modules and collect the schedules of their handlers, by name.
-
-    Raises:
-        ConfigurationError: a module was not found or has no handler, or two schedules have the same
-            name.
-    """
-    names = tuple(module_names)
-    load_handlers(names)
-    return schedules_of(handler for name in names for handler in handlers_among(objects_of(name)))
 
 
 def load_objects(module_names: Iterable[str]) -> Modules:

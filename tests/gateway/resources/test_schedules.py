@@ -275,3 +275,23 @@ async def test_ranges_that_wrap_are_stored_without_wrapping(http, name) -> None:
 
     assert created["cron"] == ["0 22-23,0-2 * nov-dec,jan-feb fri-sat,sun-mon", "0 9 * * sun"]
     assert again["change"] == "none"
+
+
+async def test_an_interval_of_weeks_keeps_its_local_time(http, name):
+    times = {"every": 14 * 86_400, "starts_at": "2100-10-24T00:30:00+02:00"}
+
+    _, schedule = await put(http, name, **times, timezone="Europe/Berlin", task=REPORT)
+
+    assert schedule["next"][:2] == ["2100-10-23T22:30:00.000Z", "2100-11-06T23:30:00.000Z"]
+
+
+async def test_times_that_would_mean_something_else_are_refused(http, name):
+    assert "use `every`" in await refused(http, name, cron="*/90 * * * *")
+    assert "only to an interval of whole days" in await refused(http, name, cron=None, every=900)
+
+
+@pytest.mark.parametrize("catch_up", [None, "none", "latest", "all"])
+async def test_only_a_stated_catch_up_applies_to_pauses(http, name, catch_up):
+    _, schedule = await put(http, name, **WEEKDAYS, catch_up=catch_up)
+
+    assert schedule["catches_up_pauses"] is (catch_up in ("latest", "all"))

@@ -89,7 +89,6 @@ def test_a_test_serves_a_pattern_also_in_processes(quorate_cluster):
     [
         "worker --check",
         "apply",
-        "schedules apply",
         "check --with-resources",
         "codegen --output a.ts",
         "submit bakery.bread.bake --app",

@@ -66,6 +66,13 @@ def _late_moments_run(stack: ExitStack) -> None:
 
 
 @planted(
+    "paused-moments-run", removes="the runs of a pause are made up only on request", profile=PROFILE
+)
+def _paused_moments_run(stack: ExitStack) -> None:
+    replace(stack, due_occurrences, "miss_paused", constant(None))
+
+
+@planted(
     "schedules-overlap",
     removes="a schedule's tasks overlap only if its `overlap` option allows it",
     profile=PROFILE,

@@ -6,6 +6,7 @@ import asyncio
 
 from quorate.chaos.simulation.clients.clients import QUEUES, TYPES, Client
 from quorate.cluster.state_machine.new_task import Policy, TaskSpec
+from quorate.cluster.state_machine.rule_versions import EXACT_SCHEDULES_FROM
 from quorate.cluster.state_machine.schedules.commands import (
     DeleteSchedule,
     PauseSchedule,
@@ -50,17 +51,17 @@ class ScheduleAdmin(Client):
         )
         if name != NAMES[-1]:
             spec = spec._replace(policy=Policy(max_attempts=1, timeout_ms=TIMEOUT_MS))
-        return PutSchedule(
-            name,
-            Definition(
-                Timing(every_ms=rng.choice((50, 50, 100, 1_000))),
-                b"",
-                spec,
-                overlap=rng.choice(list(Overlap)),
-                catch_up=rng.choice(list(CatchUp)),
-                jitter_ms=rng.choice((0, 0, 40)),
-            ),
+        definition = Definition(
+            Timing(every_ms=rng.choice((50, 50, 100, 1_000))),
+            b"",
+            spec,
+            overlap=rng.choice(list(Overlap)),
+            catch_up=rng.choice(list(CatchUp)),
+            jitter_ms=rng.choice((0, 0, 40)),
         )
+        if name == NAMES[1] and self.has_version(EXACT_SCHEDULES_FROM):
+            definition = definition._replace(is_latest_stated=definition.catch_up is CatchUp.LATEST)
+        return PutSchedule(name, definition)
 
     def _run(self, name: str) -> RunSchedule:
         self._runs += 1

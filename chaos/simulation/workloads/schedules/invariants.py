@@ -21,7 +21,7 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.mode import EndMaintenance
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.model import FINAL, TaskStatus
-from quorate.cluster.state_machine.rule_versions import RESUMED_RUNS_FROM
+from quorate.cluster.state_machine.rule_versions import EXACT_SCHEDULES_FROM, RESUMED_RUNS_FROM
 from quorate.cluster.state_machine.schedules.commands import (
     PutSchedule,
     RunSchedule,
@@ -56,6 +56,8 @@ class _Followed:
     done: int = 0  # How many due times produced a task, or were counted as missed or skipped.
     is_in_order: bool = True  # Whether the due times must be handled in chronological order.
     is_paused: bool = False
+    paused_ms: int = 0  # The date at which its last pause began.
+    barred: range = range(0)  # The dates of its last pause, unless its runs may be made up.
     newest: int = 0  # The number of the latest due time that produced a task.
     # Whether missed due times may wait for each other, while later ones are already skipped.
     had_backlog: bool = False
@@ -199,7 +201,7 @@ class SchedulePromises:
         followed = self._followed[name]
         followed.active_ms = self._machine.cluster_time_ms
         if event.kind in ("schedule_paused", "schedule_resumed"):
-            followed.is_paused = event.kind == "schedule_paused"
+            self._note_pause(followed, is_paused=event.kind == "schedule_paused")
         elif event.kind == "schedule_skipped":
             followed.done += 1
         elif event.kind == "schedule_missed":
@@ -211,6 +213,16 @@ class SchedulePromises:
                     "a schedule misses only time that has passed",
                     f"{name} missed {missed_ms} ms of {passed_ms} ms",
                 )
+
+    def _note_pause(self, followed: _Followed, *, is_paused: bool) -> None:
+        date_ms = self._machine.wall_time_ms + self._machine.calendar_offset_ms
+        definition = followed.definition
+        is_stated = definition.is_latest_stated or definition.catch_up is CatchUp.ALL
+        if not followed.is_paused:
+            followed.paused_ms = date_ms
+        elif not (is_paused or is_stated) and self._rules >= EXACT_SCHEDULES_FROM:
+            followed.barred = range(max(followed.paused_ms, followed.start_ms) + 1, date_ms + 1)
+        followed.is_paused = is_paused
 
     def _check_submission(self, name: str, task_id: str) -> Iterator[Finding]:
         """Count and check a task that the schedule *name* has submitted."""
@@ -229,6 +241,8 @@ class SchedulePromises:
         is_waiting = task.status is TaskStatus.SCHEDULED or is_replaced
         if late_ms < 0 and (followed.is_in_order or not is_waiting):
             yield "no scheduled task runs before it is due", f"{name} ran {-late_ms} ms early"
+        if followed.is_in_order and task.run_at_ms in followed.barred:
+            yield "the runs of a pause are made up only on request", f"{name} made up {task_id}"
         is_late = late_ms > ON_TIME_MS + definition.jitter_ms
         # Every simulated schedule has an interval shorter than `ON_TIME_MS`. So if a task is late,
         # the schedule's next task is already due. In that case, only the policy `CatchUp.ALL`

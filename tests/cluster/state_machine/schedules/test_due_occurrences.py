@@ -9,6 +9,7 @@ from quorate.cluster.state_machine.new_task import Extras
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.cluster.state_machine.records.settings import QueueSettings
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.rule_versions import EXACT_SCHEDULES_FROM, NEWEST_VERSION
 from quorate.cluster.state_machine.schedules.commands import (
     DeleteSchedule,
     PauseSchedule,
@@ -179,16 +180,38 @@ def test_moments_that_the_leader_leaves_out_are_counted(planner):
     assert event.error == "7 moments passed during an outage or a pause"
 
 
-def test_a_pause_is_caught_up_as_an_outage_is(planner):
-    planner.put()
+@pytest.mark.parametrize(
+    ("version", "fields", "minutes"),
+    [
+        (NEWEST_VERSION, {}, []),
+        (NEWEST_VERSION, {"catch_up": CatchUp.NONE}, []),
+        (NEWEST_VERSION, {"is_latest_stated": True}, [9]),
+        (NEWEST_VERSION, {"catch_up": CatchUp.ALL, "overlap": Overlap.ALLOW}, [*range(1, 10)]),
+        (EXACT_SCHEDULES_FROM - 1, {}, [9]),
+    ],
+)
+@pytest.mark.parametrize("late_ms", [1, 30_000])
+def test_a_pause_is_caught_up_only_on_request(version, fields, minutes, late_ms):
+    planner = Planner(version)
+    planner.put(**fields)
     planner.do(PauseSchedule("s", "holidays"))
-    planner.pass_time(5 * MINUTE_MS + 30_000)
+    planner.pass_time(9 * MINUTE_MS + late_ms)
     paused = planner.minutes()
     planner.do(ResumeSchedule("s"))
     planner.pass_time(0)
 
-    assert (paused, planner.minutes()) == ([], [5])
-    assert planner.counts() == (1, 4, 0)
+    assert (paused, planner.minutes()) == ([], minutes)
+    assert planner.counts() == (len(minutes), 9 - len(minutes), 0)
+
+
+def test_the_first_run_after_a_pause_is_on_time(planner):
+    planner.put()
+    planner.do(PauseSchedule("s"))
+    planner.pass_time(2 * MINUTE_MS - 1)
+    planner.do(ResumeSchedule("s"))
+    planner.pass_time(1)
+
+    assert planner.minutes() == [2]
 
 
 def test_while_a_task_runs_moments_are_skipped(planner):
