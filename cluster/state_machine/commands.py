@@ -37,6 +37,7 @@ class Refusal(StrEnum):
     OPERATIONS_FULL = "operations_full"  # Too many operations are unfinished.
     # The idempotency key was already used with a different body.
     IDEMPOTENCY_CONFLICT = "idempotency_conflict"
+    TASK_DELETED = "task_deleted"  # The idempotency key belongs to a task that was deleted.
     IDEMPOTENCY_FULL = "idempotency_full"  # Too many idempotency keys are stored.
     TOO_LARGE = "too_large"  # A result, an error or a progress report is too large.
     CLUSTER_FULL = "cluster_full"  # The memory or disk quota is used up.

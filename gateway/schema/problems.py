@@ -74,6 +74,7 @@ PROBLEM_TYPES: Mapping[str, ProblemType] = {
     "not_removable": ProblemType(409, "The task cannot be deleted"),
     "limit_unused": ProblemType(409, "A task can pause only its own limits"),
     "idempotency_conflict": ProblemType(409, "The idempotency key was used with a different body"),
+    "task_deleted": ProblemType(409, "The idempotency key belongs to a task that was deleted"),
     "operation_conflict": ProblemType(409, "The id is in use by another operation"),
     "owned_by_others": ProblemType(409, "Other modules have declared other settings"),
     "upload_unknown": ProblemType(409, "The upload has expired, has changed or was used"),

@@ -44,6 +44,7 @@ resource = Resource("/tasks")
 _SUBMISSION_PROBLEMS = (
     "id_conflict",
     "idempotency_conflict",
+    "task_deleted",
     "cluster_full",
     "in_maintenance",
     "type_refused",

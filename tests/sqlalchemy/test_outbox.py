@@ -168,6 +168,17 @@ def test_rows_wait_while_the_cluster_is_down(engine, client, caplog):
 
 
 @pytest.mark.slow
+def test_a_row_whose_task_was_deleted_counts_as_delivered(outbox, engine, client):
+    keyed = confirm.using(idempotency_key="order-1")
+    client.call("delete_task", {"id": client.submit(keyed, 1).id})
+
+    commit(outbox, engine, keyed.submission(1), confirm.submission(2))
+
+    assert outbox.flush()
+    assert (orders(client), outbox.refused(), rows_in(outbox, engine)) == ([2], [], [])
+
+
+@pytest.mark.slow
 def test_a_full_queue_delays_only_its_own_rows(outbox, engine, client):
     client.set_queue("narrow", max_length=1)
     narrow = [confirm.using(queue="narrow").submission(order) for order in (1, 2)]

@@ -15,8 +15,9 @@ from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.idempotency.records import Keys
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.records import Maintenance
+from quorate.cluster.state_machine.model import FINAL
 from quorate.cluster.state_machine.new_task import Idempotency, NewTask
-from quorate.cluster.state_machine.rule_versions import SCOPED_KEYS_FROM
+from quorate.cluster.state_machine.rule_versions import DELETED_KEYS_FROM, SCOPED_KEYS_FROM
 from quorate.cluster.state_machine.tasks.commands import (
     SetKeyRetention,
     Submit,
@@ -55,6 +56,8 @@ class DuplicatePromises:
         self._types: dict[str, str] = {}
         self._queues: dict[str, str | None] = {}
         self._withdrawn: set[str] = set()  # Those of them that are cancelled or deleted.
+        self._purged: set[str] = set()  # Those that were deleted before they had ended.
+        self._rules = machine.version  # Before the current entry.
         self._cancelling: set[str] = set()  # Running tasks that were asked to cancel.
 
     def after(self, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
@@ -62,6 +65,7 @@ class DuplicatePromises:
         # The order of events and commands within the entry is not known, so a task that has an
         # event in it may not have been withdrawn when a submission arrived.
         self._withdrawn -= {event.task_id for event in events}
+        self._purged -= {event.task_id for event in events}
         for command, reply in replies:
             if isinstance(command, SetKeyRetention):
                 self._expired_ms = self._kept_since_ms()
@@ -73,6 +77,7 @@ class DuplicatePromises:
                 yield from self._submitted(command, reply)
         for event in events:
             self._note_event(event)
+        self._rules = self._machine.version
         self._forget_keys()
         state = self._machine.state
         self._archived = len(self._keys) - len(state.of(Keys)) if state.of(Archive).keys else 0
@@ -124,6 +129,8 @@ class DuplicatePromises:
         is_unique = task.extras is not None and task.extras.unique is not None
         if first is now and submitted.task_id != task.id and not is_unique:
             yield "a key matches only while it is kept", f"{key!r} returned {submitted.task_id}"
+        if first is not now and submitted.task_id in self._purged:
+            yield "a deleted task's key is refused", f"{key!r} returned {submitted.task_id}"
         if (first.body, first.task_id) != (now.body, now.task_id):
             later = f"a later submission with body {body!r} returned task {submitted.task_id}"
             yield "one key, one task", f"key {key!r} was first used for {first}, but {later}"
@@ -143,6 +150,10 @@ class DuplicatePromises:
         self._queues[task_id] = event.queue
         # Completed and expired tasks may also be removed by their retention.
         is_deleted = event.kind == "removed" and event.status not in ("completed", "expired")
+        if event.kind != "removed":
+            self._purged.discard(task_id)
+        elif event.status not in FINAL and self._rules >= DELETED_KEYS_FROM:
+            self._purged.add(task_id)
         if event.kind == "cancel_requested":
             self._cancelling.add(task_id)
         elif event.kind in ("completed", "failed", "cancelled", "expired", "removed"):

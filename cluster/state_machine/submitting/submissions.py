@@ -43,7 +43,7 @@ def submit(state: State, command: Submit) -> Submitted | Refused:
     keys are stored; QUEUE_FULL when a queue would get longer than its settings allow; CLUSTER_FULL
     when the new tasks exceed the memory quota; FORBIDDEN when a task would get a hidden queue or
     option from its type; DEPENDENCY_UNKNOWN; UPLOAD_UNKNOWN; IN_MAINTENANCE; TYPE_REFUSED;
-    TENANT_ERASING; CLOCK_AHEAD.
+    TENANT_ERASING; CLOCK_AHEAD; TASK_DELETED.
     """
     if state.of(Maintenance).is_restricting and (refused := _restriction(state, command.tasks)):
         return refused

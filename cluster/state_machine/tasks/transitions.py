@@ -10,6 +10,7 @@ from collections.abc import Iterable
 
 from quorate.cluster.state_machine.archive.records import NEVER
 from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
+from quorate.cluster.state_machine.idempotency import deleted_tasks
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import (
     ARRIVAL_STEP,
@@ -277,6 +278,7 @@ def delete(state: State, task: Task) -> None:
 
 def delete_without_release(state: State, task: Task) -> None:
     """Like `delete`, if the caller takes care of the task's children."""
+    deleted_tasks.note(state, task)
     state.task_removed(task, is_deleted=True)
     _remove(state, task, None)
 

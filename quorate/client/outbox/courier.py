@@ -299,12 +299,14 @@ def _is_cluster_wide(error: QuorateError) -> bool:
 
 
 def _proves_delivery(task: _Task, error: RequestRefused) -> bool:
-    """Whether the cluster knows a key or an id that only this row has.
+    """Whether the cluster knows a key or an id that only this row has, or has deleted its task.
 
     A repeated submission may seem to have another body after the cluster has been upgraded.
     """
     if error.code == "idempotency_conflict":
         return task.body.get("idempotency_key") == key_of(task.row.id)
+    if error.code == "task_deleted":
+        return True
     return error.code == "id_conflict" and task.body["id"] == task.row.id
 
 

@@ -127,6 +127,11 @@ class Reference(Rules):
 
         return [use for use in self.keys if use.key == key.key and is_seen(use)]
 
+    def is_of_deleted(self, key, visible):
+        use = [each for each in self.uses_of(key, visible) if each.body == key.body][-1]
+        was_deleted = self.deleted_ms.get(use.task_id, -1) >= use.created_ms
+        return was_deleted and use.task_id not in self.tasks
+
     def refusal_of(self, tasks, visible):
         keys = {}
         firsts = {task.new.id: task.new for task in self.tasks.values()}
@@ -137,6 +142,8 @@ class Reference(Rules):
                 if earlier := used or keys.get(key):
                     if digest not in earlier and not self.repeats_task_of_key(new, visible):
                         return Refusal.IDEMPOTENCY_CONFLICT
+                    if digest in used and self.is_of_deleted(new.idempotency, visible):
+                        return Refusal.TASK_DELETED
                     continue
                 keys[key] = [digest]
             known = self.tasks.get(new.id)
@@ -503,7 +510,7 @@ class Reference(Rules):
             return Refusal.TASK_UNKNOWN
         if task.status != "failed":
             return Refusal.NOT_REMOVABLE
-        self.remove(task)
+        self.delete(task)
         return Removed(task.new.id)
 
     def begin_term(self, command):

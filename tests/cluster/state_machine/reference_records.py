@@ -167,6 +167,7 @@ class Known:
         self.workers: dict[str, KnownWorker] = {}
         self.operations: dict[str, KnownOperation] = {}
         self.keys: list[KnownKey] = []
+        self.deleted_ms: dict[str, int] = {}  # By the ids of tasks that had not completed.
         self.key_retention_ms = 86_400_000
         self.options: dict[str, TypeOptions] = {}  # By type.
         # The workers that reported an outcome in this log entry. Only they may prefetch tasks.

@@ -196,7 +196,7 @@ class Rules(Suspects):
                 if self.tasks.get(task.new.id) is not task:
                     continue
                 if kind == "purge" and task.status in WAITING:
-                    self.remove(task)
+                    self.delete(task)
                 elif kind == "retry_dead" and (task.status, task.came) == ("failed", came):
                     self.begin_anew(task)
                 elif kind not in ("retry", "cancel", "delete") or not self.act(
@@ -223,7 +223,7 @@ class Rules(Suspects):
             task.is_to_cancel = True
             self.tell_of(task, "cancel_requested")
         elif kind == "delete" and task.status != "processing":
-            self.remove(task)
+            self.delete(task)
         else:
             return False
         return True
@@ -438,6 +438,11 @@ class Rules(Suspects):
         task.is_suspect, task.dropped = False, []
         task.came = self.moment()
         self.tell_of(task, status)
+
+    def delete(self, task):
+        if self.version >= 11 and task.status != "completed":
+            self.deleted_ms[task.new.id] = self.wall_ms
+        self.remove(task)
 
     def remove(self, task):
         del self.tasks[task.new.id]

@@ -230,11 +230,5 @@ async def test_a_key_outlives_its_task(
 
     status, repeated = await post(http, key, queue=queue)
 
-    assert status == 200
-    assert repeated == {
-        "id": first["id"],
-        "task_id": first["id"],
-        "status": "gone",
-        "success": True,
-        "duplicate": True,
-    }
+    assert (status, repeated["code"]) == (409, "task_deleted")
+    assert first["id"] in repeated["detail"]

@@ -1,14 +1,18 @@
 """Idempotency keys: for a day, a key identifies one task."""
 
+import pytest
+
 from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.commands import Refusal
-from quorate.cluster.state_machine.idempotency import idempotency_keys
+from quorate.cluster.state_machine.idempotency import deleted_tasks, idempotency_keys
 from quorate.cluster.state_machine.idempotency.records import REMEMBERED_MS, Keys
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import Idempotency, NewTask
+from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Policy
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
-from quorate.cluster.state_machine.tasks.commands import Cancel, Submit, SubmittedTask
+from quorate.cluster.state_machine.rule_versions import DELETED_KEYS_FROM
+from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Submit, SubmittedTask
 from quorate.cluster.state_machine.tasks.queries import GetCounts
+from tests.cluster.state_machine.conftest import Driver
 
 PENDING = TaskStatus.PENDING
 
@@ -41,11 +45,43 @@ def test_a_repeat_tells_how_far_the_task_is(driver):
     assert submitted(driver, keyed("b")) == [SubmittedTask("a", TaskStatus.CANCELLED, True)]
 
 
-def test_a_repeat_of_a_task_that_was_removed_says_so(driver):
+@pytest.mark.parametrize("retention_ms", [0, None])
+def test_a_repeat_of_a_task_that_has_completed_and_is_gone_says_so(driver, retention_ms):
+    submit(driver, keyed("a", policy=Policy(retention_ms=retention_ms)))
+    driver.worker()
+    driver.complete("a")
+    driver.after(1)
+    driver.do(DeleteTask("a"))
+
+    assert submitted(driver, keyed("b")) == [SubmittedTask("a", None, is_duplicate=True)]
+
+
+def test_the_key_of_a_task_that_was_deleted_before_it_completed_is_refused(driver):
     submit(driver, keyed("a"))
     driver.do(PurgeQueue("o", "default"))
 
+    refused = submit(driver, keyed("c", key="new"), keyed("b"))
+
+    assert refused.refusal is Refusal.TASK_DELETED
+    assert "task a, which was deleted before it completed: to run it again, use" in refused.detail
+    assert driver.find("c") is None
+
+
+def test_under_older_rules_the_key_of_a_deleted_task_is_a_repeat():
+    driver = Driver(DELETED_KEYS_FROM - 1)
+    submit(driver, keyed("a"))
+    driver.do(DeleteTask("a"))
+
     assert submitted(driver, keyed("b")) == [SubmittedTask("a", None, is_duplicate=True)]
+
+
+def test_a_deletion_is_not_overlooked_when_its_id_is_forgotten(driver, monkeypatch):
+    monkeypatch.setattr(deleted_tasks, "IDS_MAX", 1)
+    submit(driver, keyed("a"), keyed("b", key="l"), keyed("waits", key="m"))
+    driver.entry(DeleteTask("a"), DeleteTask("b"))
+
+    assert "may have been deleted" in submit(driver, keyed("c")).detail
+    assert submitted(driver, keyed("d", key="m")) == [SubmittedTask("waits", PENDING, True)]
 
 
 def test_the_key_with_another_body_is_a_conflict(driver):
