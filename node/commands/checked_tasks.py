@@ -86,7 +86,7 @@ class Application:
             Unreadable: with the first mistakes, each on its own line.
         """
         handler = self.handler_of(type_)
-        rows, options = Rows(handler, notation), {**handler.options, **options}
+        rows, options = Rows(handler, notation), handler.using(**options).options
         tasks: list[PlacedTask] = []
         mistakes: dict[str, str] = {}
         for place, value, is_row in rows_or_json_records(file, skipped, rows.is_column):

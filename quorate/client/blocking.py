@@ -80,6 +80,13 @@ class BlockingHandle(Generic[R]):
     def __repr__(self) -> str:
         return repr(self._original)
 
+    def __getstate__(self) -> tuple[Handle[R], BlockingClient]:
+        return self._original, self._client
+
+    def __setstate__(self, state: tuple[Handle[R], BlockingClient]) -> None:
+        self._original, self._client = state
+        self._original._client = self._client._original  # The default client is not copied.
+
     if not TYPE_CHECKING:  # A type checker would accept every name.
         __getattr__ = refuse_attribute
 
@@ -174,7 +181,7 @@ class BlockingClient(BlockingSchedules):
         client_key: str | Path | None = None,
     ) -> None:
         """Create a client for the cluster with nodes at *urls*, as `Client` does."""
-        self._original: Client = Client(
+        client = Client(
             urls,
             patience_seconds=patience_seconds,
             traceparent=traceparent,
@@ -184,6 +191,13 @@ class BlockingClient(BlockingSchedules):
             client_cert=client_cert,
             client_key=client_key,
         )
+        self.__setstate__(client)
+
+    def __getstate__(self) -> Client:
+        return self._original
+
+    def __setstate__(self, client: Client) -> None:
+        self._original: Client = client
         self._portal: _WarningPortal = _WarningPortal("quorate-client")
         self._finalizer = weakref.finalize(self, _close, self._original, self._portal)
         # Otherwise the finalizer would close the client before the program's own exit hooks run.

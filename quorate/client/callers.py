@@ -10,6 +10,7 @@ import contextlib
 import weakref
 from contextvars import Context
 from functools import partial
+from typing import Any
 
 from quorate.client import open_connections
 from quorate.client.before_submit import before_submit
@@ -29,6 +30,7 @@ class Callers:
     """The callers for one cluster. Their connections close when this object is collected."""
 
     def __init__(self, settings: ClientSettings) -> None:
+        self._settings = settings
         value = settings.options.get("patience_seconds")
         patience = PATIENCE_SECONDS if value is None else seconds_to_wait("patience_seconds", value)
         self._new_caller = partial(
@@ -46,6 +48,9 @@ class Callers:
         self._by_loop: _ByLoop = {}
         weakref.finalize(self, _retire, self._by_loop).atexit = False
         _all.add(self)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return Callers, (self._settings,)
 
     def current(self) -> Callers:
         """Return this object: unlike with `DefaultCallers`, the cluster never changes."""
@@ -86,6 +91,9 @@ class DefaultCallers:
     def __init__(self, options: ClientOptions) -> None:
         self._options = options
         self._latest: tuple[ClientSettings, Callers] | None = None
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return DefaultCallers, (self._options,)
 
     def current(self) -> Callers:
         """Return the callers for the cluster that is the default now."""

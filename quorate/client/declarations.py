@@ -25,7 +25,7 @@ class Rate(TypedDict, total=False):
 
 
 class QueueSettings(TypedDict, total=False):
-    """The settings of a queue. A setting that is omitted or None is turned off."""
+    """The settings of a queue. A setting that is None is turned off."""
 
     max_concurrency: int | None  # How many of its tasks may run at the same time.
     rate: Rate | str | None
@@ -36,6 +36,14 @@ class QueueSettings(TypedDict, total=False):
     tenant_rate: Rate | str | None
     # Each tenant's relative share of task starts. The default is 1.
     tenant_weights: Mapping[str, int] | None
+
+
+class LimitSettings(TypedDict, total=False):
+    """The settings of a limit. A setting that is None is turned off."""
+
+    concurrency: int | None  # How many units all running tasks together may use.
+    rate: Rate | str | None  # How many units they may use in a period, such as "10/minute".
+    per: Literal["tenant"] | None  # With "tenant", each tenant has a separate limit.
 
 
 class Declaration:
@@ -172,6 +180,19 @@ def units_by_name(limits: LimitUnits) -> dict[str, int]:
     if isinstance(limits, Mapping):
         return {name_of(limit): units for limit, units in limits.items()}
     return dict.fromkeys(map(name_of, limits), 1)
+
+
+def with_limits(own: LimitUnits | None, added: LimitUnits) -> LimitUnits:
+    """The limits after `using(limits=added)`. 0 units remove a limit, and `[]` removes all.
+
+    Raises:
+        TypeError: as `units_by_name`.
+    """
+    if not units_by_name(added):
+        return added
+    merged = units_by_name(own or ()) | units_by_name(added)
+    declared = {limit.name: limit for limit in (*(own or ()), *added) if isinstance(limit, Limit)}
+    return {declared.get(name, name): units for name, units in merged.items() if units != 0}
 
 
 _UNITS = {"second": 1, "minute": 60, "hour": 3_600, "day": 86_400}

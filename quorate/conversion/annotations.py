@@ -111,6 +111,14 @@ class Annotation:
         exact = frozenset(SCALARS) if hint in _ANYTHING else self._scalars
         self.exact_types = frozenset() if self.is_encrypted else exact  # They need no check.
 
+    def __getstate__(self) -> dict[str, Any]:
+        """Leave out the cached converters, which cannot be pickled."""
+        return {
+            name: value
+            for name, value in vars(self).items()
+            if not isinstance(getattr(type(self), name, None), cached_property)
+        }
+
     def __repr__(self) -> str:
         is_detailed = get_origin(self.hint) is Annotated
         return inspect.formatannotation(get_args(self.hint)[0] if is_detailed else self.hint)

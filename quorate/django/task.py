@@ -9,7 +9,7 @@ from typing import Any, Literal, Self, cast, get_args
 
 from django.utils import timezone
 
-from quorate.client.declarations import LimitUnits
+from quorate.client.declarations import LimitUnits, with_limits
 from quorate.client.submissions import (
     ALL_ARGUMENTS,
     Backoff,
@@ -90,6 +90,9 @@ class QuorateTask(Task):  # type: ignore[type-arg]  # Django's own class has no 
         if isinstance(run_after, timedelta):
             run_after = timezone.now() + run_after
         changes = without_none({"run_after": run_after, **options})
+        if "limits" in changes:
+            own = self.get_backend().options.get("limits") if self.limits is None else self.limits
+            changes["limits"] = with_limits(own, changes["limits"])
         return replace(self, **changes, _chosen=tuple({*self._chosen, *changes}))
 
     @property

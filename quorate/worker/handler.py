@@ -6,10 +6,12 @@ A handler is a function, and calling it only runs that function. Only methods th
 from __future__ import annotations
 
 import inspect
+import sys
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextvars import ContextVar
 from copy import copy
 from functools import cached_property, partial, update_wrapper
+from operator import attrgetter
 from types import CoroutineType, NoneType
 from typing import (
     TYPE_CHECKING,
@@ -18,12 +20,14 @@ from typing import (
     Literal,
     ParamSpec,
     Self,
+    SupportsIndex,
     TypeVar,
     Unpack,
     get_args,
     overload,
 )
 
+from quorate.client.declarations import with_limits
 from quorate.client.other_options import our_options
 from quorate.client.submissions import (
     ALL_ARGUMENTS,
@@ -186,6 +190,28 @@ class Handler(ManyItems[R], Generic[P, R]):
     def __repr__(self) -> str:
         return f"<handler of {self.name!r}>"
 
+    def __copy__(self) -> Self:
+        other = object.__new__(type(self))
+        vars(other).update(vars(self))
+        return other
+
+    def __deepcopy__(self, _memo: object) -> Self:
+        return self  # As for any function.
+
+    def __reduce_ex__(self, protocol: SupportsIndex) -> str | tuple[Any, ...]:
+        """Pickle it by its name, as the function would be that it has replaced in its module."""
+        name = getattr(self.function, "__qualname__", "")
+        try:
+            original = attrgetter(name)(sys.modules[self.__module__])
+        except (AttributeError, KeyError):
+            original = None
+        if original is self:
+            return name
+        if not (isinstance(original, Handler) and original.function is self.function):
+            return super().__reduce_ex__(protocol)
+        changed = ("options", "_implicit_options", "schedules")  # By `using`.
+        return copy, (original,), {attribute: vars(self)[attribute] for attribute in changed}
+
     def using(self, **options: Unpack[SubmitOptions]) -> Self:
         """Return a copy of the handler with other options: `resize.using(priority="high")`.
 
@@ -193,6 +219,7 @@ class Handler(ManyItems[R], Generic[P, R]):
 
         Args:
             **options: the `SubmitOptions` that replace those of `@task`. None replaces nothing.
+                `limits` are added to the handler's own. `{limit: 0}` removes one, and `[]` all.
 
         Examples:
             ```python
@@ -203,6 +230,8 @@ class Handler(ManyItems[R], Generic[P, R]):
             ```
         """
         warn_of_unknown(self.name, options)
+        if (limits := options.get("limits")) is not None:
+            options["limits"] = with_limits(self.options.get("limits"), limits)
         other = copy(self)
         other.options = self._declared_options | without_none({**self.options, **options})
         # The options of `@task` that still apply. An explicit None brings one back.

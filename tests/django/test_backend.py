@@ -134,6 +134,10 @@ def test_an_option_out_of_its_limits_is_refused() -> None:
         tasks.pack.using(max_attempts=0)
 
 
+def test_using_adds_to_the_limits_of_a_task():
+    assert tasks.pack.using(limits=["db"]).using(limits={"crm": 2}).limits == {"db": 1, "crm": 2}
+
+
 def test_a_task_is_enqueued_with_flow_control(shop):
     given = {"key": "a", "key_on_failure": "hold", "tenant": "acme", "limits": {"db": 2}}
 

@@ -38,6 +38,11 @@ def parked(note: str = "") -> None:
     pass
 
 
+@task("limited", requires=["a-tag-that-no-worker-has"], limits={"crm": 2, "db": 1})
+def limited() -> None:
+    pass
+
+
 @task("same")
 def same(value: Everything) -> Everything:
     return value

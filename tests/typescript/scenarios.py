@@ -44,6 +44,10 @@ def scenarios(directory):
             (["fields", list(OPTIONS)], list(OPTIONS.values())),
             (["fields", ["status", "data", "argument"]], ["scheduled", "x", "note"]),
         ],
+        "added limits": [
+            (["submit", "limited", {}, {"limits": {"plan": 1, "db": 0}}], "new"),
+            (["fields", ["limits"]], [{"crm": 2, "plan": 1}]),
+        ],
         "wrong data": [
             (["submit", "add", {}, {}], "invalid"),
             (["submit", "add", {"a": 1, "c": 2}, {}], "invalid"),

@@ -110,6 +110,7 @@ export class Client<T extends TasksOf<T> = AnyTasks> {
 		const ids = Array.isArray(depends_on) ? depends_on.map((each) => each?.id ?? each) : depends_on;
 		const options = plain({ ...given, depends_on: ids }, "options") as Members;
 		const body: Members = { ...type.options, ...options, id: options.id ?? newId(), type: name };
+		if (options.limits != null) body.limits = withLimits(type.options.limits, options.limits);
 		// The time keeps a late delivery from replacing newer data.
 		if (given.debounce != null && given.debounce_at == null) {
 			body.debounce_at = newMoment();
@@ -140,6 +141,14 @@ export class Client<T extends TasksOf<T> = AnyTasks> {
 	#typeOf(name: string): TaskType {
 		return new TaskType(name, this.#declarations, this.#keys);
 	}
+}
+
+/** Adds limits to the declared ones. 0 units remove a limit, and an empty list removes all. */
+function withLimits(declared: unknown, added: unknown): unknown {
+	if (typeof added !== "object" || !Object.keys(added ?? {}).length) return added;
+	const units = Array.isArray(added) ? Object.fromEntries(added.map((name) => [name, 1])) : added;
+	const merged = Object.entries({ ...(declared as Members), ...units });
+	return Object.fromEntries(merged.filter(([, count]) => count !== 0));
 }
 
 /** The options that only the declaration sets. A repeated submission may have other values. */

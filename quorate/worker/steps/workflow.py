@@ -14,6 +14,7 @@ from types import FunctionType
 from typing import TYPE_CHECKING, Any, NoReturn, Protocol, TypeVar
 
 from quorate.client.before_submit import prepared
+from quorate.client.declarations import with_limits
 from quorate.client.submissions import Submission, Submittable, check_data, requested
 from quorate.cluster.constants import LARGE_BYTES_MAX
 from quorate.cluster.errors import EncryptionError
@@ -207,6 +208,9 @@ class Workflow:
             raise TypeError(f"{step!r} has no attempts: only a function or a child takes options")
         if step.is_started or step.is_settled:
             raise TypeError(f"{step!r} has started: call using() before you wait for it")
+        if options.get("limits") is not None:
+            own = step.request["task"] if hasattr(step, "request") else step.options
+            options = {**options, "limits": with_limits(own.get("limits"), options["limits"])}
         plain = checked_options(f"step {step.name!r}", options)
         if step.kind == "function":
             step.options = {**step.options, **plain}
