@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import shlex
-from typing import Any
+from collections.abc import Callable, Iterable
+from typing import Any, TypeVar
 
 import click
 
 from quorate.client.client import Client
-from quorate.client.errors import LimitUnknown
+from quorate.client.declarations import LimitSettings
 from quorate.client.failover import Object
 from quorate.cluster.constants import COUNT_MAX
 from quorate.node.commands.calls import ListGroup, client_command, defer_to_subcommand, with_client
@@ -19,9 +19,18 @@ from quorate.protocol import types
 from quorate.runtime.terminal import echo
 
 COLUMNS = ("name", "concurrency", "rate", "per", "in_use", "waiting", "owners")
-SETTINGS = ("concurrency", "rate", "per")
+
+F = TypeVar("F", bound=Callable[..., Any])
 
 COUNT = click.IntRange(1, COUNT_MAX)
+
+
+def unset_option(settings: Iterable[str]) -> Callable[[F], F]:
+    """The option `--unset`, for these *settings*."""
+    choices = click.Choice([name.replace("_", "-") for name in settings])
+    return click.option(
+        "--unset", type=choices, multiple=True, help="Turn a setting off. Can be repeated."
+    )
 
 
 @click.group("limits", cls=ListGroup)
@@ -48,7 +57,7 @@ def limits(context: click.Context, *, url: str, patience: float, wants_json: boo
     return with_client(url, patience, work)
 
 
-@limits.command("set", short_help="Create or replace the limit NAME.")
+@limits.command("set", short_help="Create or change the limit NAME.")
 @click.argument("name")
 @click.option("--concurrency", type=COUNT, help="Units that running tasks may use in total.")
 @click.option(
@@ -58,22 +67,18 @@ def limits(context: click.Context, *, url: str, patience: float, wants_json: boo
     "--burst", type=COUNT, help="Units that tasks may use in a burst after an idle period."
 )
 @click.option("--per", type=click.Choice(["tenant"]), help="Give each tenant a separate limit.")
+@unset_option(LimitSettings.__annotations__)
 @client_options
 def set_limit(*, name: str, url: str, patience: float, wants_json: bool, **options: Any) -> int:
-    """Create or replace the limit NAME.
+    """Create the limit NAME, or change the settings that you name.
 
     It applies to tasks that are submitted with --limit NAME. Each task uses one unit of the limit,
     unless its submission asks for more.
     """
-    add_burst(options, "rate", "burst")
+    changes = changes_in(options)
 
     async def work(client: Client) -> int:
-        try:
-            before: Row = await client.limit(name)
-        except LimitUnknown:
-            before = {}
-        _print(await client.set_limit(name, **options), wants_json=wants_json)
-        report_removed({setting: before.get(setting) for setting in SETTINGS}, options)
+        _print(await client.set_limit(name, **changes), wants_json=wants_json)
         return 0
 
     return with_client(url, patience, work)
@@ -127,31 +132,16 @@ def format_rates(settings: Row) -> Object:
     }
 
 
-def report_removed(before: Row, after: Row) -> None:
-    """Print the settings that a `set` command has removed, as the options that restore them."""
-    kept = _as_options(after)
-    removed = [
-        f"--{name.replace('_', '-')} {shlex.quote(f'{prefix}{value}')}"
-        for (name, prefix), value in _as_options(before).items()
-        if (name, prefix) not in kept
-        if not (value == 1 and name.endswith(("burst", "weight")))  # 1 is their default.
-    ]
-    if removed:
-        echo(f"Removed these settings: {' '.join(removed)}", err=True)
-
-
-def _as_options(settings: Row) -> dict[tuple[str, str], object]:
-    """Map (option name, prefix of its value) to the value. The prefix is `TENANT=` or empty."""
-    options: dict[tuple[str, str], object] = {}
-    for name, value in settings.items():
-        if name == "tenant_weights":
-            options |= {("tenant_weight", f"{tenant}="): weight for tenant, weight in value.items()}
-        elif name.endswith("rate") and value:
-            options[name, ""] = f"{value['count']}/{value['seconds']}"
-            options[name.replace("rate", "burst"), ""] = value.get("burst")
-        else:
-            options[name, ""] = value
-    return {key: value for key, value in options.items() if value is not None}
+def changes_in(options: Object) -> Object:
+    """The settings that the *options* of a `set` command name. Those to turn off are None."""
+    changes = {name: value for name, value in options.items() if value not in (None, ())}
+    add_burst(changes, "rate", "burst")
+    add_burst(changes, "tenant_rate", "tenant_burst")
+    for name in set(changes.pop("unset", ())):
+        if name.replace("-", "_") in changes:
+            raise click.UsageError(f"{name} cannot be both set and unset")
+        changes[name.replace("-", "_")] = None
+    return changes
 
 
 def _row(limit: types.Limit) -> Object:

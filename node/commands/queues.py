@@ -7,6 +7,7 @@ from typing import Any
 import click
 
 from quorate.client.client import Client
+from quorate.client.declarations import QueueSettings
 from quorate.cluster.constants import LENGTH_MAX, WEIGHT_MAX
 from quorate.node.commands.calls import (
     ListGroup,
@@ -21,7 +22,7 @@ from quorate.node.commands.calls import (
     with_client,
     yes_option,
 )
-from quorate.node.commands.limits import COUNT, add_burst, format_rates, report_removed
+from quorate.node.commands.limits import COUNT, changes_in, format_rates, unset_option
 from quorate.node.commands.options import client_options, named_number, rate
 from quorate.node.commands.output import print_object, print_table
 
@@ -97,26 +98,25 @@ def queues(context: click.Context, *, url: str, patience: float, wants_json: boo
     multiple=True,
     help="A tenant's share of task starts, relative to a tenant of weight 1. Can be repeated.",
 )
+@unset_option(QueueSettings.__annotations__)
 @click.option("--reset", is_flag=True, help="Remove all settings.")
 @client_options
 def set_queue(
     *, name: str, reset: bool, url: str, patience: float, wants_json: bool, **options: Any
 ) -> int:
-    """Set the limits of the queue NAME. Existing settings that you do not repeat are removed."""
-    settings = {option: value for option, value in options.items() if value not in (None, ())}
+    """Set limits of the queue NAME. The settings that you do not name are kept."""
+    settings = changes_in(options)
     if reset == bool(settings):
         raise click.UsageError("give at least one setting, or only --reset")
-    add_burst(settings, "rate", "burst")
-    add_burst(settings, "tenant_rate", "tenant_burst")
-    if "tenant_weights" in settings:
-        settings["tenant_weights"] = dict(settings["tenant_weights"])
+    if reset:
+        settings = dict.fromkeys(QueueSettings.__annotations__)
+    elif weights := settings.get("tenant_weights"):
+        settings["tenant_weights"] = dict(weights)
 
     async def work(client: Client) -> int:
-        before = await client.queue(name)
         queue = await client.set_queue(name, **settings)
         fields = queue if wants_json else {"name": name, **format_rates(queue["settings"])}
         print_object(fields, wants_json=wants_json)
-        report_removed(before["settings"], settings)
         return 0
 
     return with_client(url, patience, work)

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, Literal, Unpack
+from typing import Any, Unpack
 
 from quorate.client.calls import Calls
-from quorate.client.declarations import QueueSettings, Rate, parse_rate
+from quorate.client.declarations import LimitSettings, QueueSettings, parse_rate
+from quorate.client.errors import LimitUnknown
 from quorate.client.submissions import requested, without_none
 from quorate.protocol import types
 
@@ -15,11 +16,12 @@ class FlowControl(Calls):
     """Operations on limits and on the settings of queues."""
 
     async def set_queue(self, name: str, **settings: Unpack[QueueSettings]) -> types.Queue:
-        """Replace all settings of a queue. Returns the queue.
+        """Change settings of a queue, and keep its others. Returns the queue.
 
         Args:
             name: the queue's name.
-            **settings: its `QueueSettings`. Those that you omit are turned off.
+            **settings: its `QueueSettings`. None turns one off. `tenant_weights` are added to
+                those that the queue has.
 
         Raises:
             ValueError: the text of a rate is invalid.
@@ -30,25 +32,21 @@ class FlowControl(Calls):
             await client.set_queue("images", max_concurrency=5, rate="10/minute")
             ```
         """
-        return await self.call("set_queue", {"name": name, **_requested(settings)})
+        changes = _requested(settings)
+        stored = (await self.call("queue", {"name": name}))["settings"]
+        if isinstance(weights := changes.get("tenant_weights"), Mapping):
+            merged = {**stored["tenant_weights"], **weights}
+            changes["tenant_weights"] = {tenant: n for tenant, n in merged.items() if n != 1}
+        return await self.call("set_queue", without_none({"name": name, **stored, **changes}))
 
-    async def set_limit(
-        self,
-        name: str,
-        *,
-        concurrency: int | None = None,
-        rate: Rate | str | None = None,
-        per: Literal["tenant"] | None = None,
-    ) -> types.Limit:
-        """Create or replace a limit. It applies to all tasks that list it in their `limits`.
+    async def set_limit(self, name: str, **settings: Unpack[LimitSettings]) -> types.Limit:
+        """Create a limit, or change some of its settings. Tasks list it in their `limits`.
 
         Each task states how many units of the limit it uses. Returns the limit.
 
         Args:
             name: the limit's name.
-            concurrency: how many units all running tasks together may use.
-            rate: how many units they may use in a period: a text such as "10/minute", or a `Rate`.
-            per: with "tenant", each tenant has a separate limit.
+            **settings: its `LimitSettings`. None turns one off.
 
         Raises:
             ValueError: the text of the rate is invalid.
@@ -59,8 +57,13 @@ class FlowControl(Calls):
             await client.set_limit("crm", rate="10/minute", per="tenant")
             ```
         """
-        settings = {"concurrency": concurrency, "rate": rate, "per": per}
-        return await self.call("set_limit", {"name": name, **_requested(settings)})
+        changes = _requested(settings)
+        try:
+            limit: Mapping[str, Any] = await self.limit(name)
+        except LimitUnknown:
+            limit = {}
+        stored = {setting: limit.get(setting) for setting in LimitSettings.__annotations__}
+        return await self.call("set_limit", without_none({"name": name, **stored, **changes}))
 
     async def limits(self) -> list[types.Limit]:
         """Return every limit, sorted by name."""
@@ -104,7 +107,7 @@ class FlowControl(Calls):
 
 def _requested(settings: Mapping[str, Any]) -> dict[str, Any]:
     """Return *settings* as fields of a request, with durations in seconds."""
-    plain = without_none(dict(settings))
+    plain = dict(settings)
     for name in plain.keys() & {"rate", "tenant_rate"}:
         if isinstance(plain[name], str):
             try:

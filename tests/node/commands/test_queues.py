@@ -145,19 +145,20 @@ def test_a_queue_s_settings_are_shown_as_they_are_set(quorate: Quorate, queue: s
 
 
 @pytest.mark.slow
-def test_the_settings_that_a_change_removes_are_named(command_line, quorate_cluster):
+def test_a_change_keeps_the_settings_that_it_does_not_name(command_line, quorate_cluster):
     quorate = Quorate(command_line, quorate_cluster.url)
     rate = {"count": 10, "seconds": 60, "burst": 3}
     with BlockingClient() as client:
         client.set_queue("mail", max_length=9, rate=rate, weight=2, tenant_weights={"a": 2, "b": 3})
         client.set_limit("crm", concurrency=1, rate=rate, per="tenant")
 
-    queue = quorate.run("queues", "set", "mail", "--max-length", "5", "--tenant-weight", "a=4")
-    limit = quorate.run("limits", "set", "crm", "--rate", "5/60", "--json")
+    changes = ("--max-length", "5", "--tenant-weight", "a=4", "--unset", "weight")
+    (queue,) = quorate.told("queues", "set", "mail", *changes)
+    (limit,) = quorate.told("limits", "set", "crm", "--concurrency", "2", "--unset", "per")
 
-    said = "Removed these settings: "
-    assert queue.stderr == f"{said}--rate 10/60 --burst 3 --weight 2 --tenant-weight b=3\n"
-    assert limit.stderr == f"{said}--concurrency 1 --burst 3 --per tenant\n"
+    kept = [queue["settings"][name] for name in ("max_length", "rate", "weight", "tenant_weights")]
+    assert kept == [5, rate, 1, {"a": 4, "b": 3}]
+    assert (limit["concurrency"], limit["rate"], limit["per"]) == (2, rate, None)
 
 
 @pytest.mark.slow

@@ -82,7 +82,7 @@ def test_a_limit_with_a_concurrency_fails_the_task_until_it_is_corrected(quorate
     settle(quorate_cluster)
     assert "which has a concurrency of 3" in handle.task()["error"]
 
-    set_limit(quorate_cluster)
+    set_limit(quorate_cluster, concurrency=None)
     handle.retry()
     settle(quorate_cluster)
 
@@ -138,12 +138,12 @@ def test_a_function_pauses_its_limit_for_its_tenant(quorate_cluster):
 def test_bad_limits_name_the_step_and_the_value(quorate_cluster):
     @task("flow", max_attempts=1)
     async def flow(context):
-        await context.step("call", int).using(limits={"model": 0})
+        await context.step("call", int).using(limits={"model": -1})
 
     error = started(quorate_cluster, flow).task()["error"]
 
     assert "step 'call#1', option limits.model: " in error
-    assert error.endswith("not 0")
+    assert error.endswith("not -1")
 
 
 @pytest.mark.slow
