@@ -137,7 +137,7 @@ class Reading:
         return self._with_keywords(arguments, kwargs)
 
     def as_call(self, arguments: Arguments) -> tuple[list[Any], dict[str, Any]]:
-        """The reverse of `arguments_of`. It passes by name all that can be."""
+        """The reverse of `arguments_of`. A decorator gets the required parameters by position."""
         kwargs = dict(arguments)
         further = kwargs.pop(self.var_positional or "", ())
         others = kwargs.pop(self.var_keyword or "", {})
@@ -146,7 +146,7 @@ class Reading:
         args = [kwargs.pop(p.name, p.default) for p in self.declared[:count]]
         args, kwargs = [*args, *further], {**kwargs, **others}
         if self._wrapper is not None:
-            args += map(kwargs.pop, self._needed_by_position(self._wrapper, len(args), kwargs))
+            args += map(kwargs.pop, self._by_position(self._wrapper, len(args), kwargs))
         return args, kwargs
 
     def bind(self, data: Any, argument: str | None) -> Arguments:
@@ -187,15 +187,19 @@ class Reading:
         hint = self.annotation_of(self._main).hint
         return self._main if self._required and hint not in _ANY and may_be_object(hint) else None
 
-    def _needed_by_position(self, wrapper: Signature, count: int, kwargs: Arguments) -> list[str]:
-        """The fewest of *kwargs* that must follow *count* arguments for *wrapper* to take the call.
+    def _by_position(self, wrapper: Signature, count: int, kwargs: Arguments) -> list[str]:
+        """Those of *kwargs* that follow *count* arguments in the call of *wrapper*.
 
+        A wrapper with `*args` gets all required ones, as from most callers: it may use them as the
+        key of a cache. Others get as few as possible, because their order may differ.
         A wrapper with `**` gets no optional one, because it might keep that for itself unnoticed.
         """
-        takes_any = any(p.kind is p.VAR_KEYWORD for p in wrapper.parameters.values())
-        movable = self._required if takes_any else kwargs.keys()
-        names = [*takewhile(movable.__contains__, self.positional[count:])]
-        for moved in range(len(names) + 1):
+        kinds = {parameter.kind for parameter in wrapper.parameters.values()}
+        movable = self._required if Parameter.VAR_KEYWORD in kinds else kwargs.keys()
+        ordered = self._of_kind(Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD)
+        names = [*takewhile(movable.__contains__, ordered[count:])]
+        usual = len(self._required.intersection(names)) if Parameter.VAR_POSITIONAL in kinds else 0
+        for moved in sorted(range(len(names) + 1), key=lambda number: abs(number - usual)):
             with suppress(TypeError):
                 named = dict.fromkeys(kwargs.keys() - names[:moved])
                 positional = count + moved + (1 if self.has_context else 0)

@@ -126,11 +126,13 @@ def check_wrapping_object(function: Callable[..., Any]) -> None:
 
 
 def wrapper_signature(function: Callable[..., Any]) -> inspect.Signature | None:
-    """The parameters of the outermost decorator's wrapper, unless it takes any call."""
-    if not (inspect.isfunction(function) and hasattr(function, "__wrapped__")):
+    """The parameters of the outermost decorator's wrapper, if there is one."""
+    if not hasattr(function, "__wrapped__"):
         return None
-    outer = signature_of(function, follow_wrapped=False)
-    return None if {p.kind for p in outer.parameters.values()} == _VARIADIC else outer
+    try:
+        return signature_of(function, follow_wrapped=False)
+    except ValueError:  # It is written in C, as that of `functools.cache` is.
+        return inspect.signature(lambda *_args, **_kwargs: None)
 
 
 def advice_for_decorated(function: Callable[..., Any]) -> str:

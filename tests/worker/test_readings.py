@@ -203,8 +203,31 @@ def decorated(parameters):
     return task("any")(wraps(lambda *args, **kwargs: (args, kwargs)))
 
 
-def test_a_decorator_gets_only_positional_only_arguments_by_position():
-    assert submit(decorated("pk: int, /, region: str"), 1, "eu") == ((1,), {"region": "eu"})
+@pytest.mark.parametrize(
+    ("parameters", "expected"),
+    [
+        ("pk: int, /, region: str", ((1, "eu"), {})),
+        ("pk: int, region: str = 'us'", ((1,), {"region": "eu"})),
+        ("pk: int, *, region: str", ((1,), {"region": "eu"})),
+    ],
+)
+def test_a_decorator_gets_the_required_parameters_by_position(parameters, expected):
+    assert submit(decorated(parameters), 1, region="eu") == expected
+
+
+def test_a_decorator_gets_an_only_keyword_parameter_by_name():
+    assert submit(decorated("*, pk: int"), pk=1) == ((), {"pk": 1})
+
+
+def test_a_cache_below_a_handler_tells_its_tasks_apart():
+    def double(number: int) -> int:
+        return 2 * number
+
+    results = {}
+    by_args = functools.wraps(double)(lambda *a, **k: results.setdefault(a, double(*a, **k)))
+
+    for cached in (by_args, functools.cache(double)):
+        assert [submit(task("any")(cached), number=number) for number in (1, 2)] == [2, 4]
 
 
 @pytest.mark.parametrize(
