@@ -151,9 +151,9 @@ def in_running_order(items: Iterable[RunMiddleware]) -> tuple[RunMiddleware, ...
 
 
 class _Around:
-    """Like `contextmanager`, but it never suppresses, and the generator need not yield."""
+    """Like `contextmanager`, but it never suppresses."""
 
-    __slots__ = ("_generator", "_has_yielded", "_name")
+    __slots__ = ("_generator", "_name")
 
     def __init__(self, name: str, generator: Generator[None, None, None]) -> None:
         self._name = name
@@ -161,11 +161,13 @@ class _Around:
 
     def __enter__(self) -> None:
         # `self` is the sentinel for a generator that has returned without yielding.
-        self._has_yielded = next(self._generator, self) is not self
+        if next(self._generator, self) is self:
+            raise RuntimeError(
+                f"the middleware {self._name} has returned before its `yield`, so the handler has"
+                " not run: yield to let it run, or raise an exception, such as GiveUp, to stop it"
+            )
 
     def __exit__(self, _kind: object, error: BaseException | None, _frames: object) -> None:
-        if not self._has_yielded:
-            return
         frames = None if error is None else error.__traceback__
         try:
             if error is None:

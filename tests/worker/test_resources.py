@@ -12,7 +12,6 @@ import pytest
 from quorate import Client, Context, TaskFailed, Worker, WorkerSettings, middleware, resource, task
 from quorate.cluster.errors import ConfigurationError, ResourceFailed
 from quorate.worker.loading.handlers import load_handlers, surroundings_in
-from quorate.worker.outcomes import Completed
 from quorate.worker.runs import open_resources
 from tests.node.working import working
 from tests.worker import surrounded_handlers
@@ -229,13 +228,15 @@ async def test_middleware_cannot_suppress_an_exception_or_hide_it_from_other_mid
     assert outcome.exception["traceback"].count("File ") == 1
 
 
-async def test_middleware_may_return_before_its_yield():
+async def test_middleware_that_returns_before_its_yield_fails_the_run():
     @middleware
     def only_mail(context):
         if context.type == "mail":
             yield
 
-    assert await Begun(double, 2, middleware=[only_mail]).outcome() == Completed(4)
+    outcome = await Begun(double, 2, middleware=[only_mail]).outcome()
+
+    assert "so the handler has not run: yield to let it run, or raise" in outcome.error
 
 
 async def test_middleware_that_exits_ends_its_task_alone():
