@@ -49,6 +49,7 @@ from quorate.worker.loading.unserved import (
     log_other_queues,
     warn_of_overlooked,
     warn_of_src,
+    without_stubs,
 )
 from quorate.worker.processes.process_exit import (
     ProcessExit,
@@ -259,9 +260,9 @@ def _load(modules: Sequence[str], queues: Sequence[str] | None) -> dict[str, Han
     """Import the handlers to serve, and warn about other handlers that the import has defined."""
     others = load_overlooked(modules)
     overlooked = [other for other in others if queues is None or queue_of(other) in queues]
-    caveat = "unless other workers serve them, "  # They may be the stubs of a TypeScript worker.
+    caveat = "unless other workers serve them, "
     warn_of_overlooked("this worker does not serve", overlooked, modules, caveat=caveat)
-    handlers = load_handlers(modules or (BUILT_IN,))
+    handlers = without_stubs(load_handlers(modules or (BUILT_IN,)))
     warn_of_src(handlers)
     log_other_queues(handlers, modules, queues)
     return handlers

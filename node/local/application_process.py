@@ -22,13 +22,14 @@ from quorate.node.tracebacks import traceback_text
 from quorate.runtime.terminal import prepare_log_output
 from quorate.worker.loading.declared import declared_in, load_objects
 from quorate.worker.loading.handlers import load_handlers
+from quorate.worker.loading.unserved import without_stubs
 from quorate.worker.schedules import Stated
 
 
 def report_on(urls: str, modules: list[str]) -> dict[str, Any]:
     """Import and apply the modules. The report has `broken` if no worker could run them."""
     try:
-        handlers = load_handlers(modules)
+        handlers = without_stubs(load_handlers(modules))
         declared = declared_in(load_objects(modules)).values()
     except ConfigurationError as error:
         return {"broken": str(error)}

@@ -5,7 +5,8 @@ It imports nothing of the worker, so that the client and the logs can read it ch
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from contextlib import AbstractContextManager, nullcontext
 from contextvars import ContextVar
 from typing import Protocol
 
@@ -38,6 +39,11 @@ class HandlerRun(Protocol):
 current_run: ContextVar[HandlerRun | None] = ContextVar("quorate.current_run", default=None)
 # In a job of a thread pool: the `origin_fields` of the code that submitted the job.
 pooled_origin: ContextVar[Mapping[str, str] | None] = ContextVar("quorate.origin", default=None)
+
+# A function that gets a task's id, and returns a context manager that is active while the program
+# waits for that task. Workers set such a function to notice handlers that wait for other tasks.
+Waits = Callable[[str], AbstractContextManager[None]]
+waits: ContextVar[Waits] = ContextVar("waits", default=lambda _task_id: nullcontext())
 
 
 def origin_fields() -> Mapping[str, str]:

@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 import inspect
 import logging
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Generator
-from contextlib import AbstractContextManager, aclosing, nullcontext
-from contextvars import ContextVar
+from collections.abc import AsyncGenerator, AsyncIterator, Generator
+from contextlib import aclosing
 from typing import TYPE_CHECKING, Any, Generic, NoReturn, TypeVar, Unpack, cast, overload
 
 from quorate.client.calls import ResumeOptions
+from quorate.client.current_run import waits
 from quorate.client.errors import NO_RESULTS
 from quorate.client.following import FINAL, OnGap, OnRestart, OnRewind, Page, changes, output_pages
 from quorate.client.signals import Signal
@@ -37,11 +37,6 @@ WAIT_SECONDS = 30.0  # How long one request waits on the server before it is rep
 STALE_READ_SECONDS = 5.0
 _STUCK = frozenset({"worker", "paused"})  # Values of `waiting_for` for tasks that may wait forever.
 LATE_SECONDS = 1.0  # Extra time for a response to arrive after the server's wait has ended.
-
-# A function that gets a task's id, and returns a context manager that is active while the program
-# waits for that task. Workers set such a function to notice handlers that wait for other tasks.
-Waits = Callable[[str], AbstractContextManager[None]]
-waits: ContextVar[Waits] = ContextVar("waits", default=lambda _task_id: nullcontext())
 
 # What Celery, Dramatiq, Taskiq, arq, RQ and futures call the attributes of a handle.
 _NAMES_ELSEWHERE = {

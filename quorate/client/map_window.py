@@ -12,9 +12,10 @@ from contextlib import asynccontextmanager, nullcontext, suppress
 from itertools import takewhile
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from quorate.client.current_run import waits
 from quorate.client.errors import NO_RESULTS, RequestRefused
 from quorate.client.following import FINAL
-from quorate.client.handles import WAIT_SECONDS, Handle, waits, warn_if_stuck
+from quorate.client.handles import WAIT_SECONDS, Handle, warn_if_stuck
 from quorate.client.middleware import Outgoing
 from quorate.client.submissions import MapOptions
 from quorate.cluster.errors import QuorateError

@@ -26,6 +26,7 @@ from quorate.django.threads import check_asgiref, moved_here
 from quorate.worker.context import Context
 from quorate.worker.handler import Handler
 from quorate.worker.loading.handlers import handlers_in
+from quorate.worker.loading.modules import refusing_waits
 from quorate.worker.middleware import middleware
 from quorate.worker.webhooks import is_webhook
 
@@ -57,7 +58,8 @@ def project_tasks() -> list[Task[..., Any]]:
     This function imports the URLconf and the module `tasks` of each installed app. Then it looks
     for tasks in all imported modules.
     """
-    autodiscover_modules("tasks")
+    with refusing_waits("an app's module `tasks`"):
+        autodiscover_modules("tasks")
     if getattr(settings, "ROOT_URLCONF", None):
         get_resolver().url_patterns  # noqa: B018 - Imports the views.
     by_path: dict[str, Task[..., Any]] = {}

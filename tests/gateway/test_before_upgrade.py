@@ -7,7 +7,10 @@ import aiohttp
 import pytest
 
 from quorate.cluster.state_machine.commands import RaiseVersion
+from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION, OLDEST_SERVED_VERSION
+from quorate.cluster.state_machine.schedules.commands import PutSchedule
+from quorate.cluster.state_machine.schedules.records import Definition, Timing
 from quorate.gateway.access.roles import OPERATE
 from quorate.gateway.routing.calls import Call, FrameCall
 from quorate.gateway.routing.resource import OWN_QUEUES, Feature, Resource
@@ -90,3 +93,17 @@ async def test_a_session_gains_the_abilities_that_its_worker_repeats(http):
 
     _, worker = await call(http, "GET", path)
     assert (worker["steps"], worker["large"], worker["replay"]) == (True, True, 3)
+
+
+async def test_a_stored_interval_keeps_its_times_until_they_are_changed(http, replica):
+    times = {"every": 86_400, "timezone": "Asia/Tokyo", "task": TASK}
+    timing = Timing(every_ms=86_400_000, timezone="Asia/Tokyo")
+    await replica.propose(
+        PutSchedule("old", Definition(timing, b"1", TaskSpec("t", "json", schedule="old")))
+    )
+
+    _, kept = await call(http, "PUT", "/schedules/old", **times, catch_up="latest")
+    _, new = await call(http, "PUT", "/schedules/new", **times)
+
+    assert kept["next"][0].endswith("T00:00:00.000Z")
+    assert new["code"] == "upgrade_pending"

@@ -148,7 +148,8 @@ def test_a_generator_is_refused_with_what_to_do(
 
 # Bogdanp/dramatiq#522: durations as `timedelta`.
 @task("remind", timeout=timedelta(minutes=2), backoff={"initial": timedelta(seconds=90)})
-def remind(_context: Context) -> None: ...
+def remind(_context: Context) -> None:
+    pass
 
 
 def test_a_duration_may_be_a_timedelta(quorate_cluster: MemoryCluster) -> None:
@@ -237,7 +238,7 @@ def package(tmp_path: Path) -> Path:
     )
     (folder / "orders.py").write_text(
         f"from shop.mail import send\n{head}"
-        '@task("order")\ndef order(context: Context) -> None: ...\n'
+        '@task("order")\ndef order(context: Context) -> None: pass\n'
     )
     return folder
 

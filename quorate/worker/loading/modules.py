@@ -10,9 +10,12 @@ import pkgutil
 import re
 import sys
 from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from types import ModuleType
+from typing import NoReturn
 
+from quorate.client.current_run import waits
 from quorate.cluster.errors import ConfigurationError
 from quorate.logs import enable_loggers
 from quorate.worker.loading import flask_context
@@ -70,11 +73,31 @@ def import_module(name: str) -> ModuleType:
     loggers. This function enables Quorate's loggers again, because they report why tasks fail.
     """
     is_new = name not in sys.modules
-    module = importlib.import_module(name)
+    with refusing_waits(name):
+        module = importlib.import_module(name)
     if is_new:
         enable_loggers()
         flask_context.note_import(name)
     return module
+
+
+@contextmanager
+def refusing_waits(name: str) -> Iterator[None]:
+    """Make a wait for a task raise while *name* is imported. It would block a worker for ever."""
+
+    def refuse(task_id: str) -> NoReturn:
+        # A command shows a `QuorateError` without the traceback, which names the line.
+        raise RuntimeError(
+            f"the import of {name} waits for task {task_id}, but a worker runs no task until it has"
+            " imported its modules: move this code to another program, or under"
+            ' `if __name__ == "__main__":`'
+        )
+
+    token = waits.set(refuse)
+    try:
+        yield
+    finally:
+        waits.reset(token)
 
 
 def _import_all(name: str, package: ModuleType, pattern: str) -> Iterator[tuple[str, ModuleType]]:

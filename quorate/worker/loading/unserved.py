@@ -1,16 +1,19 @@
 """Warns of handlers that a program defines but a worker does not serve, and suggests a fix.
 
-It only logs: a worker that began to serve them could take the tasks of other workers.
+It adds no handler: a worker that began to serve them could take the tasks of other workers.
 """
 
 from __future__ import annotations
 
+import ast
 import inspect
 import logging
 import sys
+import textwrap
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any
 
+from quorate.cluster.errors import ConfigurationError
 from quorate.worker.handler import Handler, new_handlers
 from quorate.worker.loading.handlers import handlers_among, objects_of, queue_of
 from quorate.worker.loading.imports import of_application, values_in
@@ -36,6 +39,24 @@ def load_overlooked(names: Sequence[str]) -> list[Handler[..., Any]]:
         new_handlers.reset(token)
     types = {type_ for handler in served for type_ in (handler.name, *handler.former_names)}
     return [handler for handler in defined if handler.name not in types]
+
+
+def without_stubs(handlers: Mapping[str, Handler[..., Any]]) -> dict[str, Handler[..., Any]]:
+    """Leave out the handlers that only declare a task type, for a worker in another language.
+
+    Raises:
+        ConfigurationError: there are no others.
+    """
+    served = {name: handler for name, handler in handlers.items() if not _is_stub(handler)}
+    if stubs := handlers.keys() - served.keys():
+        message = (
+            f"other workers must serve {listed(stubs)}: a body of only `...`, a docstring or `raise"
+            " NotImplementedError` declares a type. For a handler that does nothing, write `pass`"
+        )
+        if not served:
+            raise ConfigurationError(message)
+        log.info("%s", message)
+    return served
 
 
 def warn_of_overlooked(
@@ -101,6 +122,25 @@ def listed(names: Iterable[str]) -> str:
     unique = sorted(set(names))
     more = f" and {len(unique) - NAMED_MAX} more" if len(unique) > NAMED_MAX else ""
     return ", ".join(unique[:NAMED_MAX]) + more
+
+
+def _is_stub(handler: Handler[..., Any]) -> bool:
+    # A decorator may do all of the work, so this looks at the outermost function.
+    code = getattr(handler.function, "__code__", None)
+    if code is None or not {"NotImplementedError"}.issuperset(code.co_names):
+        return False
+    try:
+        function = ast.parse(textwrap.dedent(inspect.getsource(code))).body[0]
+    except (OSError, SyntaxError):  # It has no source, or is a part of a line.
+        return False
+    if not isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef):
+        return False
+    return all(
+        isinstance(node.value, ast.Constant)
+        if isinstance(node, ast.Expr)
+        else ast.unparse(node).startswith("raise NotImplementedError")
+        for node in function.body
+    )
 
 
 def _fix_in_command(modules: Collection[str]) -> str:

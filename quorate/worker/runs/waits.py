@@ -11,8 +11,7 @@ import contextlib
 import logging
 from collections.abc import Callable, Iterator
 
-from quorate.client.current_run import current_run
-from quorate.client.handles import waits
+from quorate.client.current_run import current_run, waits
 
 # Warn only after all handlers have waited this long. Shorter waits are normal.
 WARNING_SECONDS = 10.0

@@ -12,9 +12,9 @@ from quorate.worker.loading.handlers import load_handlers, surroundings_in
 from tests.worker.loading.programs import write_program
 
 BAKERY = {
-    "bakery/__init__.py": "@task\ndef ovens(): ...",
+    "bakery/__init__.py": "@task\ndef ovens(): pass",
     "bakery/api.py": "from . import bread\nurgent = bread.bake.using(queue='urgent')",
-    "bakery/bread.py": "@schedule('@yearly')\n@task\ndef bake(): ...",
+    "bakery/bread.py": "@schedule('@yearly')\n@task\ndef bake(): pass",
     "bakery/ovens.py": "@resource\ndef oven(): yield",
     "bakery/no_init/cakes.py": "@task(process=True)\ndef ice(): return 'iced'",
     **dict.fromkeys(

@@ -18,10 +18,12 @@ from tests.worker.loading.programs import write_program
 def handlers(number=2):
     @schedule(every=timedelta(days=number))
     @task("report", queue=Queue("mail", weight=number), limits=[Limit("crm", concurrency=1)])
-    def report(): ...
+    def report():
+        pass
 
     @task("pay", require_encryption=True)
-    def pay(card: Encrypted[str]): ...
+    def pay(card: Encrypted[str]):
+        pass
 
     return [report, pay]
 
@@ -91,7 +93,7 @@ async def test_a_schedule_that_the_token_cannot_see_gets_a_warning_of_its_own(
 
 @pytest.mark.slow
 def test_a_worker_warns_when_it_has_joined(quorate_cluster, command_line, tmp_path):
-    write_program(tmp_path, {"shop/a.py": "@schedule('@daily')\n@task\ndef report(): ..."})
+    write_program(tmp_path, {"shop/a.py": "@schedule('@daily')\n@task\ndef report(): pass"})
 
     with command_line.running(
         "worker", "shop.*", "--reload", "--url", quorate_cluster.url

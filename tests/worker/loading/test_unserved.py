@@ -8,8 +8,8 @@ from tests.worker.loading.programs import write_program
 
 pytestmark = pytest.mark.slow
 
-EMAILS = "@schedule('@yearly')\n@task(queue='mail')\ndef send(): ..."
-STATIC = "class Jobs:\n @staticmethod\n @task\n def run(): ..."
+EMAILS = "@schedule('@yearly')\n@task(queue='mail')\ndef send(): pass"
+STATIC = "class Jobs:\n @staticmethod\n @task\n def run(): pass"
 
 
 @pytest.fixture
@@ -17,7 +17,7 @@ def run(command_line, tmp_path):
     """Run a command on `shop.main` with this source, and return its log."""
 
     def run(source, command="worker --check", **variables):
-        main = f"@task\ndef order(): ...\n{source}"
+        main = f"@task\ndef order(): pass\n{source}"
         write_program(
             tmp_path,
             {"shop/main.py": main, "shop/emails.py": EMAILS, "site-packages/library.py": EMAILS},
@@ -35,12 +35,12 @@ def run(command_line, tmp_path):
         ("from . import emails", "emails.send: unless other workers serve them, add shop.emails"),
         ("__import__('shop.emails')", "or name the whole package as 'shop.*'"),
         (STATIC, "add `run = Jobs.run` at the top level of shop.main"),
-        ("class Jobs:\n @task\n @staticmethod\n def run(): ...", "add `run = Jobs.run`"),
-        ("class Jobs:\n @classmethod\n @task\n def run(cls): ...", "make it a function"),
-        ("@(lambda f: lambda: f())\n@task\ndef run(): ...", "write @task above"),
-        ("def create():\n @task('run')\n def run(): ...\ncreate()", "serve run: assign"),
-        ("def run(): ...\nevery = [task(run)]", "serve shop.main.run: assign"),
-        ("@task('other')\ndef order(): ...", "another handler has replaced it"),
+        ("class Jobs:\n @task\n @staticmethod\n def run(): pass", "add `run = Jobs.run`"),
+        ("class Jobs:\n @classmethod\n @task\n def run(cls): pass", "make it a function"),
+        ("@(lambda f: lambda: f())\n@task\ndef run(): pass", "write @task above"),
+        ("def create():\n @task('run')\n def run(): pass\ncreate()", "serve run: assign"),
+        ("def run(): pass\nevery = [task(run)]", "serve shop.main.run: assign"),
+        ("@task('other')\ndef order(): pass", "another handler has replaced it"),
         ("urgent = order.using(queue='urgent')", "--queues default,urgent"),
         ("from .emails import send", "the schedule shop.emails.send; `quorate apply shop.main`"),
     ],
@@ -78,7 +78,7 @@ def test_apply_names_the_schedules_that_it_leaves_out(run, quorate_cluster):
 def test_types_that_are_named_after_src_cause_a_warning_unless_it_is_a_package(
     command_line, tmp_path, is_package
 ):
-    files = {"src/shop/tasks.py": "@task\ndef order(): ..."}
+    files = {"src/shop/tasks.py": "@task\ndef order(): pass"}
     write_program(tmp_path, files | ({"src/__init__.py": ""} if is_package else {}))
 
     done = command_line.run("worker", "--check", "src.shop.tasks")
@@ -88,7 +88,46 @@ def test_types_that_are_named_after_src_cause_a_warning_unless_it_is_a_package(
 
 
 def test_two_bound_methods_with_one_type_are_told_to_take_names(command_line, tmp_path):
-    source = "class Sender:\n def send(self): ...\na, b = task(Sender().send), task(Sender().send)"
+    source = "class Sender:\n def send(self): pass\na, b = task(Sender().send), task(Sender().send)"
     write_program(tmp_path, {"shop.py": source})
 
     assert 'task("name")(function)' in command_line.run("worker", "--check", "shop").stderr
+
+
+STUBS = """
+@task
+def empty(cents: int) -> None: ...
+@task
+async def described(text: str):
+    "Make a paragraph."
+@task
+def raising() -> str:
+    raise NotImplementedError("see worker.ts")
+@task
+@(lambda inner: __import__("functools").wraps(inner)(lambda: print("work")))
+def declarative(): ...
+"""
+
+
+def test_the_stubs_of_another_language_are_not_served(run):
+    log = run(STUBS)
+
+    assert "must serve shop.main.described, shop.main.empty, shop.main.raising: a body of" in log
+
+
+def test_a_worker_with_only_stubs_does_not_start(command_line, tmp_path):
+    write_program(tmp_path, {"stubs.py": "@task\ndef pay(cents: int) -> None: ..."})
+
+    done = command_line.run("worker", "stubs")
+
+    assert (done.returncode, "write `pass`" in done.stderr) == (2, True)
+
+
+def test_a_module_that_waits_for_a_task_stops_its_worker(command_line, tmp_path, quorate_cluster):
+    write_program(tmp_path, {"shop.py": "@task\ndef one(): return 1\none.submit().result()"})
+
+    done = command_line.run("worker", "shop", QUORATE_URL=quorate_cluster.url)
+
+    assert done.returncode != 0
+    assert "the import of shop waits for task" in done.stderr
+    assert "one.submit().result()" in done.stderr

@@ -60,7 +60,7 @@ print("at import:", *default_settings().urls)
 atexit.register(lambda: print("at exit:", *default_settings().urls))
 
 @task("nothing")
-def nothing(context): ...
+def nothing(context): pass
 """
 
 
