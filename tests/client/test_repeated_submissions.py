@@ -72,9 +72,12 @@ def test_a_key_is_compared_in_the_same_way_after_its_task_has_gone(client):
     first = client.submit(before.using(idempotency_key="k", ttl=60), 1)
     client.call("delete_task", {"id": first.id})
 
-    assert client.submit(after.using(idempotency_key="k", ttl=60), 1).id == first.id
-    for ttl, customer in [(61, 1), (60, 2)]:
-        with pytest.raises(RequestRefused, match="another body"):
+    for ttl, customer, why in [
+        (60, 1, "deleted"),
+        (61, 1, "another body"),
+        (60, 2, "another body"),
+    ]:
+        with pytest.raises(RequestRefused, match=why):
             client.submit(after.using(idempotency_key="k", ttl=ttl), customer)
 
 

@@ -19,7 +19,7 @@ from django.test import override_settings
 from django.utils import timezone
 from shop import tasks
 
-from quorate import BlockingClient, NotCommitted
+from quorate import BlockingClient, NotCommitted, RequestRefused
 from quorate.cluster.errors import ConfigurationError
 from quorate.django import interface, options, schedule, threads
 from quorate.django.handlers import project_handlers
@@ -156,7 +156,7 @@ def test_a_duplicate_returns_the_result_of_the_earlier_task():
     assert (second.id, second.args) == (first.id, ["tea"])
 
 
-def test_a_task_that_was_removed_can_be_enqueued_again_with_its_idempotency_key(shop):
+def test_the_idempotency_key_of_a_deleted_task_is_refused(shop):
     task = tasks.pack.using(idempotency_key="tea", run_after=timedelta(days=1))
     first = task.enqueue("tea")
     with BlockingClient(shop.url) as client:
@@ -165,9 +165,20 @@ def test_a_task_that_was_removed_can_be_enqueued_again_with_its_idempotency_key(
         with pytest.raises(TaskResultDoesNotExist):
             first.refresh()
 
-    second = task.enqueue("tea")
+    with pytest.raises(RequestRefused, match="task_deleted"):
+        task.enqueue("tea")
 
-    assert (second.id, second.args) == (first.id, ["tea"])
+
+def test_a_task_that_was_removed_can_be_enqueued_again_with_its_idempotency_key(shop):
+    task = tasks.pack.using(idempotency_key="milk", run_after=timedelta(days=1), retention=0)
+    first = task.enqueue("milk")
+    with BlockingClient(shop.url) as client:
+        client.cancel(first.id)
+        shop.advance(1)
+
+    second = task.enqueue("milk")
+
+    assert (second.id, second.args) == (first.id, ["milk"])
 
 
 def test_a_definition_may_have_an_option_whose_key_comes_later():

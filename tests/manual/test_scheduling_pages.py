@@ -223,7 +223,8 @@ def test_the_batches_print_what_the_page_shows(quorate_cluster, capsys):
 
     for handler in ("embed", "parse"):
         # The worker starts after the submissions, so that a slow host cannot split the batch.
-        submitting, *printing = block(BATCHES, f"def {handler}").partition("\nprint(")
+        parts = [block(BATCHES, part) for part in (f"def {handler}", f"{handler}.submit")]
+        submitting, *printing = "".join(dict.fromkeys(parts)).partition("\nprint(")
         exec(submitting, names)  # noqa: S102 - Our own manual.
         quorate_cluster.serve(names[handler])
         exec("".join(printing), names)  # noqa: S102 - Our own manual.

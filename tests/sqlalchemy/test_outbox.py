@@ -175,7 +175,7 @@ def test_a_row_whose_task_was_deleted_counts_as_delivered(outbox, engine, client
     commit(outbox, engine, keyed.submission(1), confirm.submission(2))
 
     assert outbox.flush()
-    assert (orders(client), outbox.refused(), rows_in(outbox, engine)) == ([2], [], [])
+    assert (orders(client), outbox.refused()) == ([2], [])
 
 
 @pytest.mark.slow

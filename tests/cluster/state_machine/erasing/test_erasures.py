@@ -180,7 +180,7 @@ def test_a_late_repetition_brings_nothing_back(driver):
     driver.put("a", **options)
     erase(driver)
 
-    assert driver.put("a", **options).tasks[0].is_duplicate
+    assert driver.put("a", **options).refusal == "task_deleted"
     assert not driver.has("acme")
 
 

@@ -45,7 +45,7 @@ def test_a_repeat_tells_how_far_the_task_is(driver):
     assert submitted(driver, keyed("b")) == [SubmittedTask("a", TaskStatus.CANCELLED, True)]
 
 
-@pytest.mark.parametrize("retention_ms", [0, None])
+@pytest.mark.parametrize("retention_ms", [0, 60_000])
 def test_a_repeat_of_a_task_that_has_completed_and_is_gone_says_so(driver, retention_ms):
     submit(driver, keyed("a", policy=Policy(retention_ms=retention_ms)))
     driver.worker()

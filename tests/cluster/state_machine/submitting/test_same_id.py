@@ -125,7 +125,7 @@ def test_a_key_that_has_outlived_its_task_needs_one_equal_digest(driver, digests
 
     reply = driver.do(Submit((new((), id="b", idempotency=key(*digests)),)))
 
-    assert hasattr(reply, "tasks") == is_same
+    assert reply.refusal == ("task_deleted" if is_same else "idempotency_conflict")
 
 
 def test_the_task_of_an_unmarked_key_decides_instead_of_its_digest(driver):
