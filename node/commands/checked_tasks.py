@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
+from quorate.client.declarations import units_by_name
 from quorate.client.submissions import comparable
 from quorate.cluster.errors import EncryptionError
 from quorate.node.commands.batches import PlacedTask, task_of
@@ -51,6 +52,8 @@ class Application:
         handler = self.handler_of(task.get("type"))
         try:
             arguments = handler.read_unsent(handler.bind(task.get("data"), task.get("argument")))
+            if limits := task.get("limits"):
+                task["limits"] = units_by_name(handler.using(limits=limits).options["limits"])
             if handler.takes_encrypted:
                 submission = handler.submission_by_name(arguments)
                 task.update(data=comparable(submission.data, options), argument=submission.argument)
@@ -86,7 +89,7 @@ class Application:
             Unreadable: with the first mistakes, each on its own line.
         """
         handler = self.handler_of(type_)
-        rows, options = Rows(handler, notation), handler.using(**options).options
+        rows, options = Rows(handler, notation), {**handler.options, **options}
         tasks: list[PlacedTask] = []
         mistakes: dict[str, str] = {}
         for place, value, is_row in rows_or_json_records(file, skipped, rows.is_column):

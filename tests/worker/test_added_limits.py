@@ -3,6 +3,7 @@
 import pytest
 
 from quorate import BlockingClient, Context, Limit, task
+from quorate.node.commands.checked_tasks import Application
 
 crm = Limit("crm", concurrency=9)
 plan = Limit("plan", concurrency=9)
@@ -44,3 +45,11 @@ def test_a_child_keeps_the_limits_of_its_handler(quorate_cluster):
     assert [child["limits"] for child in BlockingClient().tasks(type=sync.name)] == [
         {"crm": 2, "plan": 1}
     ]
+
+
+def test_the_command_line_adds_to_the_limits_that_its_app_declares():
+    body = {"type": sync.name, "limits": {"plan": 1}}
+
+    Application([__name__]).prepare(body, body)
+
+    assert body["limits"] == {"crm": 2, "plan": 1}
