@@ -50,8 +50,8 @@ def without_stubs(handlers: Mapping[str, Handler[..., Any]]) -> dict[str, Handle
     served = {name: handler for name, handler in handlers.items() if not _is_stub(handler)}
     if stubs := handlers.keys() - served.keys():
         message = (
-            f"other workers must serve {listed(stubs)}: a body of only `...`, a docstring or `raise"
-            " NotImplementedError` declares a type. For a handler that does nothing, write `pass`"
+            f"other workers must serve {listed(stubs)}: a stub, with a body such as `...`, only"
+            " declares a type. For a handler that does nothing, write `pass`"
         )
         if not served:
             raise ConfigurationError(message)
@@ -135,12 +135,10 @@ def _is_stub(handler: Handler[..., Any]) -> bool:
         return False
     if not isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef):
         return False
-    return all(
-        isinstance(node.value, ast.Constant)
-        if isinstance(node, ast.Expr)
-        else ast.unparse(node).startswith("raise NotImplementedError")
-        for node in function.body
-    )
+    body = function.body if ast.get_docstring(function) is None else function.body[1:]
+    if not body:  # Only a docstring may mean "do nothing", unless a result is due.
+        return function.returns is not None and ast.unparse(function.returns) != "None"
+    return ast.unparse(body[0]).startswith(("...", "raise NotImplementedError")) and not body[1:]
 
 
 def _fix_in_command(modules: Collection[str]) -> str:

@@ -98,8 +98,11 @@ STUBS = """
 @task
 def empty(cents: int) -> None: ...
 @task
-async def described(text: str):
+async def described(text: str) -> str:
     "Make a paragraph."
+@task
+def noop() -> None:
+    "Do nothing."
 @task
 def raising() -> str:
     raise NotImplementedError("see worker.ts")
@@ -112,7 +115,7 @@ def declarative(): ...
 def test_the_stubs_of_another_language_are_not_served(run):
     log = run(STUBS)
 
-    assert "must serve shop.main.described, shop.main.empty, shop.main.raising: a body of" in log
+    assert "must serve shop.main.described, shop.main.empty, shop.main.raising: a stub" in log
 
 
 def test_a_worker_with_only_stubs_does_not_start(command_line, tmp_path):
