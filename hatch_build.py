@@ -37,7 +37,7 @@ STATE_MACHINE = (
     "archive.blocks", "archive.lookups", "archive.rows", "archive.terms", "archiving.sealing",
     "archive.index", "store.records", "store.receipts", "store.space", "store.writes",
     "flow_control.lines", "flow_control.savings", "flow_control.usage", "records.ready.turn_order",
-    "memory.disk_quota", "memory.quota", "records.disk_use",
+    "memory.disk_quota", "memory.quota", "records.disk_use", "records.protected",
     "operations.bulk_operations", "operations.records",
     "records.dead_letters", "records.durations", "idempotency.records", "records.keys",
     "records.limit_registry", "records.limiters", "records.queues", "records.tables",

@@ -183,7 +183,8 @@ class Simulation:
     @cached_property
     def changes(self) -> list[Change]:
         """What each command of the finished run did, if the run has workflows."""
-        return changes_of(self.judge.ledger) if self.plan.workflow_users else []
+        has_workflows = self.plan.workflow_users or self.plan.knobs["breakers"]
+        return changes_of(self.judge.ledger) if has_workflows else []
 
     def _run_checkers(self) -> None:
         for name, verdict in check(self.evidence()).items():

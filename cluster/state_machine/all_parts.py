@@ -18,6 +18,7 @@ from quorate.cluster.state_machine.idempotency.deleted_tasks import DELETED_TASK
 from quorate.cluster.state_machine.idempotency.part import IDEMPOTENCY_KEYS
 from quorate.cluster.state_machine.maintenance.part import MAINTENANCE
 from quorate.cluster.state_machine.memory.notification_space import NOTIFICATION_SPACE
+from quorate.cluster.state_machine.memory.protection import PROTECTION
 from quorate.cluster.state_machine.messages.hand_over import MESSAGES
 from quorate.cluster.state_machine.operations.part import OPERATIONS
 from quorate.cluster.state_machine.output.part import OUTPUT
@@ -75,4 +76,5 @@ PARTS = Parts(
     LAPSES,
     DECLARED_TYPES,
     DELETED_TASKS,
+    PROTECTION,
 )

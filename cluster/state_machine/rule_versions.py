@@ -311,6 +311,9 @@ HELD_BACK_FROM: Final = 11
 # A task or a function waits for a limit that does not exist, and a limit is not deleted while
 # unfinished tasks name it (`flow_control/changes.py`).
 MISSING_LIMITS_FROM: Final = 11
+# A dead letter is unfinished work. It is not evicted, nor is what its resume needs, and both count
+# towards refusing new tasks (`memory/quota.py`). A bulk action waits for space (`pacing.py`).
+PROTECTED_FROM: Final = 11
 # Workflows can have the fourth version of replays. `step_values.py` says what it changes.
 FOURTH_REPLAY_FROM: Final = 11
 # A timeout counts only once the worker has confirmed it (`tasks/timeouts.py`). However short the

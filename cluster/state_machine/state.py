@@ -23,6 +23,7 @@ from quorate.cluster.state_machine.payloads import INLINE_BYTES_MAX, Body, Paylo
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.disk_use import DiskUse
 from quorate.cluster.state_machine.records.limit_registry import FlowControl
+from quorate.cluster.state_machine.records.protected import Protected
 from quorate.cluster.state_machine.records.ready.partitions import Ready
 from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroups
 from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES
@@ -75,6 +76,7 @@ class State:
         "now",
         "of",
         "parts",
+        "protected",
         "ready",
         "records",
         "ring",
@@ -134,7 +136,15 @@ class State:
         self.timeouts: Ordered[Task] = Ordered(by_timeout)  # Running tasks that may time out.
         self.timers: Ordered[Task] = Ordered(by_timer)  # Tasks with a timer in wall time.
         self.dated: Ordered[Task] = Ordered(by_timer)  # Tasks with a timer in calendar time.
-        self.disk = DiskUse()
+        self.protected = Protected()
+        self.disk = DiskUse(self.protected)
+
+    def count_ended(self, task: Task, size: int) -> None:
+        """Count *size* more bytes of `bytes_used` as those of the ended *task*."""
+        self.bytes_ended += size
+        space = self.protected.space_of(task)
+        if space is not None:
+            space.memory += size
 
     def store(self, content: bytes) -> Body:
         """What the state keeps of a body that it has accepted: a reference, unless it is small."""

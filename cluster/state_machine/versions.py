@@ -10,6 +10,7 @@ from __future__ import annotations
 from quorate.cluster.state_machine.commands import Noted, RaiseVersion
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.flow_control import changes, usage
+from quorate.cluster.state_machine.memory import protection
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import (
     HALVING_FROM,
@@ -39,4 +40,5 @@ def raise_version(state: State, command: RaiseVersion) -> Noted:
         state.groups.mark_groups(state.groups.by_profile.values())
     if before < STATISTICS_FROM <= command.version:
         sampling.advance(state)
+    protection.begin(state)
     return Noted(is_news=True)

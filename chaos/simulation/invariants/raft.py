@@ -409,7 +409,7 @@ class Judge:
             if operation is not None:
                 return f"{node.name} has not finished {operation.id}"
             archive = machine.state.of(Archive)
-            if archive.awaited or (archive.tasks and disk_quota.excess(machine.state) > 0):
+            if archive.awaited or (archive.sizes and disk_quota.excess(machine.state) > 0):
                 return f"{node.name} waits for the leader to read the archive"
             quotas = machine.state.disk.quotas
             is_stale = not all(map(self.members.include, quotas))

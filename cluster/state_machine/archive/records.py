@@ -175,7 +175,8 @@ class Archive:
         self.by_page: dict[int, PageBlocks] = {}
         self.pages: Ordered[PageBlocks] = Ordered(_by_number)
         self.classes: dict[TaskClass, int] = {}
-        self.sizes: dict[tuple[bool, str], int] = {}  # Bytes on disk, by (is dead letter, queue).
+        # The bytes on disk that may be evicted, by (is dead letter, queue).
+        self.sizes: dict[tuple[bool, str], int] = {}
         self.tasks = self.keys = 0
         self.task_memory = self.key_memory = 0  # Both are part of `State.bytes_used`.
         self.task_bytes = self.key_bytes = 0  # On disk.

@@ -13,6 +13,7 @@ from quorate.cluster.state_machine import packing
 from quorate.cluster.state_machine.archive.blocks import PackedBlock
 from quorate.cluster.state_machine.archive.records import (
     DEAD,
+    KEPT,
     KEYS,
     NEVER,
     Archive,
@@ -31,6 +32,11 @@ def open_section(state: State, number: int) -> ArchiveSection:
     if number not in archive.sections:
         archive.sections[number] = ArchiveSection(archive.settings.buckets)
     return archive.sections[number]
+
+
+def is_protected(state: State, section: int) -> bool:
+    """Whether the blocks of this section are never evicted."""
+    return state.protected.is_on and section in (DEAD, KEPT)
 
 
 def store_manifest(state: State, packed: PackedBlock) -> Manifest | None:
@@ -53,7 +59,7 @@ def add(state: State, block: Block) -> None:
             archive.by_page[number] = PageBlocks(number, [])
             archive.pages.add(archive.by_page[number])
         archive.by_page[number].blocks.append(block)
-    _count(state, block, 1)
+    count_block(state, block, 1)
     for task_class, count in block.classes.items():
         _count_tasks(state, task_class, count)
 
@@ -87,7 +93,7 @@ def drop(state: State, block: Block) -> None:
     """Remove a block with all its rows."""
     archive = state.of(Archive)
     section = archive.sections[block.section]
-    _count(state, block, -1)
+    count_block(state, block, -1)
     for task_class, count in block.classes.items():
         _count_tasks(state, task_class, -count)
     del archive.blocks[block.number]
@@ -111,9 +117,9 @@ def drop(state: State, block: Block) -> None:
 @contextmanager
 def changing(state: State, block: Block) -> Iterator[None]:
     """Let the caller change the times and sizes of *block*."""
-    _count(state, block, -1)
+    count_block(state, block, -1)
     yield
-    _count(state, block, 1)
+    count_block(state, block, 1)
 
 
 def count_indexes(state: State, section: int, sign: int) -> None:
@@ -122,7 +128,7 @@ def count_indexes(state: State, section: int, sign: int) -> None:
         _grow(state, section, sign * index.memory, sign * index.stored)
 
 
-def _count(state: State, block: Block, sign: int) -> None:
+def count_block(state: State, block: Block, sign: int) -> None:
     """Add (1) or remove (-1) *block* in the totals of sizes, and in the lists of due work."""
     archive = state.of(Archive)
     if block.section == KEYS:
@@ -130,8 +136,9 @@ def _count(state: State, block: Block, sign: int) -> None:
         _grow(state, KEYS, sign * block.memory, sign * block.body.size)
         return
     _grow(state, block.section, sign * block.memory, sign * sum(block.sizes.values()))
-    for queue, size in block.sizes.items():
-        _add_to(archive.sizes, (block.section == DEAD, queue), sign * size)
+    if not is_protected(state, block.section):
+        for queue, size in block.sizes.items():
+            _add_to(archive.sizes, (block.section == DEAD, queue), sign * size)
     if block.due[0] != NEVER:
         (archive.due.add if sign > 0 else archive.due.remove)(block)
     archive.to_rewrite.pop(block.number, None)
@@ -150,6 +157,11 @@ def _grow(state: State, section: int, memory: int, stored: int) -> None:
         state.bytes_ended += memory
         archive.task_memory += memory
         archive.task_bytes += stored
+    if is_protected(state, section):
+        protected = state.protected
+        for space in (protected.dead if section == DEAD else protected.kept, protected.archived):
+            space.memory += memory
+            space.stored += stored
 
 
 def _count_tasks(state: State, task_class: TaskClass, count: int) -> None:

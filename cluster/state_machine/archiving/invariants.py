@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from itertools import pairwise
 
 from quorate.cluster.state_machine.archive import index as archive_index
+from quorate.cluster.state_machine.archive import summaries
 from quorate.cluster.state_machine.archive.records import DEAD, KEYS, NEVER, Archive, ArchiveSection
 from quorate.cluster.state_machine.state import State
 
@@ -17,9 +18,10 @@ def check(state: State) -> Iterator[str]:
     blocks = [block for block in archive.blocks.values() if block.section != KEYS]
     key_blocks = [block for block in archive.blocks.values() if block.section == KEYS]
     dead = [block for block in blocks if block.section == DEAD]
-    sizes = [Counter({(b.section == DEAD, q): n for q, n in b.sizes.items()}) for b in blocks]
+    evictable = [block for block in blocks if not summaries.is_protected(state, block.section)]
+    sizes = [Counter({(b.section == DEAD, q): n for q, n in b.sizes.items()}) for b in evictable]
     pages = sorted([(page, block.number) for block in blocks for page in block.pages])
-    stored = [block.body.size for block in key_blocks] + [sum(counts.values()) for counts in sizes]
+    stored = [block.body.size for block in key_blocks] + [sum(b.sizes.values()) for b in blocks]
     stored += [page.body.size for section in archive.sections.values() for page in _pages(section)]
     due = sorted([block.due for block in blocks if block.due[0] != NEVER])
     to_rewrite = [block.number for block in blocks if block.rewrite_ms < NEVER]

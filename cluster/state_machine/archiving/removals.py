@@ -27,6 +27,7 @@ from quorate.cluster.state_machine.archive.records import (
     Found,
     TaskClass,
 )
+from quorate.cluster.state_machine.archiving import sealing
 from quorate.cluster.state_machine.commands import Command, Noted
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.events import Event
@@ -98,7 +99,10 @@ def remove_archived(state: State, command: RemoveArchived) -> Noted:
     has_changed = False
     for change in command.changes:
         block = state.of(Archive).blocks.get(change.block)
-        if block is not None and block.count == change.rows_before:
+        if block is None or block.count != change.rows_before:
+            continue
+        # The leader may have planned an eviction under the earlier rules.
+        if command.why is None or not summaries.is_protected(state, block.section):
             _apply_change(state, block, change, command.why)
             has_changed = True
     return Noted(has_changed)
@@ -150,7 +154,10 @@ def restore_rows(state: State, _command: RestoreRows) -> Noted:
     """Skip the rows that have left their block since the leader read them."""
     names = [name for name in state.of(Archive).looked_up if lookups.carried_rows(state, name)]
     for name in names:
-        restoring.restore(state, rows.unpack(lookups.carried_rows(state, name)[-1][2]))
+        task = rows.unpack(lookups.carried_rows(state, name)[-1][2])
+        restoring.restore(state, task)
+        if state.protected.space_of(task) is not None:
+            sealing.stage(state, task)  # No eviction would ever free its memory.
     return Noted(is_news=bool(names))
 
 
@@ -172,7 +179,16 @@ def is_due(state: State) -> bool:
         (block is not None and _has_expired(state, block))
         or quota.is_archive_too_large(state)
         or disk_quota.evicted_archive(state) is not None
+        or bool(_urgent_rewrites(state))
     )
+
+
+def _urgent_rewrites(state: State) -> list[Block]:
+    """Resumed and deleted rows count until their block is rewritten, and could refuse new tasks."""
+    if not state.protected.archived.stored or not quota.is_disk_tight(state):
+        return []
+    changed = state.of(Archive).to_rewrite.values()
+    return [block for block in changed if summaries.is_protected(state, block.section)]
 
 
 class BlockFailed(Exception):
@@ -199,15 +215,16 @@ def plan_removals(state: State, query: PlanRemovals) -> Command[Noted] | None:
     history = disk_quota.evicted_archive(state)  # (is_dead, queue) to evict; None if nothing is.
     due: Iterable[Block] = takewhile(lambda block: _has_expired(state, block), archive.due)
     command = expire(state, query, due, rewrites=history is not None)
-    if command is None and history is not None:
-        command = expire(state, query, archive.to_rewrite.values(), rewrites=True)
+    if command is None:
+        changed = _urgent_rewrites(state) if history is None else archive.to_rewrite.values()
+        command = expire(state, query, changed, rewrites=True)
     if command is None and history is not None:
         need = disk_quota.excess(state) + state.disk.capacity // SPARE_DIVISOR
-        command = _removal(_evict(state, query, *history, need), disk_quota.EVICTED)
+        command = _evict(state, query, *history, need)
     if command is None and quota.is_archive_too_large(state):
         is_dead = all(section in (KEYS, DEAD) for section in archive.sections)
         # Only a block that is gone frees the memory of its summary, so all of its rows are evicted.
-        command = _removal(_evict(state, query, is_dead, queue=None, need=NEVER), quota.EVICTED)
+        command = _evict(state, query, is_dead, queue=None, need=NEVER)
     return command
 
 
@@ -235,32 +252,37 @@ def expire(
                 expired = [at for at in remaining if columns.expiries[at] <= now_ms]
                 is_rewritten = rewrites or block.rewrite_ms <= now_ms
                 if is_rewritten and may_restore and not (expired or _fit(columns, remaining)):
-                    return _plan_restore(state, block, columns)
+                    return _plan_restore(state, block, columns, remaining)
                 changes.append(_plan_change(block, columns, expired, rewrites=is_rewritten))
     return _removal(changes, None)
 
 
 def _evict(
     state: State, query: PlanRemovals, is_dead: bool, queue: str | None, need: int
-) -> list[BlockChange]:
-    """Free *need* bytes of the oldest dead letters or other tasks of *queue*, or of any queue."""
+) -> Command[Noted] | None:
+    """Free *need* bytes of the oldest dead letters or other tasks of *queue*, or else memory."""
+    why = quota.EVICTED if queue is None else disk_quota.EVICTED
     oldest = (
         block
         for block in state.of(Archive).blocks.values()
         if block.section != KEYS and is_dead == (block.section == DEAD)
+        if not summaries.is_protected(state, block.section)
         if queue is None or queue in block.sizes
     )
     changes = []
     for block in _for_one_command(oldest, query, 1 if queue is None else BLOCKS_MAX):
         if block.body in query.lost:
-            return [BlockChange(block.number, block.count, removed=None)]
+            return _removal([BlockChange(block.number, block.count, removed=None)], why)
         with _wrapping_errors(block):
             columns = blocks.read(state, block)
             evicted = _rows_to_evict(state, block, columns, queue, need)
+            kept = [at for at in evicted if columns.expiries[at] == NEVER]
+            if kept and state.protected.is_on:  # Earlier rules could put them in any section.
+                return _plan_restore(state, block, columns, kept)
             if evicted:
                 need -= sum([columns.sizes[at] for at in evicted])
                 changes.append(_plan_change(block, columns, evicted, rewrites=True))
-    return changes
+    return _removal(changes, why)
 
 
 def _rows_to_evict(
@@ -298,9 +320,11 @@ def _wrapping_errors(block: Block) -> Iterator[None]:
         raise BlockFailed(block.number) from error
 
 
-def _plan_restore(state: State, block: Block, columns: Columns) -> Command[Noted]:
+def _plan_restore(
+    state: State, block: Block, columns: Columns, positions: list[int]
+) -> Command[Noted]:
     found, size = [], 0
-    for at in _remaining(block, columns):
+    for at in positions:
         if size < BYTES_MAX:
             row = columns.rows[at]
             place = block.number, at, row

@@ -130,16 +130,20 @@ def _is_enabled(state: State) -> bool:
 def _waits_for_eviction(state: State) -> bool:
     """Rows can take far more disk space than their tasks did, so they must not outrun eviction.
 
-    But dead letters must not be evicted from a full memory while the archive has other tasks.
+    Before `PROTECTED_FROM`, dead letters must not be evicted from a full memory while the archive
+    has other tasks.
     """
     is_paused = state.now.wall_ms < state.of(Archive).paused_until_ms
     if state.machine_version < BOUNDED_BLOCKS_FROM:
         return False
     if not is_paused and disk_quota.used(state) <= state.disk.capacity:
         return False
-    has_only_dead = state.tables.ended.first is None
     has_other_history = not all(is_dead for is_dead, _ in state.of(Archive).sizes)
-    return not (has_only_dead and has_other_history and quota.is_memory_short(state))
+    return not (_evicts_dead_next(state) and has_other_history and quota.is_memory_short(state))
+
+
+def _evicts_dead_next(state: State) -> bool:
+    return state.tables.ended.first is None and not state.protected.is_on
 
 
 def _advance(state: State) -> bool:
@@ -165,6 +169,10 @@ def _unstaged(state: State, count: int) -> list[list[Task]]:
     """The next tasks after each of `Archive.cursors`."""
     tables, cursors = state.tables, state.of(Archive).cursors
     ended = list(islice(tables.ended.after(cursors[0]), count))
+    kept = state.protected.kept_tasks
+    if kept.first is not None:
+        ended.extend(islice(kept.after(cursors[0]), count))
+        ended = sorted(ended, key=by_sort_key)[:count]
     if tables.dead.first() is None:
         return [ended]
     return [ended, list(islice(tables.dead.after(cursors[1]), count))]
@@ -231,10 +239,12 @@ def _add(archive: Archive, section: int, task: Task, size: int) -> int:
 
 
 def _is_misplaced(state: State, section: int, task: Task) -> bool:
-    """Whether the retention of a failed child has changed since it was staged.
+    """Whether a task has become kept since it was staged, or is no longer kept.
 
-    `statistics/symptoms.py` counts the failed children in the section `KEPT` without reading them.
+    The section `KEPT` is not evicted, and `statistics/symptoms.py` counts its failed children.
     """
+    if state.protected.is_on:
+        return (section == KEPT) != (task.run is not None and task.run.is_kept)
     is_counted = task.status is FAILED and state.machine_version >= SYMPTOMS_FROM
     return is_counted and (section == KEPT) != (_section_of(task) == KEPT)
 
@@ -257,13 +267,12 @@ def _has_unfinished_descendant(state: State, task: Task) -> bool:
 
 
 def _fullest_section(state: State) -> int | None:
-    """The section with most staged tasks, if they are worth a block. Dead letters always are."""
+    """The section with most staged tasks, if they are worth a block."""
     archive = state.of(Archive)
     size, section = max([(0, 0), *[(staged.size, at) for at, staged in archive.staged.items()]])
     if size * SMALLEST_DIVISOR >= archive.settings.block_rows * ROW_BYTES:
         return section
-    has_only_dead = state.tables.ended.first is None  # Eviction would take dead letters next.
-    return DEAD if has_only_dead and DEAD in archive.staged else None
+    return DEAD if _evicts_dead_next(state) and DEAD in archive.staged else None
 
 
 def _seal(state: State, section: int) -> None:

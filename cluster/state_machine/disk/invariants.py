@@ -24,12 +24,15 @@ def check(state: State) -> Iterator[str]:
         [payloads.stored_size(chunk) for upload in state.of(Uploads) for chunk in upload.chunks]
     )
     ended: dict[HistoryKey, list[Task]] = {}
+    protected = 0
     for task in state.all_tasks():
         if task.run is not None and not _is_counted(task.run):
             yield f"task {task.id}: the stored bytes of its steps or streams are wrong"
         size = disk_use.task_bytes(task)
         used += size
-        if size and task.status.is_final:
+        if task.status.is_final and state.protected.space_of(task) is not None:
+            protected += size
+        elif size and task.status.is_final:
             ended.setdefault(disk_use.history_key(task), []).append(task)
     sizes = {key: sum(map(disk_use.task_bytes, tasks)) for key, tasks in ended.items()}
     shared = [
@@ -39,6 +42,7 @@ def check(state: State) -> Iterator[str]:
     expected = {
         "bytes_used": used + sum([size for size, _ in shared]),
         "bytes_ended": store.evictable.stored
+        + protected
         + sum(sizes.values())
         + sum([size for size, users in shared if not users]),
         "history_bytes": sum(sizes.values()),

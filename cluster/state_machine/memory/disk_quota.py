@@ -17,6 +17,7 @@ from quorate.cluster.state_machine.store.records import Store
 PARTS: Final = 8
 PARTS_KEPT: Final = 7  # If more parts than this are in use, ended tasks are evicted.
 EVICTED: Final = "evicted_from_disk"  # The reason in the event of an evicted task.
+TRY_AGAIN: Final = "try again when some tasks have ended"
 # What is in memory is on the disk too: in the last snapshot, and in the one being written.
 _SNAPSHOTS: Final = 2
 
@@ -38,9 +39,14 @@ def excess(state: State) -> int:
 
 
 def unended(state: State) -> int:
-    """The part of `used` that no eviction can free."""
+    """The part of `used` that unfinished tasks take, and other records that are never evicted."""
     ended = state.disk.bytes_ended + state.of(Archive).task_bytes
     return used(state) - ended - _SNAPSHOTS * state.bytes_ended
+
+
+def protected(state: State) -> int:
+    """The part of `used` that protected tasks take."""
+    return state.protected.stored + _SNAPSHOTS * state.protected.memory
 
 
 def need_of(memory: int, stored: int) -> int:
@@ -48,26 +54,34 @@ def need_of(memory: int, stored: int) -> int:
     return stored + _SNAPSHOTS * memory
 
 
-def left(state: State, parts: int) -> int:
+def left(state: State, parts: int, ignored: int = 0) -> int:
     """By how much unfinished tasks may grow within this many parts. It may be negative.
 
-    Ended tasks can be evicted, so they matter only while their eviction lags behind.
+    Ended tasks matter only once all the space is used, and *ignored* bytes of them not even then.
     """
     capacity = state.disk.capacity
     within = capacity // PARTS * parts - unended(state)
-    return within if used(state) <= capacity else min(within, 0)
+    return within if used(state) - ignored <= capacity else min(within, 0)
 
 
-def refuse(state: State, memory: int, stored: int, parts: int, what: str) -> Refused | None:
-    """A refusal unless unfinished tasks may grow by these bytes. *what* begins its message."""
-    need = need_of(memory, stored)
-    if need <= 0 or not state.disk.quotas or need <= left(state, parts):
-        return None
+def refusal(state: State, need: int, free: int, what: str, advice: str) -> Refused:
+    """The refusal of *need* bytes, if only *free* are left. *what* begins its message."""
     return Refused(
         Refusal.CLUSTER_FULL,
-        f"{what} {need:,} bytes of disk space, and {max(0, left(state, parts)):,} are left; "
-        f"{limit_text(state)}: try again when some tasks have ended",
+        f"{what} {need:,} bytes of disk space, and {max(0, free):,} are left; "
+        f"{limit_text(state)}: {advice}",
     )
+
+
+def refuse(
+    state: State, memory: int, stored: int, parts: int, what: str, ignored: int = 0
+) -> Refused | None:
+    """A refusal unless unfinished tasks may grow by these bytes. See `left` and `refusal`."""
+    need = need_of(memory, stored)
+    if need <= 0 or not state.disk.quotas:
+        return None
+    free = left(state, parts, ignored)
+    return None if need <= free else refusal(state, need, free, what, TRY_AGAIN)
 
 
 def limit_text(state: State) -> str:
@@ -85,7 +99,7 @@ def evicted_archive(state: State) -> tuple[bool, str] | None:
     Queues are ranked as in `disk_use.rank_of`, by their ended tasks in the archive and in memory
     together. The archived tasks are older, so they are evicted first.
     """
-    if not state.of(Archive).tasks or excess(state) <= 0:
+    if not state.of(Archive).sizes or excess(state) <= 0:
         return None
     disk, ranks = state.disk, []
     for (is_dead, queue), size in state.of(Archive).sizes.items():
@@ -113,9 +127,11 @@ def next_evicted(state: State, oldest: Task) -> Task | None:
         return oldest  # `key[0]` means dead letters, which are evicted last.
     archive, values = state.of(Archive), state.of(Store).evictable
     ended = sum([n for status, n in state.tables.tally.by_status.items() if status.is_final])
-    ended -= archive.tasks
-    average_memory = (state.bytes_ended - values.memory - archive.task_memory) // ended
+    ended = len(state.tables.ended) if state.protected.is_on else ended - archive.tasks
+    memory = state.bytes_ended - values.memory - archive.task_memory
+    average_memory = (memory - state.protected.memory + state.protected.archived.memory) // ended
     stored = disk.bytes_ended - values.stored - disk.history_bytes
+    stored -= state.protected.stored - state.protected.archived.stored
     outside_histories = need_of(average_memory * (ended - disk.history_tasks), stored)
     in_largest = need_of(average_memory * largest.count, largest.size)
     return oldest if outside_histories > in_largest else largest.tasks.first

@@ -6,6 +6,10 @@ ended first. The eighth between these two thresholds is therefore available for 
 and their results. The last eighth is headroom for data that is never refused: leases, results,
 errors and workers.
 
+Dead letters and the tasks that are kept for them are *protected* (`records/protected.py`). They are
+never evicted, and count with the unfinished tasks towards the six eighths. They hold up no work
+that has begun, because only that work's end can free their space after a resume.
+
 The same holds for the disk (`disk_quota.py`). *stored* is always the size of new stored bodies.
 """
 
@@ -33,8 +37,11 @@ _PARTS_UNENDED: Final = 6  # Unfinished tasks may use this many parts.
 # stored.
 _PARTS_DETAILED: Final = 4
 _PARTS_KEPT: Final = disk_quota.PARTS_KEPT
-# A refusal mentions the keys if they take more than 1/_NAMED_PARTS of the unfinished tasks' memory.
+# A refusal names keys or protected tasks if they take more than 1/_NAMED_PARTS of what it counts.
 _NAMED_PARTS: Final = 4
+# A resume may take unfinished tasks to this many 32nds. That is more than submissions may, so a
+# full cluster can be repaired, and leaves space for notifications and steps.
+_RESUME_32NDS: Final = 25
 EVICTED: Final = "evicted"  # The reason in the event of a task that is evicted to free memory.
 
 
@@ -74,29 +81,72 @@ def claim(
 def claim_bytes(
     state: State, need: int, *, what: str, cause: tuple[str, ...], stored: int = 0
 ) -> Refused | None:
-    """Reserve *need* bytes for tasks or other records, or return a refusal.
+    """Reserve *need* bytes for new tasks or their data, or return a refusal.
 
     *what* is the beginning of the refusal's message, and *cause* that of `Refused.cause`.
     *stored* bytes must fit on the disk, but are not reserved.
     """
+    bytes_max, protected = state.memory_bytes_max, state.protected
+    taken = state.bytes_used - state.bytes_ended + protected.memory
+    left = min(unended_bytes_max(bytes_max) - taken, bytes_max - state.bytes_used)
+    if need > left and need > 0:
+        advice = _protected_advice(protected.dead.memory, protected.kept.memory, taken)
+        return _refusal(state, need, left, what, advice or _advice(state), cause)
+    on_disk = disk_quota.need_of(need, stored)
+    if on_disk > 0 and state.disk.quotas:
+        left = disk_quota.left(state, _PARTS_UNENDED) - disk_quota.protected(state)
+        if on_disk > left:
+            return disk_quota.refusal(state, on_disk, left, what, _disk_advice(state))
+    state.bytes_used += need
+    return None
+
+
+def claim_setting(state: State, need: int, *, what: str, cause: tuple[str, ...]) -> Refused | None:
+    """Like `claim_bytes`, for a record that a deployment needs. Protected tasks do not count."""
+    left = _left(state, _PARTS_UNENDED, state.protected.memory)
+    if need > left and need > 0:
+        return _refusal(state, need, left, what, _advice(state), cause)
+    refused = disk_quota.refuse(state, need, 0, _PARTS_UNENDED, what, disk_quota.protected(state))
+    if refused is None:
+        state.bytes_used += need
+    return refused
+
+
+def _refusal(
+    state: State, need: int, left: int, what: str, advice: str, cause: tuple[str, ...]
+) -> Refused:
     bytes_max = state.memory_bytes_max
-    unended = state.bytes_used - state.bytes_ended
-    left = min(unended_bytes_max(bytes_max) - unended, bytes_max - state.bytes_used)
-    if need <= left or need <= 0:
-        refused = disk_quota.refuse(state, need, stored, _PARTS_UNENDED, what)
-        if refused is None:
-            state.bytes_used += need
-        return refused
     return Refused(
         Refusal.CLUSTER_FULL,
         f"{what} {need:,} bytes, and {max(0, left):,} are left of the {bytes_max:,} that "
-        f"all tasks may take (memory_bytes_max): {_advice(state, unended)}",
+        f"all tasks may take (memory_bytes_max): {advice}",
         (*cause, need, max(0, left), bytes_max),
     )
 
 
-def _advice(state: State, unended: int) -> str:
+def _disk_advice(state: State) -> str:
+    dead = disk_quota.need_of(state.protected.dead.memory, state.protected.dead.stored)
+    protected = disk_quota.protected(state)
+    advice = _protected_advice(dead, protected - dead, disk_quota.unended(state) + protected)
+    return advice or disk_quota.TRY_AGAIN
+
+
+def _protected_advice(dead: int, kept: int, taken: int) -> str | None:
+    """What to do if dead letters and kept tasks take much of the *taken* bytes."""
+    if (dead + kept) * _NAMED_PARTS <= taken:
+        return None
+    children = f"the ended children of uncompleted workflows take {kept:,} bytes"
+    if not dead:
+        return f"{children}; try again when those have ended, or give the children a retention"
+    return (
+        f"dead letters take {dead:,} bytes{', and ' + children if kept else ''}; resume them with "
+        "`quorate resume --all`, or delete them with `quorate delete --status failed`"
+    )
+
+
+def _advice(state: State) -> str:
     """What to do when the memory is full. Keys are named if they take much of it."""
+    unended = state.bytes_used - state.bytes_ended
     keys, periods = len(state.of(Keys)), len(state.of(UniqueTasks))
     size = sizes.KEY_BYTES * max(keys, periods)
     if state.machine_version < KEY_RETENTION_FROM or size * _NAMED_PARTS <= unended:
@@ -161,9 +211,9 @@ def refuse_steps(
 
     They may use more than submissions, so that started work can end when the cluster is full.
     """
-    left = max(0, _left(state, _PARTS_KEPT))
+    left = max(0, _left(state, _PARTS_KEPT, state.protected.memory))
     if need <= left:
-        return disk_quota.refuse(state, need, stored, disk_parts, what)
+        return disk_quota.refuse(state, need, stored, disk_parts, what, disk_quota.protected(state))
     return Refused(
         Refusal.CLUSTER_FULL,
         f"{what} {need:,} bytes, and {left:,} are left of the {state.memory_bytes_max:,} that "
@@ -171,10 +221,45 @@ def refuse_steps(
     )
 
 
-def _left(state: State, parts_unended: int) -> int:
+def refuse_children(state: State) -> Refused | None:
+    """A refusal of new children if the kept ones have taken all the space.
+
+    Nothing else limits the children of running workflows, because they are protected once they end.
+    """
+    kept = state.protected.kept
+    if not kept.memory:
+        return None
+    if state.bytes_used - state.bytes_ended + kept.memory > state.memory_bytes_max:
+        size, setting = kept.memory, "memory_bytes_max"
+    else:
+        size, setting = disk_quota.need_of(kept.memory, kept.stored), "disk_bytes_max"
+        if disk_quota.unended(state) + size <= state.disk.capacity:
+            return None
+    return Refused(
+        Refusal.CLUSTER_FULL,
+        f"no space is left for new children ({setting}): the ended children of uncompleted "
+        f"workflows take {size:,} bytes; delete some of them, or raise the quota",
+    )
+
+
+def has_space_to_resume(state: State) -> bool:
+    """Whether a further ended task may become unfinished, however large it is."""
+    return (
+        state.bytes_used - state.bytes_ended <= state.memory_bytes_max // 32 * _RESUME_32NDS
+        and disk_quota.unended(state) <= state.disk.capacity // 32 * _RESUME_32NDS
+    )
+
+
+def is_disk_tight(state: State) -> bool:
+    """Whether less than one part of the disk is left for submissions."""
+    return disk_quota.left(state, _PARTS_UNENDED - 1) < disk_quota.protected(state)
+
+
+def _left(state: State, parts_unended: int, ignored: int = 0) -> int:
+    """Like `disk_quota.left`, for the memory."""
     bytes_max = state.memory_bytes_max
-    unended = state.bytes_used - state.bytes_ended
-    return min(bytes_max // _PARTS * parts_unended - unended, bytes_max - state.bytes_used)
+    within = bytes_max // _PARTS * parts_unended - (state.bytes_used - state.bytes_ended)
+    return min(within, bytes_max - state.bytes_used + ignored)
 
 
 def is_memory_short(state: State) -> bool:
@@ -190,9 +275,11 @@ def is_disk_short(state: State) -> bool:
 def is_archive_too_large(state: State) -> bool:
     """Whether the archive's summaries leave less than half a part for recently ended tasks."""
     half = state.memory_bytes_max // _PARTS // 2
-    summaries = state.of(Archive).task_memory
-    unended = state.bytes_used - state.bytes_ended
-    return summaries > half and unended + summaries > half * (2 * _PARTS_KEPT - 1)
+    summaries = state.of(Archive).task_memory - state.protected.archived.memory
+    if summaries <= half:
+        return False
+    taken = state.bytes_used - state.bytes_ended + state.protected.memory
+    return taken + summaries > half * (2 * _PARTS_KEPT - 1)
 
 
 def next_evicted(state: State) -> Task | None:
@@ -207,8 +294,9 @@ def next_evicted(state: State) -> Task | None:
 
 
 def _oldest(state: State) -> Task | None:
-    """The task that ended first. It is a dead letter only if no other ended task is left."""
-    return state.tables.ended.first or state.tables.dead.first()
+    """The unprotected task that ended first. Earlier rules take dead letters after all others."""
+    first = state.tables.ended.first
+    return first if first is not None or state.protected.is_on else state.tables.dead.first()
 
 
 def share(state: State, plain: TaskSpec, count: int) -> SharedSpec:
@@ -252,7 +340,7 @@ def _leave_spec(state: State, spec: SharedSpec) -> None:
 def count_in(state: State, task: Task) -> None:
     """Add the memory of an ended task that is about to use its shared records again."""
     size = sizes.task_bytes(task)
-    state.bytes_ended += size
+    state.count_ended(task, size)
     size += 0 if task.spec.tasks else sizes.spec_bytes(task.spec.plain)
     state.bytes_used += size + (0 if task.created.tasks else sizes.STAMP_BYTES)
 
@@ -262,7 +350,7 @@ def count_out(state: State, task: Task) -> None:
     state.disk.count_task(task, -1)
     size = sizes.task_bytes(task)
     if task.status.is_final:
-        state.bytes_ended -= size
+        state.count_ended(task, -size)
     _leave_spec(state, task.spec)
     task.created.tasks -= 1
     if not task.created.tasks:

@@ -20,7 +20,8 @@ from quorate.cluster.state_machine.archive.block_filter import classes_of
 from quorate.cluster.state_machine.archive.commands import WithRows
 from quorate.cluster.state_machine.archive.records import Archive, Found
 from quorate.cluster.state_machine.archive.search import BLOCK_WORK, Search
-from quorate.cluster.state_machine.commands import Command, Noted, Refusal
+from quorate.cluster.state_machine.commands import Command, Noted
+from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import FAILED, TaskStatus
 from quorate.cluster.state_machine.operations import ancestors, pacing, resumes
 from quorate.cluster.state_machine.operations.filtered_actions import (
@@ -36,7 +37,7 @@ from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.task_index import SearchStep
-from quorate.cluster.state_machine.records.tasks import Task, steps_of
+from quorate.cluster.state_machine.records.tasks import Task, is_dead_letter, steps_of
 from quorate.cluster.state_machine.records.text_search import with_content
 from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
 from quorate.cluster.state_machine.rule_versions import (
@@ -69,6 +70,7 @@ _WITH_ANCESTORS: Final = (
     OperationKind.CANCEL_FAILED,
 )
 _STEPS_PER_TASK_COST: Final = 10  # Examining this many steps costs as much as examining one task.
+_WAITING: Final = (OperationKind.RETRY_CHILDREN, OperationKind.RESUME, OperationKind.CANCEL_FAILED)
 _REMOVING: Final = (OperationKind.DELETE, OperationKind.ERASE)
 
 
@@ -102,7 +104,7 @@ def _described(command: ActOnFound) -> dict[str, Any]:
     ActOnFound, code=59, since=ARCHIVE_FROM, traffic=UPKEEP, scope=all_queues, describe=_described
 )
 def act_on_found(state: State, command: ActOnFound) -> Noted:
-    """Change the tasks that still match. A retry ends early when the cluster is full."""
+    """Change the tasks that still match. In a full cluster, wait; earlier rules end early."""
     operation = waiting(state)
     expected = command.operation_id, command.start
     if operation is None or (operation.id, operation.cursor) != expected:
@@ -119,6 +121,10 @@ def act_on_found(state: State, command: ActOnFound) -> Noted:
     state.actor = operation.by
     done_before = operation.done
     for task in _targets(state, operation, command):
+        if _must_wait(state, operation, relatives, task):
+            state.actor, operation.cursor = None, max(operation.cursor, task.number - 1)
+            pacing.wait_for_space(operation, state.now.cluster_ms)
+            return Noted(is_news=True)
         if not _change(state, operation, relatives, task):
             operation.is_cut_short, end = True, None
             break
@@ -136,6 +142,21 @@ def act_on_found(state: State, command: ActOnFound) -> Noted:
     return Noted(is_news=True)
 
 
+def _must_wait(state: State, operation: Operation, relatives: Relatives, task: Task) -> bool:
+    """Whether *task* would take space that unfinished tasks need in order to end.
+
+    A task in memory goes on if they may be waiting for it, or if it needs no space for steps.
+    """
+    if operation.kind not in _WAITING or not state.protected.is_on:
+        return False
+    if quota.has_space_to_resume(state):
+        return False
+    if operation.kind is OperationKind.CANCEL_FAILED:
+        return task.spec.has_steps and restoring.is_archived(state, task)
+    is_archived = any(restoring.is_archived(state, one) for one in relatives.lineage(task))
+    return is_archived or (task.spec.has_steps and is_dead_letter(task) and not task.has_key)
+
+
 def _needs_ancestors(state: State, operation: Operation) -> bool:
     return operation.kind in _WITH_ANCESTORS and state.machine_version >= CHILD_RETRIES_FROM
 
@@ -147,7 +168,8 @@ def _change(state: State, operation: Operation, relatives: Relatives, task: Task
     if operation.kind in (OperationKind.RESUME, OperationKind.RETRY_CHILDREN):
         return _resume(state, operation, relatives, task)
     if operation.kind is OperationKind.CANCEL_FAILED:
-        return _cancel(state, operation, relatives, task)
+        _cancel(state, operation, relatives, task)
+        return True
     if operation.kind not in _REMOVING and restoring.refuse_retry(state, task):
         return False
     if _needs_ancestors(state, operation):
@@ -203,14 +225,12 @@ def _resume(state: State, operation: Operation, relatives: Relatives, task: Task
     return True
 
 
-def _cancel(state: State, operation: Operation, relatives: Relatives, task: Task) -> bool:
+def _cancel(state: State, operation: Operation, relatives: Relatives, task: Task) -> None:
     """Cancel a failed task, unless it compensates or the cancel of an ancestor reaches it."""
     above = child_retries.cancelled_ancestor(relatives, task)
     if above is not None and above.status is not TaskStatus.CANCELLED:
-        return True
+        return
     refused = cancel_requests.refusal(state, task)
-    if refused is not None and refused.refusal is Refusal.CLUSTER_FULL:
-        return False
     pairs = pairwise(relatives.lineage(task))
     path = [(parent, family.step_of(parent, child)) for child, parent in pairs]
     if refused or any(step and compensations.is_spared(parent, step) for parent, step in path):
@@ -218,7 +238,6 @@ def _cancel(state: State, operation: Operation, relatives: Relatives, task: Task
     else:
         cancel_requests.carry_out(state, task, relatives)
         operation.count(task)
-    return True
 
 
 def _targets(state: State, operation: Operation, command: ActOnFound) -> Iterator[Task]:

@@ -15,12 +15,14 @@ from quorate.cluster.state_machine.commands import Noted, Refusal, Refused, too_
 from quorate.cluster.state_machine.debounce.records import DebounceKeys
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.maintenance.records import Maintenance
+from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import WAITING
 from quorate.cluster.state_machine.operations import (
     ancestors,
     archived_tasks,
     deleting,
     filtered_actions,
+    pacing,
 )
 from quorate.cluster.state_machine.operations.commands import (
     ActOnTasks,
@@ -282,6 +284,9 @@ def advance(state: State) -> bool:
         return False
     if filtered_actions.awaits_children(state):
         return deleting.delete_next(state)
+    if operation.due_ms and not operation.over_ms and not quota.has_space_to_resume(state):
+        pacing.wait_for_space(operation, state.now.cluster_ms)  # This saves the leader a search.
+        return True
     if archived_tasks.may_match(state, operation):
         operation.reads_archive = True  # From now on, the leader searches for it.
         return False

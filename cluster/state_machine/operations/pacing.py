@@ -2,6 +2,8 @@
 
 The leader searches for each turn (`archived_tasks.py`), so each task is checked at its turn.
 A rest counts from the turn before it. Time that was lost, as in a failover, is never made up.
+
+Any resume or cancel also rests while the cluster has no space for its next task.
 """
 
 from __future__ import annotations
@@ -12,6 +14,7 @@ from quorate.cluster.state_machine.operations.records import Operation
 
 TURN_MS_MIN: Final = 200  # Each turn costs two log entries.
 LATENESS_MS_MAX: Final = 100  # A rest is shortened by this much for the time that its turn took.
+FULL_REST_MS: Final = 1_000
 
 
 def tasks_a_turn(operation: Operation) -> int:
@@ -26,3 +29,9 @@ def rest(operation: Operation, changed: int, now_ms: int) -> None:
         began_ms = max(operation.due_ms, now_ms - LATENESS_MS_MAX)
         operation.due_ms = began_ms + changed * operation.over_ms // operation.total
         operation.reads_archive = False
+
+
+def wait_for_space(operation: Operation, now_ms: int) -> None:
+    """Rest in a full cluster. Other operations go first from now on, as they may free space."""
+    operation.due_ms = now_ms + FULL_REST_MS
+    operation.reads_archive = False

@@ -84,7 +84,7 @@ class Operation:
     over_ms: int = 0  # As in `ActOnTasks`, like the next two.
     from_step: str | None = None
     group: str | None = None
-    due_ms: int = 0  # With `over_ms`, the cluster time of its next turn: see `pacing.py`.
+    due_ms: int = 0  # If it takes rests, the cluster time of its next turn: see `pacing.py`.
     compensated: int = 0  # How many workflows a resume has left out, besides those in `skipped`.
     keeps_signals: bool = False  # As in `ActOnTasks`.
     # For a resume: the schedules without overlap whose oldest failed run it has reached already.
@@ -119,7 +119,7 @@ class Operations:
     def current(self) -> Operation | None:
         """The oldest unfinished operation that is not held, and has tasks to examine.
 
-        Operations with a pace come last, so that they delay no other, in the order of `due_ms`.
+        Operations that take rests come last, so that they delay no other, in the order of `due_ms`.
         """
         if not self.open:  # This saves a call if idle.
             return None
@@ -127,7 +127,7 @@ class Operations:
         for operation in self.open.values():
             if operation.is_held or operation.emptied_ms is not None:
                 continue
-            if not operation.over_ms:
+            if not (operation.over_ms or operation.due_ms):
                 return operation
             if paced is None or operation.due_ms < paced.due_ms:
                 paced = operation

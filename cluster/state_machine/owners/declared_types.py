@@ -60,7 +60,7 @@ def declare_types(state: State, command: DeclareTypes) -> Noted | Refused:
     if new == old:
         return Noted(is_news=False)
     need = _bytes_of(name, new) - _bytes_of(name, old)
-    if refused := quota.claim_bytes(state, need, what="the names of the types need", cause=()):
+    if refused := quota.claim_setting(state, need, what="the names of the types need", cause=()):
         return refused
     if new:
         declared[name] = new

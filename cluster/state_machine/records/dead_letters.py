@@ -27,6 +27,9 @@ class DeadLetters:
     def __iter__(self) -> Iterator[Task]:
         return iter(self._tasks)
 
+    def __len__(self) -> int:
+        return len(self._tasks)
+
     def add(self, task: Task) -> None:
         """Add a failed task, whose sort key must already be set."""
         self._tasks.add(task)

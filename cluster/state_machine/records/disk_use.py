@@ -11,6 +11,7 @@ from typing import Final
 
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.model import FINAL, KeptException, by_sort_key
+from quorate.cluster.state_machine.records.protected import Protected
 from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES
 from quorate.cluster.state_machine.records.steps import SharedOutcome, Step, StepOutcome, Steps
 from quorate.cluster.state_machine.records.streams import Stream
@@ -26,7 +27,10 @@ HistoryKey = tuple[bool, str]  # Whether the history is that of dead letters, an
 
 
 class History:
-    """A queue's dead letters, or its other ended tasks. Only those with stored bodies are here."""
+    """A queue's ended tasks with stored bodies that may be evicted.
+
+    Before `PROTECTED_FROM`, its dead letters are a second history.
+    """
 
     __slots__ = ("count", "key", "size", "tasks")
 
@@ -47,11 +51,13 @@ class DiskUse:
         "histories",
         "history_bytes",
         "history_tasks",
+        "protected",
         "quotas",
         "ranking",
     )
 
-    def __init__(self) -> None:
+    def __init__(self, protected: Protected) -> None:
+        self.protected = protected
         self.quotas: dict[str, int] = {}  # Each member's `disk_bytes_max`.
         self.capacity = UNBOUNDED_BYTES  # The part of the smallest quota that tasks may take.
         self.bytes_used = 0  # The size of all stored bodies.
@@ -105,6 +111,11 @@ class DiskUse:
             yield from history.tasks.drain()
 
     def _count_history(self, task: Task, size: int, sign: int) -> None:
+        self.bytes_ended += sign * size
+        space = self.protected.space_of(task)
+        if space is not None:
+            space.stored += sign * size
+            return
         key = history_key(task)
         history = self.histories.get(key)
         if history is None:
@@ -119,7 +130,6 @@ class DiskUse:
         history.size += sign * size
         self.history_tasks += sign
         self.history_bytes += sign * size
-        self.bytes_ended += sign * size
         if history.count:
             self.ranking.add(history)
         else:

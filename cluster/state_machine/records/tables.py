@@ -40,7 +40,7 @@ class Tables:
         self.listing = Listing()  # All tasks, in the order of submission.
         self.queues = Queues()
         self.dead = DeadLetters()
-        # Ended tasks except dead letters, in the order in which they ended.
+        # Ended tasks except dead letters and `Protected.kept_tasks`, in the order of their ends.
         self.ended: Ordered[Task] = Ordered(by_sort_key)
         self.tally = Tally()
         self.durations = DurationsByType()

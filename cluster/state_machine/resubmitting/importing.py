@@ -268,7 +268,7 @@ def _add_task(
     # The event grows the task's timeline, which counts as memory of an ended task.
     before = state.bytes_used
     state.emit_event(status, task, error="resubmitted from a backup")
-    state.bytes_ended += state.bytes_used - before
+    state.count_ended(task, state.bytes_used - before)
 
 
 def _add_step(state: State, changes: Resubmit, task: Task, saved: SavedStep) -> None:
@@ -323,4 +323,4 @@ def _finish(state: State, task: Task, error: str) -> None:
         return
     before = state.bytes_used
     transitions.set_error(state, transitions.run_of(state, task), error)
-    state.bytes_ended += state.bytes_used - before
+    state.count_ended(task, state.bytes_used - before)

@@ -122,7 +122,7 @@ def _define(state: State, command: PutSchedule, old: Schedule | None) -> Schedul
     schedule = old or Schedule(command.name, definition, number=0, after_ms=now_ms)
     size = definition_bytes(definition)
     size += SCHEDULE_BYTES if old is None else -definition_bytes(old.definition)
-    refused = quota.claim_bytes(
+    refused = quota.claim_setting(
         state,
         size,
         what=f"schedule {command.name} needs",

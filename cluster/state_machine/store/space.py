@@ -51,17 +51,17 @@ def refuse_value(state: State, command: PutKey, old: Item | None) -> Refused | N
 def next_evicted(state: State) -> Item | None:
     """The oldest evictable value, if space is short and a value should go before an ended task.
 
-    Values go first if they take more space than ended tasks. Dead letters go after all values.
+    Values go first if they take more space than the ended tasks that may be evicted.
     """
     store = state.of(Store)
     oldest, evictable = store.eviction_order.first, store.evictable
     if oldest is None:
         return None
     if quota.is_memory_short(state):
-        size, total = evictable.memory, state.bytes_ended
+        size, total = evictable.memory, state.bytes_ended - state.protected.memory
     elif quota.is_disk_short(state):
         size = disk_quota.need_of(evictable.memory, evictable.stored)
-        total = disk_quota.used(state) - disk_quota.unended(state)
+        total = disk_quota.used(state) - disk_quota.unended(state) - disk_quota.protected(state)
     else:
         return None
     if 2 * size > total:  # `total` includes the values.

@@ -84,7 +84,7 @@ def refusal(state: State, task: Task) -> Refused | None:
             f"task {task.id} is from a backup, and goes on with its workflow. Cancel the workflow,"
             " or resume it in maintenance mode and cancel this task after the mode has ended",
         )
-    return restoring.refuse_retry(state, task) if takes_failed and task.spec.has_steps else None
+    return None
 
 
 def carry_out(state: State, task: Task, relatives: Relatives, *, force: bool = False) -> bool:
@@ -178,7 +178,7 @@ def _remember(state: State, task: Task) -> bool:
     if task.status is FAILED:
         before = state.bytes_used  # The event grows the timeline of an ended task.
         state.emit_event("cancel_requested", task)
-        state.bytes_ended += state.bytes_used - before
+        state.count_ended(task, state.bytes_used - before)
     return True
 
 
@@ -225,8 +225,8 @@ def _leave_dependency(state: State, task: Task) -> bool:
     restoring.restore(state, task)
     run, before = transitions.run_of(state, task), state.bytes_used
     transitions.set_error(state, run, None)  # Only this error makes it a stranded task.
-    state.bytes_ended += state.bytes_used - before
-    run.is_kept = False
+    state.count_ended(task, state.bytes_used - before)
+    transitions.set_kept(state, task, is_kept=False)
     transitions.set_timer(state, task)
     transitions.pass_on_retention(state, task)
     return True

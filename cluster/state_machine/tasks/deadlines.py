@@ -46,7 +46,7 @@ def next_eviction_ms(state: State) -> int | None:
 def evict(state: State) -> bool:
     """Remove an ended task because the memory or the disk is nearly full."""
     task = quota.next_evicted(state)
-    # Dead letters go only after all evictable values of the store.
+    # Earlier rules evict dead letters, but only after all evictable values of the store.
     if task is None or (state.of(Store).evictable.count > 0 and is_dead_letter(task)):
         return False
     state.last_task = task.id

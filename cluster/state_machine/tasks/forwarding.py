@@ -58,14 +58,14 @@ def receivers(state: State, task: Task) -> list[Receiver]:
 def before_change(state: State, receiver: Task) -> None:
     """Take an ended *receiver* out of the sums of ended tasks, because its size will change."""
     if receiver.status in FINAL:
-        state.bytes_ended -= sizes.task_bytes(receiver)
+        state.count_ended(receiver, -sizes.task_bytes(receiver))
         state.disk.count_ended(receiver, -1)
 
 
 def after_change(state: State, receiver: Task) -> None:
     """Undo `before_change`, or wake the readers of an unfinished *receiver*."""
     if receiver.status in FINAL:
-        state.bytes_ended += sizes.task_bytes(receiver)
+        state.count_ended(receiver, sizes.task_bytes(receiver))
         state.disk.count_ended(receiver, 1)
     else:
         state.emit_event("output", receiver)

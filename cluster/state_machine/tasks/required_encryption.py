@@ -69,7 +69,7 @@ def set_rule(state: State, command: SetEncryptionRule) -> Noted | Refused:
     if new == old:
         return Noted(is_news=False)
     need = _bytes_of(new) - _bytes_of(old)
-    if refused := quota.claim_bytes(state, need, what="the rule needs", cause=()):
+    if refused := quota.claim_setting(state, need, what="the rule needs", cause=()):
         return refused
     if new is None:
         del rules[command.type]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from quorate.cluster.state_machine.archive import lookups, rows, summaries
 from quorate.cluster.state_machine.archive.records import Archive
-from quorate.cluster.state_machine.commands import Refused
+from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import TaskStatus
@@ -13,11 +13,19 @@ from quorate.cluster.state_machine.records.tasks import Task, key_of, steps_of
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, steps, transitions
 
+_FULL = Refused(
+    Refusal.CLUSTER_FULL,
+    "unfinished tasks fill the cluster, so no archived task can join them: try again when some "
+    "have ended, or resume by filters, which waits for space",
+)
+
 
 def refuse_retry(state: State, task: Task) -> Refused | None:
     """A refusal if *task* is archived, and there is no space for another unfinished task."""
-    if not _is_archived(state, task):
+    if not is_archived(state, task):
         return None
+    if state.protected.is_on:
+        return None if quota.has_space_to_resume(state) else _FULL
     need, stored = sizes.task_bytes(task), disk_use.task_bytes(task)
     refused = quota.claim_bytes(state, need, what="the retried task needs", cause=(), stored=stored)
     if refused is None:
@@ -30,7 +38,7 @@ def restore(state: State, task: Task) -> None:
 
     It stays in memory, unless the caller retries it or stages it again.
     """
-    if not _is_archived(state, task):
+    if not is_archived(state, task):
         return
     block_number, position, _ = lookups.carried_rows(state, task.id)[-1]
     plain = task.spec.plain
@@ -76,5 +84,6 @@ def put_in(state: State, task: Task) -> None:
         state.task_opened(task)
 
 
-def _is_archived(state: State, task: Task) -> bool:
+def is_archived(state: State, task: Task) -> bool:
+    """Whether *task* was read from a row."""
     return state.task(task.id) is not task

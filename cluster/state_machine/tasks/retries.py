@@ -339,12 +339,13 @@ def _detach(state: State, relatives: Relatives, child: Task) -> None:
 def _open(state: State, task: Task, run: TaskRun) -> None:
     """Count an ended task as unfinished. The caller must give it its new status."""
     has_kept_children = transitions.keeps_children(task)
+    if not task.spec.is_child:  # Its dependency may have kept it.
+        transitions.set_kept(state, task, is_kept=False)
+        run.kept_until_ms = 0
     if run.steps is not None:
         steps.count_shared(state, task, users=0, unfinished=1)
     _count_as_unfinished(state, task)
     _forget_attempts(state, run)
-    if not task.spec.is_child:  # Its dependency may have kept it.
-        run.is_kept, run.kept_until_ms = False, 0
     if not task.spec.has_steps:
         _forget_work(state, task, run)
     state.task_opened(task)
@@ -362,7 +363,7 @@ def _revive(state: State, task: Task, run: TaskRun) -> None:
 
 
 def _count_as_unfinished(state: State, task: Task) -> None:
-    state.bytes_ended -= sizes.task_bytes(task)
+    state.count_ended(task, -sizes.task_bytes(task))
     state.disk.count_ended(task, -1)
     state.bytes_used -= sizes.ENDED_BYTES
 

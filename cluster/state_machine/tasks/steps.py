@@ -50,7 +50,7 @@ def grow(state: State, task: Task, steps: Steps, size: int) -> None:
     steps.memory += size
     state.bytes_used += size
     if task.status in FINAL:
-        state.bytes_ended += size
+        state.count_ended(task, size)
 
 
 def add_open(state: State, task: Task, step: Step) -> None:

@@ -41,6 +41,7 @@ from quorate.cluster.state_machine.records.tasks import (
     steps_of,
 )
 from quorate.cluster.state_machine.rule_versions import CHILDREN_KEPT_FROM, TREES_FROM
+from quorate.cluster.state_machine.sorted_records import Ordered
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics import counting, lapses
 from quorate.cluster.state_machine.step_values import StepStatus
@@ -102,7 +103,31 @@ def enter(state: State, task: Task) -> None:
     elif status is FAILED and is_dead_letter(task):
         task.spec.tables.dead.add(task)
     elif status in FINAL:
-        task.spec.tables.ended.add(task)
+        _ended_with(state, task).add(task)
+
+
+def _ended_with(state: State, task: Task) -> Ordered[Task]:
+    """The collection of an ended task that is no dead letter."""
+    run = task.run
+    if run is not None and run.is_kept and state.protected.is_on:
+        return state.protected.kept_tasks
+    return task.spec.tables.ended
+
+
+def set_kept(state: State, task: Task, *, is_kept: bool) -> None:
+    """Set `TaskRun.is_kept`, which decides where an ended task counts. Its timer stays as it is."""
+    run = run_of(state, task)
+    if run.is_kept == is_kept or task.status not in FINAL:
+        run.is_kept = is_kept
+        return
+    size = sizes.task_bytes(task)
+    _leave(state, task)
+    state.count_ended(task, -size)
+    state.disk.count_ended(task, -1)
+    run.is_kept = is_kept
+    state.disk.count_ended(task, 1)
+    state.count_ended(task, size)
+    enter(state, task)
 
 
 def offer_to_scheduler(state: State, task: Task) -> None:
@@ -144,7 +169,7 @@ def _leave(state: State, task: Task) -> None:
     elif status is FAILED and is_dead_letter(task):
         task.spec.tables.dead.remove(task)
     elif status in FINAL:
-        task.spec.tables.ended.remove(task)
+        _ended_with(state, task).remove(task)
 
 
 def set_timer(state: State, task: Task) -> None:
@@ -247,7 +272,7 @@ def finish(
     run.item = run.drops = None
     run.failed_on = ()
     state.emit_event(status, task, worker_id, attempt, error)
-    state.bytes_ended += sizes.task_bytes(task)
+    state.count_ended(task, sizes.task_bytes(task))
     state.disk.count_ended(task, 1)
     if status is FAILED:
         counting.failed(state, task, run)

@@ -161,6 +161,8 @@ def _save(
     added = [new for new in child_tasks if new.spec.type not in state.of(Maintenance).refused_types]
     if refused := _refusal(state, task, command, new_steps, added):
         return refused
+    if added and _has_new_child(new_steps, plan) and (refused := quota.refuse_children(state)):
+        return refused
     if child_tasks and state.machine_version >= SAFE_RESUME_FROM:
         command = _with_kept_ids(state, task, command, new_steps, plan)
     if child_tasks and command.proposed_ids and state.machine_version >= CHILD_IDS_FROM:
@@ -176,6 +178,10 @@ def _save(
         if task_steps is not None and BEGUN_PREFIX + new.name in task_steps.by_name:
             step_retries.warn_of_kept_key(state, task, task_steps, task_steps.by_name[new.name])
     return None
+
+
+def _has_new_child(new_steps: list[NewStep], plan: resuming.Plan) -> bool:
+    return any(new.task is not None and new.name not in plan.resumed for new in new_steps)
 
 
 def _with_kept_ids(

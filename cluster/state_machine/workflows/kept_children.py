@@ -4,7 +4,8 @@ That holds if neither the child nor its type sets a retention. If one does, the 
 child only while neither of them has completed, because a retry then needs the child.
 Before version 6, only a failed child is kept, while its parent is unfinished or a dead letter.
 
-This extends only the child's retention. It is archived, evicted and deleted like other tasks.
+This extends the child's retention. It is archived and deleted like other tasks, but not evicted
+while it is kept without an end (`records/protected.py`).
 
 Each child stores for how long it is kept, so that it expires from the archive without its parent.
 When that time changes, the child gets a `Release`, and passes it on to its own children. It changes
@@ -21,7 +22,7 @@ from typing import ClassVar, Final
 
 from quorate.cluster.state_machine.archive import blocks, lookups
 from quorate.cluster.state_machine.archive.commands import WithRows
-from quorate.cluster.state_machine.archive.records import NEVER
+from quorate.cluster.state_machine.archive.records import NEVER, Archive
 from quorate.cluster.state_machine.archiving import sealing
 from quorate.cluster.state_machine.commands import Command, Noted
 from quorate.cluster.state_machine.descriptions import all_fields
@@ -46,10 +47,14 @@ from quorate.cluster.state_machine.parts import (
     batches,
 )
 from quorate.cluster.state_machine.queries import Query
-from quorate.cluster.state_machine.records.steps import Step
+from quorate.cluster.state_machine.records.steps import Step, children_of
 from quorate.cluster.state_machine.records.tasks import Task, removal_ms, steps_of
 from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
-from quorate.cluster.state_machine.rule_versions import CHILDREN_KEPT_FROM, TREES_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    CHILDREN_KEPT_FROM,
+    PROTECTED_FROM,
+    TREES_FROM,
+)
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import StepStatus
@@ -59,11 +64,13 @@ from quorate.cluster.state_machine.tasks import (
     dependencies,
     family,
     restoring,
+    steps,
     transitions,
 )
 from quorate.cluster.state_machine.type_options.records import OptionsByType
 from quorate.cluster.state_machine.workflows import dependants
 from quorate.cluster.state_machine.workflows.records import (
+    ASKS_PARENT,
     CANCELS,
     KEEPS_DEPENDANT,
     NOTES_DEPENDANT,
@@ -83,10 +90,30 @@ _USUAL_RETENTION_MS: Final = Policy().retention_ms
 def keep(state: State, parent: Task | None, child: Task) -> None:
     """Set for how long a child is kept, if it has just ended.
 
-    If the child ran alone, its parent may be archived. The child then keeps its earlier time.
+    Without a *parent* in memory, a child that ran alone keeps its earlier time. Any other is kept
+    until its parent has been looked up in the archive.
     """
-    if child.status.is_final and not (parent is None and child_retries.is_alone(child)):
-        _keep_until(state, child, 0 if parent is None else _kept_by_parent_ms(state, parent, child))
+    if not child.status.is_final or (parent is None and child_retries.is_alone(child)):
+        return
+    parent_id = (child.extras or NO_EXTRAS).parent or ""
+    if parent is not None:
+        _keep_until(state, child, _kept_by_parent_ms(state, parent, child))
+    elif state.machine_version >= PROTECTED_FROM and state.of(Archive).tasks:
+        _keep_until(state, child, NEVER)
+        state.of(KeptChildren).released.append(Release(parent_id, child.id, action=ASKS_PARENT))
+    else:
+        _keep_until(state, child, 0)
+
+
+def _answer_child(state: State, parent: Task | None, parent_id: str, child_id: str) -> None:
+    """Tell a child for how long its *parent* keeps it. Either may be archived."""
+    known = None if parent is None else steps_of(parent)
+    release = Release(child_id, parent_id)
+    if parent is not None and known is not None:
+        steps.spend(state, len(known.by_name))
+        if child_id in [*children_of(known.by_name.values()), *known.resumable_children()]:
+            release = Release(child_id, parent_id, _keeps_until_ms(parent), _may_retry(parent))
+    state.of(KeptChildren).released.append(release)
 
 
 def keep_failed(state: State, parent: Task, step: Step, child: Task) -> None:
@@ -105,13 +132,20 @@ def parent_ended(state: State, task: Task) -> None:
 
 def _kept_by_parent_ms(state: State, parent: Task, child: Task) -> int:
     """The wall time until which *parent* keeps *child*: `NEVER` for no end, 0 if it does not."""
-    steps = steps_of(parent)
-    table = {} if steps is None else (steps.resumable or {})
+    known = steps_of(parent)
+    table = {} if known is None else (known.resumable or {})
     earlier = table.get((child.extras or NO_EXTRAS).step or "")
     if family.step_of(parent, child) is None and (earlier is None or earlier.task_id != child.id):
         return 0
-    until_ms = NEVER if transitions.keeps_children(parent) else removal_ms(parent) or 0
-    return _kept_until_ms(state, child, until_ms, is_retryable=parent.status is not COMPLETED)
+    return _kept_until_ms(state, child, _keeps_until_ms(parent), is_retryable=_may_retry(parent))
+
+
+def _keeps_until_ms(parent: Task) -> int:
+    return NEVER if transitions.keeps_children(parent) else removal_ms(parent) or 0
+
+
+def _may_retry(parent: Task) -> bool:
+    return parent.status is not COMPLETED
 
 
 def _kept_until_ms(state: State, child: Task, until_ms: int, *, is_retryable: bool) -> int:
@@ -130,7 +164,7 @@ def _has_own_retention(state: State, spec: TaskSpec) -> bool:
 def _keep_until(state: State, child: Task, until_ms: int) -> None:
     """Keep *child* until this wall time: `NEVER` for no end, 0 for only its own retention."""
     run = transitions.run_of(state, child)
-    run.is_kept = until_ms == NEVER
+    transitions.set_kept(state, child, is_kept=until_ms == NEVER)
     run.kept_until_ms = 0 if run.is_kept else until_ms
     transitions.set_timer(state, child)
 
@@ -198,6 +232,8 @@ def _release_next(state: State) -> bool:
     child = lookups.known_task(state, release.child)
     if release.action == NOTES_DEPENDANT:
         dependants.note(state, child, release.child, release.parent)
+    elif release.action == ASKS_PARENT:
+        _answer_child(state, child, release.child, release.parent)
     elif release.action in ("", CANCELS, REPORTS):
         is_own = child is not None and (child.extras or NO_EXTRAS).parent == release.parent
         _change_child(state, child if is_own else None, release)

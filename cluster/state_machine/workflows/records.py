@@ -40,6 +40,7 @@ class Cancellation(NamedTuple):
 # What a `Release` does instead of changing the retention of a child.
 CANCELS: Final = "cancel"  # A person has cancelled an ancestor: see `tasks/cancel_requests.py`.
 REPORTS: Final = "report"  # It ends the parent's open step, if the child has ended or is gone.
+ASKS_PARENT: Final = "ask"  # Its task is a parent, one of whose children has ended.
 # The next three are about a dependency and its dependant: see `dependants.py`.
 NOTES_DEPENDANT: Final = "note"
 KEEPS_DEPENDANT: Final = "keep"

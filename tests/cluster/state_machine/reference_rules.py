@@ -182,8 +182,9 @@ class Rules(Suspects):
         return worker.free_slots() > 0 and not worker.held
 
     def first_ended(self):
-        """A list with the id of the next ended task to evict, if any. Dead letters go last."""
+        """A list with the id of the next task to evict, if any. Dead letters go last, or never."""
         ended = [task for task in self.tasks.values() if task.status in ENDED]
+        ended = [task for task in ended if task.status != "failed" or self.version < 11]
         ended.sort(key=lambda task: (task.status == "failed", task.came))
         return [task.new.id for task in ended[:1]]
 

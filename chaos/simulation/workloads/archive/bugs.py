@@ -118,7 +118,7 @@ def _stale_removals_applied(stack: ExitStack) -> None:
 
 @planted("archive-never-evicted", removes="archived tasks make room on the disk", profile=_FULL)
 def _archive_never_evicted(stack: ExitStack) -> None:
-    replace(stack, removals, "_evict", constant([]))
+    replace(stack, removals, "_evict", constant(None))
 
 
 @planted("archive-evicted-early", removes="only a full disk evicts archived tasks", profile=_FULL)

@@ -63,11 +63,6 @@ def _modest_queues_evicted(stack: ExitStack) -> None:
     replace(stack, disk_use, "rank_of", lambda _: lambda used: (used.key[0], used.size, used.key))
 
 
-@planted("dead-letters-evicted", removes="dead letters are evicted last", profile=PROFILE)
-def _dead_letters_evicted(stack: ExitStack) -> None:
-    replace(stack, disk_use, "is_dead_letter", constant(False))
-
-
 @planted("results-refused", removes="results are accepted on a full disk", profile=PROFILE)
 def _results_refused(stack: ExitStack) -> None:
     def complete(original: Any, state: State, command: Complete) -> Any:

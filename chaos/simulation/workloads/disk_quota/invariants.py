@@ -2,6 +2,7 @@
 
 The checker measures the tasks by a full scan, and takes the members' quotas from the commands. The
 *capacity* is what the smallest quota leaves for tasks, and *history* is what may be evicted.
+Dead letters and kept tasks are neither that nor unfinished.
 """
 
 from __future__ import annotations
@@ -11,8 +12,9 @@ from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
+from quorate.cluster.codec import pack_command
 from quorate.cluster.state_machine import payloads
-from quorate.cluster.state_machine.archive.records import Archive
+from quorate.cluster.state_machine.archive.records import DEAD, KEPT, Archive
 from quorate.cluster.state_machine.archive.rows import task_class
 from quorate.cluster.state_machine.archiving.removals import RemoveArchived
 from quorate.cluster.state_machine.commands import Refusal, Refused
@@ -27,6 +29,7 @@ from quorate.cluster.state_machine.output.commands import Emit, KeepLogs
 from quorate.cluster.state_machine.records import disk_use
 from quorate.cluster.state_machine.records.sizes import task_bytes
 from quorate.cluster.state_machine.records.tasks import Task, is_dead_letter
+from quorate.cluster.state_machine.rule_versions import PROTECTED_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.store.records import Store
 from quorate.cluster.state_machine.tasks import uploads
@@ -52,6 +55,7 @@ class _TaskUsage(NamedTuple):
     memory: int
     has_ended: bool
     is_dead: bool
+    is_kept: bool
     streams: tuple[tuple[int, int], ...]  # The lease token and the size of its output and logs.
 
 
@@ -77,6 +81,9 @@ class _Scan:
         history = self.other_history + sum(task.size for task in self.ended.values())
         self.unended = self.used - history + state.of(Archive).key_bytes  # Cannot be evicted.
         self.used += state.of(Archive).task_bytes + state.of(Archive).key_bytes
+        self.dead = self.kept = 0  # The space of the ended tasks that are never evicted.
+        if state.machine_version >= PROTECTED_FROM:
+            self._set_protected_aside(state)
         # How many characters a task may get from the options of its type.
         self.options = max((len(repr(options)) for options in state.of(OptionsByType)), default=0)
         self.undoing = {  # The workflows that may have to compensate.
@@ -84,13 +91,32 @@ class _Scan:
             for task in state.all_tasks()
             if task.run and task.run.steps and (task.run.steps.failed or task.run.cancel_requested)
         }
+        self.resuming = {
+            task.id
+            for task in state.all_tasks()
+            if task.run and task.run.steps and task.run.steps.resumable
+        }
         self.notifying = {  # The running tasks with `notify`.
             task.id for task in state.all_tasks() if task.spec.notify and task.status is PROCESSING
         }
         self.suspects = {task.id for task in state.all_tasks() if task.run and task.run.is_suspect}
-        self.has_only_dead = all(task.is_dead for task in self.ended.values()) and all(
-            kind.is_dead for kind in state.of(Archive).classes
-        )
+
+    def _set_protected_aside(self, state: State) -> None:
+        self.dead, self.kept = _archived(state, DEAD), _archived(state, KEPT)
+        for task_id, task in list(self.ended.items()):
+            if task.is_dead or task.is_kept:
+                del self.ended[task_id]
+                self.other_history -= 2 * task.memory
+                self.dead += task.is_dead * (task.size + 2 * task.memory)
+                self.kept += task.is_kept * (task.size + 2 * task.memory)
+
+
+def _archived(state: State, number: int) -> int:
+    section = state.of(Archive).sections.get(number)
+    if section is None:
+        return 0
+    blocks = sum(sum(block.sizes.values()) + 2 * block.memory for block in section.blocks)
+    return blocks + sum(index.stored + 2 * index.memory for index in section.indexes)
 
 
 class DiskPromises:
@@ -101,8 +127,8 @@ class DiskPromises:
         self._quotas: dict[str, int | None] = {}
         self._capacity = 0
         self._scan: _Scan | None = None
-        # The nearly full states since the last eviction. The leader decides based on one of them.
-        self._full_scans: list[_Scan] = []
+        # Whether the disk was nearly full since the last eviction. The leader decides earlier.
+        self._was_full = False
 
     def after(self, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
@@ -118,7 +144,7 @@ class DiskPromises:
         yield from self._check_archive_evictions(replies)
         nearly_full = self._capacity // 8 * 7  # Above this, history must be evicted.
         if after is not None and after.used > nearly_full:
-            self._full_scans.append(after)
+            self._was_full = True
         if before is None or after is None:
             return
         if state.disk.capacity != self._capacity:
@@ -137,16 +163,16 @@ class DiskPromises:
                 yield from _check_notifying_starts(before, after, max(capacity, self._capacity))
 
     def _check_archive_evictions(self, replies: Replies) -> Iterator[Finding]:
-        """Check each eviction against `_full_scans`, and empty that list."""
+        """Check each eviction against `_was_full`, and reset that."""
         for command, reply in replies:
             if not (isinstance(command, RemoveArchived) and command.why and reply.is_news):
                 continue
-            scans, self._full_scans = self._full_scans, []
+            was_full, self._was_full = self._was_full, False
             gone = [task_class(*of[0]) for change in command.changes for of in change.removed or ()]
-            if not scans:
+            if not was_full:
                 yield "archived tasks are evicted only from a full disk", f"{gone}"
-            elif any(of.is_dead for of in gone) and not any(scan.has_only_dead for scan in scans):
-                yield "dead letters are evicted last", f"{gone}"
+            elif any(of.is_dead for of in gone) and self._machine.version >= PROTECTED_FROM:
+                yield "only history is evicted", f"{gone}"
 
 
 def _check_admission(
@@ -156,7 +182,13 @@ def _check_admission(
     if type(command) not in _EIGHTHS:
         return
     may_undo = isinstance(command, AddSteps) and command.task_id in before.undoing
-    left = max(0, capacity // 8 * (8 if may_undo else _EIGHTHS[type(command)]) - before.unended)
+    taken = before.unended
+    taken += before.dead + before.kept if isinstance(command, Submit | AddChunk) else 0
+    left = max(0, capacity // 8 * (8 if may_undo else _EIGHTHS[type(command)]) - taken)
+    if isinstance(command, AddSteps):
+        yield from _check_steps(before, after, capacity - before.unended - before.kept, command)
+        if _is_full(reply) and _has_space_for_steps(before, capacity, left, command):
+            yield "dead letters hold up no steps", reply.detail
     if isinstance(command, Submit) and _is_full(reply) and before.used <= capacity:
         need = sum(len(new.payload) + _RECORD_BYTES_MAX for new in command.tasks)
         texts = sum(len(repr((new.spec, new.extras))) + before.options for new in command.tasks)
@@ -165,6 +197,22 @@ def _check_admission(
             yield "history goes before a submission is refused", reply.detail
     if (grown := _growth(before, after, command)) > left:
         yield f"the disk quota limits {command.op}", f"{grown} bytes were added, {left} were left"
+
+
+def _check_steps(before: _Scan, after: _Scan, left: int, command: AddSteps) -> Iterator[Finding]:
+    added = ({new.id for new in command.tasks} & after.tasks.keys()) - before.tasks.keys()
+    if added and before.kept and left < 0:
+        yield "kept children limit new ones", f"{min(added)} is {-left} bytes beyond the quota"
+
+
+def _has_space_for_steps(before: _Scan, capacity: int, left: int, command: AddSteps) -> bool:
+    """Whether the steps certainly fit. Children that are resumed may need any amount."""
+    if before.used - before.dead - before.kept > capacity or command.task_id in before.resuming:
+        return False
+    if command.tasks and before.unended + before.kept > capacity:
+        return False
+    need = len(pack_command(command)) + _RECORD_BYTES_MAX * len(command.steps)
+    return need + _CHARACTER_BYTES_MAX * before.options * len(command.tasks) <= left
 
 
 def _check_notifying_starts(before: _Scan, after: _Scan, capacity: int) -> Iterator[Finding]:
@@ -208,13 +256,18 @@ def _check_evictions(before: _Scan, after: _Scan, events: Sequence[Event]) -> It
         if gone is None and event.status in FINAL and event.task_id not in before.tasks:
             continue  # It was archived.
         if gone is None:
-            yield "only ended tasks are evicted", f"{event.task_id}"
+            if not _is_released(before, event):
+                yield "only history is evicted", f"{event.task_id}"
             continue
-        if gone.is_dead and not all(task.is_dead for task in after.ended.values()):
-            yield "dead letters are evicted last", f"{event.task_id}"
         queue_bytes, kept = _by_queue(before, gone)[gone.queue], _by_queue(after, gone)
         if max(kept.values(), default=0) > queue_bytes + before.other_history:
             yield "the queue that uses most loses its history first", f"{gone}, not of {kept}"
+
+
+def _is_released(before: _Scan, event: Event) -> bool:
+    """Whether the entry may have released the task first. `dead_letters/` judges such tasks."""
+    task = before.tasks.get(event.task_id or "")
+    return task is not None and task.is_kept
 
 
 def _by_queue(scan: _Scan, like: _TaskUsage) -> Counter[str]:
@@ -233,6 +286,7 @@ def _usage_of(task: Task) -> _TaskUsage:
         memory=task_bytes(task),
         has_ended=task.status.is_final,
         is_dead=is_dead_letter(task),
+        is_kept=task.status.is_final and task.run is not None and task.run.is_kept,
         streams=tuple((0, 0) if log is None else (log.lease_token, log.size) for log in streams),
     )
 

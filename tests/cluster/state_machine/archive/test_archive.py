@@ -323,7 +323,10 @@ def test_the_oldest_blocks_go_when_their_summaries_fill_the_memory(driver):
     assert "key_evicted" not in [event.kind for event in driver.seen]
 
 
-def test_a_full_disk_takes_from_the_largest_queue_and_dead_letters_last(driver):
+@pytest.mark.parametrize(("rules", "dead"), [(10, "xy"), (11, "")])
+def test_a_full_disk_takes_from_the_largest_queue_and_dead_letters_last_or_never(rules, dead):
+    driver = Archiving(rules=rules)
+    driver.worker(slots=100)
     driver.worker("v", slots=10, queues=("large",))
     end(driver, "x", "y", fails=True, payload=bytes(900_000))
     end(driver, "small", payload=bytes(100_000))
@@ -333,11 +336,13 @@ def test_a_full_disk_takes_from_the_largest_queue_and_dead_letters_last(driver):
     for _ in range(7):
         driver.do(SetDiskQuota("n1", disk_quota.used(driver.machine.state) * 3 * 8 // 7 - 1_000))
 
-    order = ("a", "b", "c", "recent", "small", "x", "y")
+    order = ("a", "b", "c", "recent", "small", *dead)
     assert removed(driver) == [(id_, disk_quota.EVICTED) for id_ in order]
 
 
-def test_a_full_disk_takes_evictable_values_before_archived_dead_letters(driver):
+def test_released_rules_take_evictable_values_before_archived_dead_letters():
+    driver = Archiving(rules=10)
+    driver.worker(slots=100)
     end(driver, "x", "y", fails=True, payload=bytes(900_000))
     driver.do(PutKey("b", "k", bytes(100_000), "json", is_evictable=True))
 
@@ -348,7 +353,9 @@ def test_a_full_disk_takes_evictable_values_before_archived_dead_letters(driver)
 
 
 @pytest.mark.slow
-def test_retries_stop_when_the_cluster_is_full(driver):
+def test_under_released_rules_retries_stop_when_the_cluster_is_full():
+    driver = Archiving(rules=10)
+    driver.worker(slots=100)
     driver.do(SetArchive(TINY._replace(block_rows=20, page_postings=64)))
     end(driver, *map(str, range(40)), fails=True)
     driver.do(BeginTerm("n1", memory_bytes_max=driver.machine.bytes_used * 17))

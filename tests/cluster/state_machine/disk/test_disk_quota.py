@@ -118,7 +118,9 @@ def test_submissions_do_not_outrun_the_eviction(driver):
     assert second.refusal is Refusal.CLUSTER_FULL
 
 
-def test_the_queue_that_uses_most_loses_first_and_dead_letters_go_last(driver):
+@pytest.mark.parametrize(("rules", "dead"), [(10, ["y", "x"]), (11, [])])
+def test_the_queue_that_uses_most_loses_first_and_dead_letters_last_or_never(rules, dead):
+    driver = DiskDriver(rules)
     for task_id, kb in (("x", 10), ("y", 300)):
         driver.put_large(task_id, kb, queue=task_id)
         driver.give_up(task_id)
@@ -129,7 +131,7 @@ def test_the_queue_that_uses_most_loses_first_and_dead_letters_go_last(driver):
 
     driver.leave_room(1)
 
-    assert driver.evicted() == ["b", "c", "a", "d", "small", "y", "x"]
+    assert driver.evicted() == ["b", "c", "a", "d", "small", *dead]
 
 
 def test_many_small_tasks_do_not_cost_a_large_one_its_history(driver):

@@ -11,6 +11,7 @@ from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Policy
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.tasks.commands import Cancel, Complete, Fail, Report, Submit
+from tests.cluster.state_machine.conftest import Driver
 
 # The quota's thresholds are multiples of one eighth of this limit, which is 3,000 bytes.
 MEMORY_BYTES_MAX = 24_000
@@ -139,7 +140,10 @@ def test_it_is_the_end_that_counts_and_not_the_submission(full):
     assert (True, False) not in there
 
 
-def test_dead_letters_go_last(full):
+@pytest.mark.parametrize(("rules", "stays"), [(10, False), (11, True)])
+def test_only_released_rules_evict_dead_letters_and_only_last(rules, stays):
+    full = Driver(rules)
+    full.do(BeginTerm("n1", memory_bytes_max=MEMORY_BYTES_MAX))
     full.worker(slots=1)
     full.submit("dead", payload=TASK, max_attempts=1)
     full.fail("dead")
@@ -151,7 +155,7 @@ def test_dead_letters_go_last(full):
     assert full.find("done") is None
     assert full.status("dead") == "failed"
     evict_one(full)
-    assert full.find("dead") is None
+    assert bool(full.find("dead")) == stays
 
 
 def test_a_result_needs_no_room_and_room_is_made_afterwards(full):

@@ -75,7 +75,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
         "tables", "has_opened_tables",
         "sessions", "lost", "ready", "groups", "timeouts", "timers", "dated", "ring",
         "parts", "records", "of", "_hooks",
-        "specs", "flow", "disk",
+        "specs", "flow", "disk", "protected",
         "actor", "events", "units_left",  # These belong to the entry that is being applied.
         "last_task", "last_schedule",
     }  # fmt: skip

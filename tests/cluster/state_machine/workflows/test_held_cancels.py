@@ -230,12 +230,12 @@ def test_a_filter_cancels_no_failed_compensation(driver):
     assert (driver.operate(FAILED_ONES).skipped, driver.status("b")) == (1, "failed")
 
 
-def test_a_full_cluster_cuts_the_cancel_of_archived_workflows_short(driver):
+def test_a_full_cluster_cancels_archived_workflows(driver):
     driver.undo("a")
     driver.archive(1)
     driver.machine.state.memory_bytes_max = driver.machine.state.bytes_used
 
-    assert driver.operate(FAILED_ONES).is_cut_short
+    assert driver.operate(FAILED_ONES).done == 1
 
 
 def test_a_workflow_from_a_backup_is_cancelled_as_a_whole(driver):

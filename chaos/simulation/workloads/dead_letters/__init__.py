@@ -1,0 +1,1 @@
+"""Dead letters in a full cluster."""
