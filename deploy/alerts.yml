@@ -139,13 +139,21 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ with $labels.quorate_cluster }}[{{ . }}] {{ end }}Unfinished tasks use {{ $value | humanizePercentage }} of their memory"
+          summary: "{{ with $labels.quorate_cluster }}[{{ . }}] {{ end }}Unfinished tasks and dead letters use {{ $value | humanizePercentage }} of their memory"
       - alert: QuorateDiskNearlyFull
         expr: max by (quorate_cluster) (quorate_unfinished_stored_bytes / quorate_unfinished_stored_max_bytes) > 0.8
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ with $labels.quorate_cluster }}[{{ . }}] {{ end }}Unfinished tasks use {{ $value | humanizePercentage }} of their disk space"
+          summary: "{{ with $labels.quorate_cluster }}[{{ . }}] {{ end }}Unfinished tasks and dead letters use {{ $value | humanizePercentage }} of their disk space"
+      - alert: QuorateDeadLettersFillCluster
+        expr: >-
+          max by (quorate_cluster) (quorate_dead_letter_stored_bytes / quorate_unfinished_stored_max_bytes) > 0.5
+          or max by (quorate_cluster) (quorate_dead_letter_bytes / quorate_unfinished_max_bytes) > 0.5
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ with $labels.quorate_cluster }}[{{ . }}] {{ end }}Dead letters take {{ $value | humanizePercentage }} of the space for unfinished tasks"
       - alert: QuorateDiskOverQuota
         expr: quorate_disk_bytes / quorate_disk_max_bytes > 1
         for: 5m

@@ -61,6 +61,11 @@ class _State:
     submissions: HttpSubmissions | None = None
     running: tuple[asyncio.Task[None], ...] = ()  # The background tasks.
 
+    def note_problem(self, problem: Problem) -> None:
+        self.measures.problem(problem.code)
+        if self.service is not None:
+            self.service.explain(problem)
+
 
 _STATE = web.AppKey("state", _State)
 
@@ -90,7 +95,7 @@ def create_app(
     )
     app[EDGE] = Edge(
         end_connections=_end_connections,
-        note_problem=state.measures.problem,
+        note_problem=state.note_problem,
         allowed_hosts=allowed_hosts if state.authenticator.is_open else None,
     )
     for route in ROUTES:

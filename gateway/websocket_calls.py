@@ -276,6 +276,7 @@ class CallsInFlight:
         self._service.measures.problem(problem.code)
         if problem.code == "unauthorized" and self._is_revoked():
             return  # The connection is about to close. The peer may repeat this with a new token.
+        self._service.explain(problem)
         value = frames.packed(problem.body())
         index = int(problem.headers.get(INDEX, 0))
         self._buffer.put(frames.packed_reply(number, problem.status, value, index))

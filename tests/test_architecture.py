@@ -120,6 +120,7 @@ SEAMS_OF_TIME = {
     "cluster/system/files.py": "Windows gets time to release a file",
     "cluster/snapshots/fork.py": "the process that writes a snapshot pauses",
     "quorate/protocol/wire/ids.py": "a UUIDv7 begins with the time when it was made",
+    "quorate/protocol/wire/ages.py": "an age in a filter counts from now",
     "cluster/system/clocks.py": "timers must run in tests that freeze the time",
     "cluster/system/processes.py": "on macOS, a thread looks whether the parent has died",
     "node/local/demo.py": "prints how many seconds each step took",

@@ -246,7 +246,7 @@ class Usage(NamedTuple):
 
     state_bytes: int
     state_bytes_max: int | None  # The memory limit; None until a leader has set it.
-    # Memory used by unfinished tasks. Above `unfinished_bytes_max`, submissions are refused.
+    # Memory of unfinished and protected tasks. Above `unfinished_bytes_max`, submissions fail.
     unfinished_bytes: int
     unfinished_bytes_max: int | None
     disk_quotas: dict[str, int]  # Each member's `disk_bytes_max`.
@@ -255,6 +255,8 @@ class Usage(NamedTuple):
     stored_bytes_max: int | None
     unfinished_stored_bytes: int
     unfinished_stored_bytes_max: int | None
+    protected_bytes: int  # The part of `unfinished_bytes` that protected tasks take.
+    protected_stored_bytes: int
     disk_bytes: int  # The size of all files.
     log_first: int
     log_last: int
@@ -272,17 +274,20 @@ def usage(
     """Measure the state and the files."""
     bytes_max = machine.memory_bytes_max
     disk, storage = machine.state.disk, packs.storage
+    memory, stored = machine.state.protected.memory, disk_quota.protected(machine.state)
     others = set(storage.names()).difference(pack.name for pack in packs.all)
     return Usage(
         state_bytes=machine.bytes_used,
         state_bytes_max=bytes_max,
-        unfinished_bytes=machine.bytes_unended,
+        unfinished_bytes=machine.bytes_unended + memory,
         unfinished_bytes_max=None if bytes_max is None else unended_bytes_max(bytes_max),
         disk_quotas=dict(disk.quotas),
         stored_bytes=disk_quota.used(machine.state),
         stored_bytes_max=disk.capacity if disk.quotas else None,
-        unfinished_stored_bytes=disk_quota.unended(machine.state),
+        unfinished_stored_bytes=disk_quota.unended(machine.state) + stored,
         unfinished_stored_bytes_max=unended_bytes_max(disk.capacity) if disk.quotas else None,
+        protected_bytes=memory,
+        protected_stored_bytes=stored,
         disk_bytes=packs.size_bytes + _size(storage, others),
         log_first=log.first_index if len(log) else 0,
         log_last=log.last_index,

@@ -178,7 +178,7 @@ function ofQuotas([{ cluster }]) {
 	const disk = shareOf(cluster.unfinished_stored_bytes, cluster.unfinished_stored_bytes_max);
 	const [share, what] = disk > memory ? [disk, "disk"] : [memory, "memory"];
 	if (share < FILLING) return null;
-	const purge = may("operate", SOME) ? ", purge a queue," : "";
+	const purge = may("operate", SOME) ? ", purge a queue, resume or delete dead letters," : "";
 	const remedy = `Add workers${purge} or raise --${what}-bytes-max on all nodes.`;
 	const path = ["queues"];
 	if (share >= FULL)

@@ -151,7 +151,14 @@ def _upkeep_metric(service: Service) -> Metric:
     return counter("upkeep_failures", description, service.replica.upkeep_failures.count)
 
 
+def _dead_letter_metrics(usage: Usage) -> Iterator[Metric]:
+    whose = "used by dead letters, and by the ended children of uncompleted workflows."
+    yield gauge("dead_letter_bytes", f"Memory {whose}", usage.protected_bytes)
+    yield gauge("dead_letter_stored_bytes", f"Disk space {whose}", usage.protected_stored_bytes)
+
+
 def _disk_space_metrics(usage: Usage, settings: ReplicaSettings) -> Iterator[Metric]:
+    yield from _dead_letter_metrics(usage)
     for name, description, value in (
         ("disk_bytes", "Size of this node's files.", usage.disk_bytes),
         ("disk_max_bytes", "This node's --disk-bytes-max.", settings.disk_bytes_max),
@@ -165,7 +172,11 @@ def _disk_space_metrics(usage: Usage, settings: ReplicaSettings) -> Iterator[Met
             "This node's --memory-bytes-max, given or measured.",
             settings.memory_bytes_max,
         ),
-        ("unfinished_bytes", "Estimated memory used by unfinished tasks.", usage.unfinished_bytes),
+        (
+            "unfinished_bytes",
+            "Estimated memory used by unfinished tasks and dead letters.",
+            usage.unfinished_bytes,
+        ),
         (
             "unfinished_max_bytes",
             "Memory that unfinished tasks may use.",
@@ -175,7 +186,7 @@ def _disk_space_metrics(usage: Usage, settings: ReplicaSettings) -> Iterator[Met
         ("stored_max_bytes", "Disk space that all tasks may use.", usage.stored_bytes_max),
         (
             "unfinished_stored_bytes",
-            "Estimated disk space used by unfinished tasks.",
+            "Estimated disk space used by unfinished tasks and dead letters.",
             usage.unfinished_stored_bytes,
         ),
         (
@@ -304,6 +315,12 @@ def _gateway_metrics(service: Service) -> Iterator[Metric]:
         "Finished tasks that were removed early to free memory or disk, since this node started.",
         "limit",
         service.notifier.evictions.counts,
+    )
+    yield gauges(
+        "eviction_age_seconds",
+        "Time since a finished task was last removed early, if one was since this node started.",
+        "limit",
+        service.notifier.evictions.ages_seconds(service.replica.cluster_now_ms()),
     )
     yield gauge("event_readers", "Clients that are reading /events.", len(service.readers))
     yield from _response_metrics(measures)

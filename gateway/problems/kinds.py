@@ -118,6 +118,14 @@ KINDS: Mapping[types.WorkProblemKind, Kind] = {
         "tasks fill their queue to over 80 % of its max_length",
         "A full queue refuses new tasks. Start more workers, or raise max_length.",
     ),
+    "dead_letter_space": Kind(
+        "warning",
+        "dead letter takes over half of the space for unfinished tasks",
+        "dead letters take over half of the space for unfinished tasks",
+        "A full cluster refuses new tasks. Resume them with `quorate resume --all`, or delete the"
+        " old ones with `quorate delete --status failed --finished-before 7d`.",
+        "failed",
+    ),
     "held_key": Kind(
         "warning",
         "task waits for a key that a failed task holds",

@@ -298,7 +298,7 @@ def create_proxy(
     app.cleanup_ctx.append(proxy.running)
     app[EDGE] = Edge(
         end_connections=proxy.end_streams,
-        note_problem=lambda _code: None,
+        note_problem=lambda _problem: None,
         allowed_hosts=allowed_hosts,
     )
     return app

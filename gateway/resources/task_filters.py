@@ -19,7 +19,7 @@ from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import Check
 from quorate.protocol.validation.fields import Field, FieldValues
 from quorate.protocol.validation.task_options import OPTIONS, check_name, check_tenant, check_type
-from quorate.protocol.wire import timestamps
+from quorate.protocol.wire import ages, timestamps
 
 META_ENTRIES_MAX = 16
 TEXT_CHARACTERS_MAX = 1_024
@@ -31,10 +31,12 @@ _check_pairs = field_types.string_map(
 
 
 def _check_date() -> Check[int]:
-    """A time, or a day such as 2030-01-31, which means the start of that day in UTC."""
+    """A time, an age such as 7d, or a day such as 2030-01-31, which means its start in UTC."""
 
     def read(value: object) -> int:
         if isinstance(value, str):
+            if (ago_ms := ages.time_ms(value)) is not None:
+                return ago_ms
             day_ms = timestamps.parse_day(value)
             if day_ms is not None:
                 return day_ms
@@ -43,7 +45,8 @@ def _check_date() -> Check[int]:
         return field_types.instant(value)
 
     day = {"type": "string", "format": "date"}
-    return Check(read, {"anyOf": [field_types.instant.schema, day]})
+    age = {"type": "string", "pattern": ages.PATTERN}
+    return Check(read, {"anyOf": [field_types.instant.schema, day, age]})
 
 
 def _check_parameters(field: str) -> Check[tuple[tuple[str, str], ...]]:

@@ -182,7 +182,7 @@ class Edge:
     is_stopping: bool = False  # If true, each response closes its connection.
 
     end_connections: Callable[[web.Application], Awaitable[None]]  # Ends streams and WebSockets.
-    note_problem: Callable[[str], None]  # Called with the code of each problem sent.
+    note_problem: Callable[[Problem], None]  # Called before each problem is sent. It may reword it.
     allowed_hosts: Collection[str] | None = ()  # See `check_origin`.
     starts: StartLimit = field(default_factory=StartLimit)
 
@@ -318,7 +318,7 @@ async def _respond(
             return web.Response()  # Never sent, because the client has disconnected.
         with attached(request.headers):  # Adds the trace ids to the log line.
             problem = problems.of_failure(error, f"{request.method} {request.path}", _log)
-    edge.note_problem(problem.code)
+    edge.note_problem(problem)
     return problem.response()
 
 

@@ -178,6 +178,10 @@ class Service:
         """The state machine version in use. Do not propose commands that need a later version."""
         return self.replica.machine.version
 
+    def explain(self, problem: Problem) -> None:
+        """Add to a problem that is about to be sent what this node knows of its cause."""
+        self.notifier.evictions.explain(problem, self.replica.cluster_now_ms())
+
     @property
     def timeout_seconds(self) -> float:
         """How long each read and write of the current request may take."""

@@ -18,7 +18,7 @@ IF_COMPENSATED = (
     " and prints the command for those."
 )
 
-_DATE = "TIME"  # An RFC 3339 timestamp such as 2030-01-31T12:00:00Z, or just a date.
+_DATE = "TIME"  # An RFC 3339 timestamp such as 2030-01-31T12:00:00Z, a date, or an age.
 _STATUS = click.option(
     "--status",
     cls=Filter,
@@ -88,8 +88,8 @@ _OPTIONS = (
         "--created-after",
         cls=Filter,
         metavar=_DATE,
-        help="Only tasks submitted at this time or later: 2030-01-31T12:00:00+01:00, or 2030-01-31"
-        " for the start of that day in UTC.",
+        help="Only tasks submitted at this time or later: 2030-01-31T12:00:00+01:00, 2030-01-31 for"
+        " the start of that day in UTC, or an age such as 7d, 12h, 30m or 90s.",
     ),
     click.option(
         "--created-before", cls=Filter, metavar=_DATE, help="Only tasks submitted before this time."
@@ -104,7 +104,7 @@ _OPTIONS = (
         "--finished-before",
         cls=Filter,
         metavar=_DATE,
-        help="Only tasks that ended before this time.",
+        help="Only tasks that ended before this time, such as 7d.",
     ),
 )
 _PAIRS = {"meta": "meta", "arguments": "argument"}  # The flags of the NAME=VALUE filters.

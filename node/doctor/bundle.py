@@ -27,6 +27,8 @@ _PLAIN_FIELDS = frozenset({
     "certificates.tls-cert", "certificates.tls-ca",
     "trouble.kind", "trouble.message", "trouble.commands", "trouble.traceback",
 })  # fmt: skip
+# Their label `limit` names a quota, and no limit of the user.
+_BY_QUOTA = ("quorate_tasks_evicted_total", "quorate_eviction_age_seconds")
 # The values of other labels, such as `queue`, are names that users have chosen.
 _PLAIN_LABELS = frozenset({
     "code", "evictable", "kind", "le", "level", "member", "method", "node_id", "operation",
@@ -72,7 +74,7 @@ def _sample(sample: Sample, aliases: dict[tuple[str, str], str]) -> str:
     """A line as in `/metrics`. A user's name gets the same alias on all nodes."""
     labels = []
     for label, value in sample.labels.items():
-        is_plain = label in _PLAIN_LABELS or sample.name == "quorate_tasks_evicted_total"
+        is_plain = label in _PLAIN_LABELS or sample.name in _BY_QUOTA
         text = value if is_plain else aliases.setdefault((label, value), f"#{len(aliases) + 1}")
         labels.append(f"{label}={text}")
     return f"{sample.name}{{{','.join(labels)}}} {sample.value!r}".replace("{}", "")

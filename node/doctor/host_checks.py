@@ -16,6 +16,7 @@ from quorate.protocol.wire import timestamps
 LOW_SPACE_SHARE = 0.1  # Of the disk quota.
 SMALL_NODE_SHARE = 0.95  # Of the cluster's quota.
 FULL_SHARE = 0.8  # Of what unfinished tasks may use.
+EVICTION_SECONDS = 3_600
 SLOW_SYNC_SECONDS = 0.1  # For the 99th percentile.
 BACKUP_INTERVALS = 2  # A backup that has not failed may take an interval to be written.
 EXPIRY_SECONDS = 14 * 86_400
@@ -32,9 +33,27 @@ def space(survey: Survey) -> Iterator[Finding]:
         ("unfinished_stored_bytes", "disk space", "--disk-bytes-max"),
     ):
         if (most := newest[f"{name}_max"]) and newest[name] > FULL_SHARE * most:
-            message = f"unfinished tasks use {newest[name] / most:.0%} of their {what}"
-            advice = f"Start more workers, purge tasks, or raise {option}."
+            share = newest[name] / most
+            message = f"unfinished tasks and dead letters use {share:.0%} of their {what}"
+            advice = f"Start more workers, resume or delete dead letters, or raise {option}."
             yield Finding(Level.WARNING, message, advice)
+    yield from _evictions(survey)
+
+
+def _evictions(survey: Survey) -> Iterator[Finding]:
+    limits = {
+        sample.labels["limit"]
+        for node in survey.answering
+        for sample in node.samples
+        if sample.name == "quorate_eviction_age_seconds" and sample.value < EVICTION_SECONDS
+    }
+    for limit in sorted(limits):
+        yield Finding(
+            Level.WARNING,
+            f"the {limit} for tasks is nearly full, so finished tasks were removed before their "
+            "retention was over in the last hour",
+            f"Raise --{limit}-bytes-max, or shorten the retention of results that nobody reads.",
+        )
 
 
 def _free_space(node: Node) -> Iterator[Finding]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import AsyncGenerator, Mapping
+from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Literal, TypedDict, TypeVar, Unpack, overload
 
 from quorate.client.callers import Callers, DefaultCallers
@@ -18,10 +19,12 @@ from quorate.client.submissions import without_none
 from quorate.conversion.values import plain
 from quorate.protocol import types
 from quorate.protocol.types.values import StatusAlias
+from quorate.protocol.wire import ages
 from quorate.protocol.wire.ids import new_id
 from quorate.protocol.wire.timestamps import (
     Duration,
     PointInTime,
+    format_ms,
     in_seconds,
     of_caller,
     seconds_to_wait,
@@ -121,10 +124,10 @@ class FailureFilters(TypedDict, total=False):
     key: str
     origin: str  # The id of the task whose handler submitted the task.
     parent: str  # The id of the task of which the task is a step.
-    created_after: PointInTime  # Submitted at this time or later.
-    created_before: PointInTime
-    finished_after: PointInTime  # Ended at this time or later.
-    finished_before: PointInTime
+    created_after: PointInTime | timedelta  # Submitted at this time or age, or later.
+    created_before: PointInTime | timedelta
+    finished_after: PointInTime | timedelta  # Ended at this time or later.
+    finished_before: PointInTime | timedelta
     meta: Mapping[str, str]  # Entries that the task's metadata must contain.
     text: str  # Text that the data, the result or the error must contain.
     error: str  # An error to match. Quoted text and words with digits are ignored.
@@ -202,9 +205,7 @@ def as_parameters(filters: Mapping[str, Any]) -> dict[str, object]:
 
 def as_fields(filters: Mapping[str, Any]) -> dict[str, object]:
     """Return *filters* as fields of a request body."""
-    fields = {
-        name: of_caller(value) if name in _DATES else value for name, value in filters.items()
-    }
+    fields = {name: _as_time(value) if name in _DATES else value for name, value in filters.items()}
     if "over" in fields:
         fields["over"] = in_seconds(fields["over"])
     if "from_step" in fields:
@@ -223,6 +224,11 @@ def resume_fields(options: Mapping[str, Any]) -> dict[str, object]:
     if not keeps_keys:
         raise ValueError("keep_keys=False needs from_step, the first step that gets a new key")
     return fields
+
+
+def _as_time(moment: Any) -> str:
+    """An age becomes a time here, so that a repeated request selects the same tasks."""
+    return format_ms(ages.time_ms(moment)) or of_caller(moment)
 
 
 def _as_text(name: str, argument: object) -> str:

@@ -263,7 +263,7 @@ async def waiting_tasks_have_used_nine_tenths_of_what_they_may(nodes):
 
 
 @case("MemoryNearlyFull", count=0, memory_bytes_max=MIB)
-@case("TasksEvicted", memory_bytes_max=MIB)
+@case("TasksEvicted", doctor="space", memory_bytes_max=MIB)
 async def finished_tasks_fill_the_memory(nodes):
     for _ in range(20):
         assert await nodes.submit(100, "x" * 400, ttl=0.001) == 201
@@ -274,6 +274,13 @@ async def finished_tasks_fill_the_memory(nodes):
 @case("DiskNearlyFull", doctor="space", disk_bytes_max=16 * MIB)
 async def waiting_tasks_fill_the_disk_quota(nodes):
     await nodes.fill(1, "x" * 400_000)
+
+
+@case("DeadLettersFillCluster", doctor="tasks", disk_bytes_max=16 * MIB)
+async def dead_letters_take_over_half_of_the_disk(nodes):
+    usage = nodes.replicas["node1"].usage
+    while usage().protected_stored_bytes < 0.55 * usage().unfinished_stored_bytes_max:
+        await nodes.run("fail", {"error": "always"}, data="x" * 400_000, max_attempts=1)
 
 
 @case("DiskOverQuota")

@@ -250,6 +250,13 @@ def has_space_to_resume(state: State) -> bool:
     )
 
 
+def is_half_protected(state: State) -> bool:
+    """Whether protected tasks take over half of the memory or disk that submissions may fill."""
+    if 2 * state.protected.memory > unended_bytes_max(state.memory_bytes_max):
+        return True
+    return 2 * disk_quota.protected(state) > unended_bytes_max(state.disk.capacity)
+
+
 def is_disk_tight(state: State) -> bool:
     """Whether less than one part of the disk is left for submissions."""
     return disk_quota.left(state, _PARTS_UNENDED - 1) < disk_quota.protected(state)

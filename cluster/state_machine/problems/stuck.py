@@ -11,7 +11,7 @@ from itertools import islice
 from typing import Final
 
 from quorate.cluster.state_machine.flow_control.queries import ListUnknownLimits, list_unknown
-from quorate.cluster.state_machine.memory import notification_space
+from quorate.cluster.state_machine.memory import notification_space, quota
 from quorate.cluster.state_machine.model import PENDING, WorkerStatus
 from quorate.cluster.state_machine.problems.census import (
     CHUNK,
@@ -37,6 +37,7 @@ NO_WORKER: Final = "no_worker"
 SMALL_LIMIT: Final = "small_limit"
 UNKNOWN_LIMIT: Final = "unknown_limit"
 FULL_QUEUE: Final = "full_queue"
+DEAD_LETTER_SPACE: Final = "dead_letter_space"
 HELD_KEY: Final = "held_key"
 CRASHING_TASKS: Final = "crashing_tasks"
 BLOCKED_SLOTS: Final = "blocked_slots"
@@ -64,6 +65,7 @@ def count(view: Viewpoint, problems: Problems, judge: Judge) -> Work:
     state = view.state
     for queue in [queue for queue in state.tables.queues if view.sees(queue.name)]:
         yield from _in_queue(view, problems, judge, queue)
+    _dead_letter_space(view, problems)
     yield from _held_keys(view, problems)
     yield from _crashing_tasks(view, problems)
     yield from _workers(view, problems)
@@ -141,6 +143,16 @@ def _is_bottleneck(limiter: Limiter, units: int, now_ms: int) -> bool:
     """
     interval_ms = 0 if limiter.rate is None else limiter.rate.period_ms // limiter.rate.count
     return not limiter.admits(units + limiter.used, now_ms - interval_ms)
+
+
+def _dead_letter_space(view: Viewpoint, problems: Problems) -> None:
+    if not quota.is_half_protected(view.state):
+        return
+    for queue, type_, count in view.state.tables.dead.by_queue_and_type():
+        if view.sees(queue):
+            tally = tally_of(problems, Subject(DEAD_LETTER_SPACE), Tally)
+            tally.count += count
+            tally.types[type_] += count
 
 
 def _held_keys(view: Viewpoint, problems: Problems) -> Work:

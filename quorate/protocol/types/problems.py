@@ -8,7 +8,7 @@ from quorate.protocol.types.values import Count, Id, Seconds, TaskStatus, Time
 WorkProblemKind = Literal[
     "crashing_tasks", "no_worker", "failing_tasks", "refused_starts", "blocked_slots",
     "lost_worker", "backlog", "full_queue", "held_key", "small_limit", "unknown_limit",
-    "failed_children", "dead_letters", "expired_tasks", "skipped_occurrences",
+    "failed_children", "dead_letters", "dead_letter_space", "expired_tasks", "skipped_occurrences",
     "missed_occurrences", "stalled", "long_runs", "slow_runs", "failing_worker",
 ]  # fmt: skip
 WorkProblemLevel = Literal["error", "warning", "notice"]

@@ -118,7 +118,7 @@ class Operation(TypedDict):
     total: Count
     finished: bool
     cut_short: NotRequired[
-        Annotated[bool, "Set if a resume ended early because the cluster was full."]
+        Annotated[bool, "Set if a full cluster of 0.9 has ended a resume early."]
     ]
     cancelled: NotRequired[Annotated[bool, "Set if it ended early because it was cancelled."]]
     skipped: NotRequired[

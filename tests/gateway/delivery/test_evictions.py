@@ -2,6 +2,7 @@
 
 from quorate.cluster.state_machine.events import Event
 from quorate.gateway.delivery.notifier import Notifier
+from quorate.gateway.schema.outcomes import unknown
 
 
 def removed(index, time_ms, why="evicted"):
@@ -22,3 +23,17 @@ def test_evictions_are_counted_and_logged_once_a_minute(caplog):
     assert [each.args[:2] for each in caplog.records] == [("memory", 2), ("disk", 1), ("memory", 4)]
     assert "from the queue default); raise --disk-bytes-max" in caplog.text
     assert "removed before their retention is over" in caplog.text
+
+
+def test_an_unknown_task_is_explained_for_a_day_after_an_eviction():
+    notifier = Notifier()
+    notifier.count_after(0)
+    notifier.dispatch(removed(1, 5))
+    recent, late, other = unknown("task", "t"), unknown("task", "t"), unknown("worker", "w")
+
+    notifier.evictions.explain(recent, 86_400_004)
+    notifier.evictions.explain(late, 86_400_005)
+    notifier.evictions.explain(other, 5)
+
+    assert recent.detail.startswith("there is no task t: it may have been removed early. The memo")
+    assert ("the id is wrong" in late.detail, other.detail) == (True, "there is no worker w")

@@ -119,6 +119,19 @@ async def test_periods_include_their_beginning_and_not_their_end(
     assert page["count"] == 1
 
 
+async def test_an_age_counts_back_from_now(http, client, queue):
+    task_id = await submit(http, queue)
+
+    _, page = await call(http, "GET", f"/tasks?queue={queue}&created_after=1.5h")
+
+    assert [each["id"] for each in page["tasks"]] == [task_id]
+    assert await found(client, queue=queue, created_after=timedelta(days=7)) == [task_id]
+    assert await found(client, queue=queue, created_before="7d") == []
+    assert await found(client, queue=queue, created_before="999999999d") == []
+    with pytest.raises(ValueError, match="is negative"):
+        await found(client, created_before=timedelta(days=-7))
+
+
 async def test_a_day_begins_at_midnight_utc(
     http: aiohttp.ClientSession, client: Client, queue: str
 ) -> None:

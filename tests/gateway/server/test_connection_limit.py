@@ -29,7 +29,7 @@ async def _hello(_request: web.Request) -> web.Response:
 async def url() -> AsyncIterator[str]:
     """A server that accepts two clients."""
     app = web.Application(middlewares=[handle_errors])
-    app[EDGE] = Edge(end_connections=_nothing, note_problem=lambda _code: None)
+    app[EDGE] = Edge(end_connections=_nothing, note_problem=lambda _problem: None)
     app.router.add_get("/", _hello)
     app.router.add_get("/livez", _hello)
     runner = await serve(app, "127.0.0.1", 0, limit=ConnectionLimit(2, "a test says so"))

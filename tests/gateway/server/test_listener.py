@@ -20,7 +20,7 @@ async def _nothing(_app: web.Application) -> None:
 async def served(handler: web.RequestHandler) -> tuple[web.AppRunner, str, list[str]]:
     codes: list[str] = []
     app = web.Application(middlewares=[handle_errors])
-    app[EDGE] = Edge(end_connections=_nothing, note_problem=codes.append)
+    app[EDGE] = Edge(end_connections=_nothing, note_problem=lambda each: codes.append(each.code))
     app.router.add_get("/", handler)
     runner = await serve(app, "127.0.0.1", 0)
     host, port = runner.addresses[0]

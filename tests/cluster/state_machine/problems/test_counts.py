@@ -4,10 +4,11 @@ from dataclasses import replace
 
 import pytest
 
+from quorate.cluster.state_machine.disk.part import SetDiskQuota
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance
 from quorate.cluster.state_machine.problems.queries import CountTroubles, CountWaiting
 from quorate.cluster.state_machine.records.settings import Rate
-from quorate.cluster.state_machine.scheduling.commands import Heartbeat
+from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Heartbeat
 from quorate.cluster.state_machine.searches.queries import ListTasks
 from quorate.cluster.state_machine.tasks.commands import Fail, Submit
 from quorate.cluster.state_machine.workflows.commands import NewAttempt, NewStep
@@ -308,3 +309,21 @@ def test_a_count_survives_changes_between_its_steps(driver):
     assert (
         counted(driver.machine, replace(queries[1], cursor=begun[1])).reasons["worker"].count < 700
     )
+
+
+@pytest.mark.parametrize("limit", ["memory", "disk"])
+def test_dead_letters_are_a_problem_once_they_take_half_of_the_space(driver, limit):
+    driver.worker(slots=8)
+    driver.submit(*"abcdefgh")
+    for task_id in "abcdefgh":
+        driver.fail(task_id, retry=False)
+    size = driver.machine.state.protected.memory
+    assert stuck(driver) == {}
+
+    is_disk = limit == "disk"
+    driver.do(
+        SetDiskQuota("n1", 12 * size) if is_disk else BeginTerm("n1", memory_bytes_max=2 * size)
+    )
+
+    assert stuck(driver) == {"dead_letter_space": 8}
+    assert stuck(driver, sees=lambda _queue: False) == {}

@@ -1,0 +1,54 @@
+"""A cluster with a small disk quota keeps all work that was not done, and says what it removes."""
+
+from functools import partial
+
+import pytest
+
+from quorate import GiveUp, QuorateError, TaskUnknown, task
+from quorate.cluster.settings import ReplicaSettings
+
+DATA = "x" * 300_000
+
+
+@pytest.fixture(autouse=True)
+def small_disk(monkeypatch):
+    settings = partial(ReplicaSettings, disk_bytes_max=16 << 20)
+    monkeypatch.setattr("quorate.testing.cluster.ReplicaSettings", settings)
+
+
+@pytest.mark.slow
+def test_failing_tasks_fill_the_cluster_and_one_resume_completes_them_all(quorate_cluster):
+    is_fixed, handles = [], []
+
+    @task("export")
+    def export(text: str) -> int:
+        if not is_fixed:
+            raise GiveUp("a bug")
+        return len(text)
+
+    quorate_cluster.serve(export)
+    with pytest.raises(QuorateError, match=r"dead letters take [\d,]+ bytes; resume them"):  # noqa: PT012
+        for _ in range(100):
+            handles.append(export.submit(DATA))
+            handles[-1].ended(timeout=30)
+    problems = quorate_cluster.client.problems()["problems"]
+
+    is_fixed.append(True)
+    quorate_cluster.client.resume_tasks(all=True)
+
+    assert [handle.result(timeout=30) for handle in handles] == [len(DATA)] * 13
+    assert [each["count"] for each in problems if each["kind"] == "dead_letter_space"] == [13]
+
+
+@pytest.mark.slow
+def test_the_error_for_an_evicted_task_names_the_quota(quorate_cluster):
+    @task("measure")
+    def measure(text: str) -> int:
+        return len(text)
+
+    quorate_cluster.serve(measure)
+    ids = [measure.submit(DATA).ended(timeout=30)["id"] for _ in range(20)]
+
+    for call in (quorate_cluster.client.task, quorate_cluster.client.cancel):
+        with pytest.raises(TaskUnknown, match=r"removed early\. The disk .* --disk-bytes-max"):
+            call(ids[0])
