@@ -204,6 +204,7 @@ def tables_bytes(steps: Steps) -> int:
     size += names_bytes(steps.signal_counts) + names_bytes(steps.signal_ids)
     size += names_bytes(steps.former_children) + names_bytes(steps.warnings)
     size += names_bytes(steps.anew) + names_bytes(steps.visible) + names_bytes(steps.stranded)
+    size += names_bytes(steps.cancelled_below)
     if steps.resumable:
         size += sum([resumable_bytes(name, child) for name, child in steps.resumable.items()])
     return size if steps.wait is None else size + steps.wait.memory

@@ -294,6 +294,7 @@ class Steps:
         "by_name",
         "cancel_token",
         "cancelled",
+        "cancelled_below",
         "changes",
         "children",
         "children_cancelled",
@@ -379,6 +380,8 @@ class Steps:
         self.is_alone = False  # Whether it is a child that was retried without its parent.
         self.is_withdrawn = False  # Whether it is a child that has had the fate `WITHDRAWN`.
         self.stranded: dict[str, None] | None = None  # The dependants that its end has cancelled.
+        # The children of which a person has cancelled a descendant. None of them runs anew.
+        self.cancelled_below: dict[str, None] | None = None
         self.hand_overs = 0  # How many next tasks its messages may still cause: see `messages/`.
         self.next_task: str | None = None  # The task that has got its unread messages.
         self.source = 0  # `Resubmit.source` while the task is being imported from a backup; else 0.

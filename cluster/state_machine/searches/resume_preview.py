@@ -73,6 +73,7 @@ class Relative(NamedTuple):
     status: str = "gone"  # That of the task, or `erased` or `hidden`.
     type: str | None = None
     has_compensated: bool = False
+    may_rerun: bool = True  # False if a person has cancelled one of its descendants.
 
 
 class Candidate(NamedTuple):
@@ -189,7 +190,8 @@ def list_relatives(state: State, query: ListRelatives) -> FoundRelatives:
         ):
             continue
         if task is None or (one.step and (task.extras or NO_EXTRAS).parent != one.of):
-            found.append(one._replace(action="rerun") if one.action == "resume" else one)
+            gone = one._replace(action="rerun" if one.may_rerun else "stay")
+            found.append(gone if one.action == "resume" else one)
         elif not is_visible:
             found.append(one._replace(status="hidden"))
         else:
@@ -292,6 +294,7 @@ def _relatives(task: Task, lost: list[Step], renewed: list[Step]) -> Iterator[Re
         if step.task_id is None or step.is_dependency:
             continue
         child = Relative(step.task_id, task.id, step.name, "resume" if step in gone else "stay")
+        child = child._replace(may_rerun=child.id not in (steps.cancelled_below or ()))
         if step in replaced or (step in gone and task.spec.plain.replay < THIRD_REPLAY):
             yield child._replace(action="replace")
         elif step.stake == ERASED:
@@ -300,9 +303,10 @@ def _relatives(task: Task, lost: list[Step], renewed: list[Step]) -> Iterator[Re
             yield child
     for name, earlier in (steps.resumable or {}).items():  # An earlier resume has discarded these.
         if name not in steps.by_name and earlier.stake != ERASED:
-            yield Relative(
+            child = Relative(
                 earlier.task_id, task.id, name, "stay" if earlier.stake == UNWANTED else "resume"
             )
+            yield child._replace(may_rerun=child.id not in (steps.cancelled_below or ()))
     for dependant in steps.stranded or ():
         yield Relative(dependant, task.id, None, "resume")
 

@@ -6,11 +6,14 @@ the step `cancel` of a workflow, and in the fate `WITHDRAWN` of a child's step.
 
 from __future__ import annotations
 
+from itertools import pairwise
+
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.model import COMPLETED, FAILED, TaskStatus
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
+from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import (
     DETACHED,
     ERASED,
@@ -90,8 +93,10 @@ def refusal(state: State, task: Task) -> Refused | None:
 def carry_out(state: State, task: Task, relatives: Relatives, *, force: bool = False) -> bool:
     """Cancel a task for which there is no `refusal`. Return whether that has changed it."""
     holds = state.machine_version >= HELD_CANCEL_FROM
-    parent = relatives.parent_of(task) if holds else None
+    ancestors = list(relatives.lineage(task))[1:] if holds else []
+    parent = ancestors[0] if ancestors else None
     is_news = holds and _withdraw(state, parent, task)
+    _tell_ancestors(state, ancestors)
     if holds and dormancy.is_dormant(task):
         retries.begin_anew(state, task)
     is_news |= _force(state, task) if force else _request(state, task)
@@ -208,6 +213,17 @@ def _withdraw(state: State, parent: Task | None, task: Task) -> bool:
     step_retries.set_resumable(state, parent, parent_steps, step.name, None)
     step.fate = WITHDRAWN
     return is_unanswered or not was_withdrawn
+
+
+def _tell_ancestors(state: State, ancestors: list[Task]) -> None:
+    """Note the cancel above the parent too, because a deletion of the parent forgets it."""
+    for below, above in pairwise(ancestors):
+        known = steps.of(state, above)
+        if above.status is not COMPLETED and below.id not in (known.cancelled_below or ()):
+            restoring.restore(state, above)
+            known.cancelled_below = known.cancelled_below or {}
+            known.cancelled_below[below.id] = None
+            steps.grow(state, above, known, sizes.name_bytes(below.id))
 
 
 def _withdraw_resumable(state: State, parent: Task, child: Task) -> None:

@@ -76,6 +76,9 @@ RESUMED_MAX: Final = 500  # For one command. That takes about as long as adding 
 _REPEATS: Final = "; `anew` would repeat "
 _HIDDEN: Final = "is in a queue that the retry's token may not use: retry with another token"
 _GONE: Final = "is gone"
+_HIDES_CANCEL: Final = (
+    "is gone, and somebody had cancelled a descendant of it. To run both again, with new step keys"
+)
 _COMPENSATED: Final = "has compensated, so it cannot go on"
 _CHANGED: Final = "has saved steps, but its"
 _NAMED_MAX: Final = 10  # The most children that one error names.
@@ -134,6 +137,9 @@ def plan(
             child = None  # Another task has reused the id.
         if visible and not matches(visible, _queue_of(state, child, submitted)):
             result.stops.append(Stop(new, earlier.task_id, _HIDDEN))
+        elif is_safe and child is None and _hides_cancel(task_steps, earlier):
+            advice = f"`quorate resume {task.id} --from {new.name} --new-keys`"
+            result.stops.append(Stop(new, earlier.task_id, f"{_HIDES_CANCEL}: {advice}"))
         elif is_safe:
             _plan_safely(result, new, submitted, earlier, child, reruns_gone=task_steps.reruns_gone)
         elif not ((visible and not earlier.stake) or _starts_anew(earlier, anew)):
@@ -141,6 +147,11 @@ def plan(
     if result.stops and state.machine_version < CHILD_RETRIES_FROM:
         return result  # These rules start no sibling beside a stop, so no quota is needed.
     return _refusal(state, list(filter(None, result.resumed.values()))) or result
+
+
+def _hides_cancel(task_steps: Steps, earlier: Resumable) -> bool:
+    """Whether a new task in place of the child would run a descendant that was cancelled."""
+    return earlier.stake != UNWANTED and earlier.task_id in (task_steps.cancelled_below or ())
 
 
 def _plan_safely(

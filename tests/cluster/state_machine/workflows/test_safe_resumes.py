@@ -212,6 +212,26 @@ def test_a_child_with_an_erased_descendant_does_not_run_from_its_start(driver):
     assert driver.task("a").error.endswith("a descendant of it was erased.")
 
 
+@pytest.mark.parametrize("block_rows", [0, 1])
+def test_a_child_with_a_cancelled_descendant_does_not_run_from_its_start(driver, block_rows):
+    driver.fail_three()
+    driver.archive(block_rows)
+    driver.then(Cancel("g"))
+    driver.then(Cancel("g"))
+    driver.delete("b")
+    driver.left_after(0)
+    assert driver.relatives() == {"b": "gone stay"}
+    driver.then(PLAIN)
+
+    driver.replay_child()
+
+    assert driver.task("a").error.endswith("`quorate resume a --from b --new-keys`.")
+    driver.then(Retry.resuming("a", "b", keeps_keys=False))
+    driver.start("a")
+    assert driver.add("a", new("b2", type="b")).status == "processing"
+    assert driver.status("b2") == "pending"
+
+
 def test_a_child_that_has_compensated_stops_its_parent_with_advice(driver):
     driver.fail_both(RAISED)
     driver.then(Retry.resuming("b"))
