@@ -4,8 +4,9 @@ from functools import partial
 
 import pytest
 
-from quorate import GiveUp, QuorateError, TaskUnknown, task
+from quorate import BlockingClient, ClusterFull, GiveUp, TaskUnknown, task
 from quorate.cluster.settings import ReplicaSettings
+from tests.waiting import until
 
 DATA = "x" * 300_000
 
@@ -16,8 +17,14 @@ def small_disk(monkeypatch):
     monkeypatch.setattr("quorate.testing.cluster.ReplicaSettings", settings)
 
 
+@pytest.fixture
+def client(quorate_cluster):
+    with BlockingClient(quorate_cluster.url, patience_seconds=3) as client:
+        yield client
+
+
 @pytest.mark.slow
-def test_failing_tasks_fill_the_cluster_and_one_resume_completes_them_all(quorate_cluster):
+def test_failing_tasks_fill_the_cluster_and_one_resume_completes_all(quorate_cluster, client):
     is_fixed, handles = [], []
 
     @task("export")
@@ -27,21 +34,22 @@ def test_failing_tasks_fill_the_cluster_and_one_resume_completes_them_all(quorat
         return len(text)
 
     quorate_cluster.serve(export)
-    with pytest.raises(QuorateError, match=r"dead letters take [\d,]+ bytes; resume them"):  # noqa: PT012
+    with pytest.raises(ClusterFull, match=r"dead letters take [\d,]+ bytes; resume them"):  # noqa: PT012
         for _ in range(100):
-            handles.append(export.submit(DATA))
+            handles.append(client.submit(export, DATA))
             handles[-1].ended(timeout=30)
-    problems = quorate_cluster.client.problems()["problems"]
+    problems = client.problems()["problems"]
 
     is_fixed.append(True)
-    quorate_cluster.client.resume_tasks(all=True)
+    resume = client.resume_tasks(all=True)
+    until(lambda: client.operation(resume)["finished"])
 
     assert [handle.result(timeout=30) for handle in handles] == [len(DATA)] * 13
     assert [each["count"] for each in problems if each["kind"] == "dead_letter_space"] == [13]
 
 
 @pytest.mark.slow
-def test_the_error_for_an_evicted_task_names_the_quota(quorate_cluster):
+def test_the_error_for_an_evicted_task_names_the_quota(quorate_cluster, client):
     @task("measure")
     def measure(text: str) -> int:
         return len(text)
@@ -49,6 +57,6 @@ def test_the_error_for_an_evicted_task_names_the_quota(quorate_cluster):
     quorate_cluster.serve(measure)
     ids = [measure.submit(DATA).ended(timeout=30)["id"] for _ in range(20)]
 
-    for call in (quorate_cluster.client.task, quorate_cluster.client.cancel):
+    for call in (client.task, client.cancel):
         with pytest.raises(TaskUnknown, match=r"removed early\. The disk .* --disk-bytes-max"):
             call(ids[0])

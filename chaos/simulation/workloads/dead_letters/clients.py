@@ -88,7 +88,7 @@ class Breaker(Client):
         page = (await self.read(GetSteps(task_id, None))).value
         if page is None:
             return
-        if lease.type in (ORDER, HASTY) and not page.steps and lease.deliveries == 1:
+        if lease.type in (ORDER, HASTY) and not page.steps:
             await self._begin_workflow(lease)
         else:
             await self.write(lambda tag: Fail(task_id, token, tag, retry=False))
@@ -99,10 +99,12 @@ class Breaker(Client):
         # Only its parent keeps the child from expiring.
         policy = Policy(retention_ms=1)
         child = NewTask.of(f"{task_id}.c", type_, payload, _TEXT, queue=QUEUE, policy=policy)
-        steps = (NewStep("saved", payload or b"1"), NewStep("child", task=0))
+        saved = payload * self.rng.choice((1, 3))
+        steps = (NewStep("saved", saved or b"1"), NewStep("child", task=0))
         added = await self.propose(AddSteps(task_id, token, steps, (child,), _TEXT))
         if isinstance(added.value, Refused):
-            await self.write(lambda tag: Fail(task_id, token, tag, retry=False))
+            later = partial(Fail, task_id, token, retry_after_ms=300, counts=False)
+            await self.write(later)
         elif is_hasty:  # An open step would keep the parent in memory.
             await self.propose(AddSteps(task_id, token, (NewStep("child", cancel=True),), ()))
         else:

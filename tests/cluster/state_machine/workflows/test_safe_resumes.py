@@ -398,6 +398,6 @@ def test_running_a_schedule_resumes_its_dead_letter_once_for_each_request(driver
 def test_a_schedule_passes_on_the_refusal_of_its_resume(driver):
     fail_run(driver)
     driver.archive(1)
-    driver.machine.state.memory_bytes_max = driver.machine.state.bytes_used
+    driver.machine.state.memory_bytes_max = driver.machine.bytes_unended
 
     assert driver.do(RunSchedule("s", "b")).refusal is Refusal.CLUSTER_FULL
