@@ -21,6 +21,7 @@ from quorate.cluster.state_machine.step_values import (
 )
 from quorate.conversion.annotations import Annotation
 from quorate.conversion.dropped_fields import dropped_fields
+from quorate.conversion.step_results import without_types
 from quorate.node.checking.findings import Finding
 from quorate.node.checking.local_run import LocalRun, Program, Start
 from quorate.node.checking.saved_tasks import SavedTask
@@ -219,7 +220,8 @@ class _Comparison:
         for name, returns in self._run.results.items():
             if name in self._steps:
                 place = f"the step {base_of(name)!r}"
-                yield from _dropped(returns.annotation, self._steps[name]["result"], place)
+                result = without_types(self._steps[name]["result"])
+                yield from _dropped(returns.annotation, result, place)
 
     def _failure(self, failed: Failed) -> Iterator[Finding]:
         """Report a failed run, unless it only snoozes or raises the saved error of a step."""

@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from quorate.conversion.json_schemas import ADJUSTED, HIDDEN_DEFAULT, Schema
+from quorate.conversion.json_schemas import ADJUSTED, HIDDEN_DEFAULT, TOLERANT, Schema
 from quorate.node.codegen.catalogue import ENCRYPTED, OPTIONS
 from quorate.node.codegen.unions import TAGS
 
@@ -126,6 +126,8 @@ class _Writer:
             outline["properties"] = {k: self.reduced(v) for k, v in outline["properties"].items()}
             if schema.get("additionalProperties") is True:  # Python keeps the unknown fields.
                 outline["additionalProperties"] = True
+            elif TOLERANT in schema:
+                outline["isTolerant"] = True
         return outline
 
     def type_of(self, schema: Schema, indent: str) -> str:

@@ -66,9 +66,7 @@ class _TypedSignal(GenericAlias):
         signal: Signal[Any] = object.__new__(Signal)
         signal.name = name
         owner = f"the signal {name!r}"
-        signal._annotation = Annotation(
-            NoneType if hint is None else hint, owner=owner, is_enforced=True
-        )
+        signal._annotation = Annotation(NoneType if hint is None else hint, owner=owner)
         return signal
 
 

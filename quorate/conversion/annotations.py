@@ -13,6 +13,7 @@ import re
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from contextvars import ContextVar
 from functools import cached_property
 from types import NoneType, UnionType
 from typing import TYPE_CHECKING, Annotated, Any, Union, get_args, get_origin
@@ -20,7 +21,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Union, get_args, get_origin
 import msgpack
 
 from quorate.conversion import non_finite
-from quorate.conversion.dropped_fields import undeclared_keys
+from quorate.conversion.dropped_fields import unknown_keys
 from quorate.conversion.encryption.envelopes import decrypt, encrypt, is_envelope
 from quorate.conversion.encryption.places import Places, has_encrypted, named_in, without_mark
 from quorate.conversion.hints import evaluated, module_of
@@ -29,10 +30,10 @@ from quorate.conversion.scrubbing import remember
 from quorate.conversion.shapes.base import SCALARS, Changed, Shape
 from quorate.conversion.shapes.losses import Losses, LostBehaviour
 from quorate.conversion.shapes.making import shape_of
+from quorate.conversion.shapes.members import has_pydantic_fields
 from quorate.conversion.union_members import doubts
 from quorate.conversion.values import Ambiguous, advice_for, are_equal, plain, will_encrypt
 from quorate.runtime import once
-from quorate.runtime.mistakes import warn
 
 if TYPE_CHECKING:
     from quorate.conversion.shapes.conversion import Conversion
@@ -47,16 +48,15 @@ _JSON = (*_OPEN, *_SCALARS, NoneType, list)
 # Pydantic's reasons that quote nothing. Others may, and so may the path to a value.
 _SAFE_REASON = re.compile(r"(\w+: Field required|Input should be a valid [a-z ,]+)$")
 _UNRESOLVED = "a name that cannot be resolved: define or import it at the top level of the module"
-_STEP_ADVICE = (
-    ". In place of a lambda or a library's function, give the step a `def` of your own with a"
-    " return annotation"
-)
 _LOOKS_ENCODED = (
-    "the value looks as if it were encoded already, so it arrives decoded. To end the doubt, make"
-    " it a field of a pydantic model"
+    "the value looks as if it were encoded already, so it arrives decoded. Send the decoded value,"
+    " or make it a field of a pydantic model"
 )
 
-_READING = object()  # Stands for all warnings of a value that was read.
+# If it is set, `write` is lenient for all annotations: see `Rules.refuses_changes`.
+tolerates_changes: ContextVar[bool] = ContextVar("quorate.tolerates_changes", default=False)
+
+_READING = object()  # Stands for the warning about a value that should be encrypted.
 _log = logging.getLogger(__name__)
 
 
@@ -69,10 +69,9 @@ class Annotation:
 
     A value of the annotated type is read back equal, or cannot be written.
 
-    If the annotated type is one of JSON's types, only misleading text is refused, because older
-    programs may have inexact annotations. For example, if the annotation is `int`, `"5"` becomes 5,
-    but 1.5 stays 1.5. Values are never converted if the annotation is missing, is a container of
-    JSON's types, or is not supported by pydantic.
+    A value of another type is converted if that loses nothing: for `int`, `"5"` becomes 5, but 1.5
+    is refused. Values are never converted if the annotation is missing, or is not supported by
+    pydantic.
     """
 
     def __init__(
@@ -82,11 +81,12 @@ class Annotation:
         owner: str,
         is_optional: bool = False,
         is_result: bool = False,
-        is_enforced: bool = False,
+        is_lenient: bool = False,
     ) -> None:
         """Take the type from *hint*. *owner* names the parameter or result in log messages.
 
-        *is_enforced* says that the caller refuses a value which does not have its JSON type.
+        If it *is_lenient*, as for all results, a value that would arrive changed is only logged,
+        and JSON's own types are not enforced. Work that is done must not fail for that.
         """
         self.declared = hint
         self._places = Places(hint)
@@ -102,7 +102,7 @@ class Annotation:
         self.checked: set[object] = set()  # The (owner, kind) pairs that need no more checks.
         self._is_optional = is_optional  # If true, None fits as well.
         self._is_result = is_result  # If true, its values are not written by `write`.
-        self._allows_misfits = is_result or is_enforced  # If true, they cause no warning.
+        self._is_lenient = is_result or is_lenient
         self._is_of_json = _is_of_json(hint)
         self._scalars = _scalars_in(hint)  # Empty unless the hint is one scalar type, or optional.
         self._restores_floats = is_result and self._is_of_json and non_finite.has_floats(hint)
@@ -134,13 +134,10 @@ class Annotation:
             return self.privately(self.read_clear, self.decrypted(value))
         if type(value) in self.exact_types:
             return value
-        converted = self.read_clear(value)
-        if self._scalars and not (self._allows_misfits or _READING in self._warned):
-            self._note_if_unconverted(converted)
-        return converted
+        return self.read_clear(value)
 
     def mute_reading(self) -> None:
-        """Stop `read` from warning about values, because the caller knows that it would mislead."""
+        """Stop `read` from warning about a clear value, which the caller is about to encrypt."""
         self._warned.add(_READING)
 
     def note(self, text: str) -> str:
@@ -148,13 +145,6 @@ class Annotation:
         if once.mark(self._warned, text):
             _log.warning("%s %s", self._owner, text)
         return f"{self._owner} {text}"
-
-    def _note_if_unconverted(self, value: Any) -> None:
-        """Warn about a value of another type. A sender such as `curl` knows no annotation."""
-        if value is not None and not isinstance(value, tuple(self._scalars)):
-            once.mark(self._warned, _READING)
-            kind = type(value).__name__
-            _log.warning("%s is annotated %r, but gets a value of type %s", self._owner, self, kind)
 
     def read_clear(self, value: Any) -> Any:
         """Like `read`, for a value that is not encrypted."""
@@ -167,7 +157,8 @@ class Annotation:
             return conversion.read(value.strip() if is_flag else value)
         except ValueError as error:
             # Every string but the empty one would count as true.
-            if self._is_of_json and not (is_flag or isinstance(error, Ambiguous)):
+            may_pass = self._is_of_json and self._is_lenient
+            if may_pass and not (is_flag or isinstance(error, Ambiguous)):
                 return value
             raise Misfit(f"must be {self!r}, not {short_repr(value)}: {error}") from error.__cause__
 
@@ -176,7 +167,7 @@ class Annotation:
 
         Raises:
             Misfit: `read` would not accept the written value, or would return another value.
-            TypeError, ValueError, OverflowError: the value has no plain form.
+            TypeError, ValueError, OverflowError: the value has no plain form, or loses its type.
             EncryptionError: it cannot be encrypted.
         """
         if type(value) in self.exact_types:
@@ -248,11 +239,15 @@ class Annotation:
         """Warn if reading *form* drops a key that its class does not declare."""
         if owner in self._warned:
             return
-        for record, key in undeclared_keys(conversion.shape, form):
-            what = "a key" if self.is_encrypted else f"the key {short_repr(key)}"
-            kind = record.kind
-            self._warn(f"{what} is dropped. Declare it in {kind.__name__}, or leave it out", owner)
-        if doubt := next(doubts([conversion.shape], form, arrived), None):
+        doubt = next(doubts([conversion.shape], form, arrived), None)
+        for record, key, fields in list(unknown_keys(conversion.shape, form)):
+            if not has_pydantic_fields(kind := record.kind):
+                what = "a key" if self.is_encrypted else f"the key {short_repr(key)}"
+                advice = f"Declare it in {kind.__name__}, or leave it out"
+                self._warn(f"{what} is dropped. {advice}", owner)
+            elif not self._is_lenient:
+                del fields[key]  # The model ignores it, but a worker would suspect other code.
+        if doubt:
             self._warn("a key is dropped" if self.is_encrypted else str(doubt), owner)
 
     def warn_of_losses(self, value: Any, owner: str | None = None) -> None:
@@ -268,18 +263,14 @@ class Annotation:
                     return
                 if not self._scalars and are_equal(value, arrived):
                     return
-        is_untyped_step = owner is not None and self.hint in _ANYTHING
-        advice = _STEP_ADVICE if is_untyped_step and loss.hint else ""
-        self._warn(loss.described(is_secret=self.is_encrypted) + advice, owner)
+        self._warn(loss.described(is_secret=self.is_encrypted), owner)
 
     def _warn(self, text: str, owner: str | None = None) -> None:
-        if owner in self._warned:
-            return
-        if self._is_result:  # Only log: `warn` may raise, which would fail finished work.
+        """Report a change of a value. Unless the annotation is lenient, this raises `TypeError`."""
+        if not (self._is_lenient or tolerates_changes.get()):
+            raise TypeError(text)
+        if once.mark(self._warned, owner if self._is_lenient else text):
             _log.warning("%s: %s", owner or self._owner, text)
-        else:
-            warn(f"{self._owner}: {text}")
-        once.mark(self._warned, owner)
 
     @cached_property
     def _losses(self) -> Losses | None:
@@ -287,7 +278,7 @@ class Annotation:
         if shape is None:
             return None
         is_converted = not self._is_of_json
-        losses = Losses(shape, is_converted=is_converted, allows_misfits=self._allows_misfits)
+        losses = Losses(shape, is_converted=is_converted, allows_misfits=self._is_lenient)
         return losses if losses.are_possible else None
 
     def clear_places(self, name: str) -> Iterator[str]:
@@ -426,9 +417,11 @@ class Annotation:
 
     def _fits(self, value: Any) -> bool:
         """Whether *value* needs no conversion. This is quick, and does not need pydantic."""
-        if self._is_of_json and not (self._scalars and type(value) in _SCALARS):
+        if type(value) in self._scalars or (value is None and self._is_optional):
             return True
-        return type(value) in self._scalars or (value is None and self._is_optional)
+        if self._is_of_json and self._is_lenient:
+            return not (self._scalars and type(value) in _SCALARS)
+        return self._is_of_json and _has_json_type(value, self.hint)
 
     @property
     def _is_text(self) -> bool:
@@ -480,6 +473,23 @@ def _is_of_json(hint: Any) -> bool:
     if origin is dict:
         return not arguments or (arguments[0] is str and _is_of_json(arguments[-1]))
     return hint in _JSON
+
+
+def _has_json_type(value: Any, hint: Any) -> bool:
+    """Whether the plain *value* fits a *hint* that uses only JSON's types."""
+    if hint in _ANYTHING:
+        return True
+    kind, arguments = get_origin(hint) or hint, get_args(hint)
+    if kind in (Union, UnionType):
+        return any(_has_json_type(value, option) for option in arguments)
+    if kind not in (list, dict, Mapping):
+        return type(value) is kind or (kind is float and type(value) is int)
+    if not isinstance(value, list | tuple if kind is list else dict):
+        return False
+    if not arguments or (inner := arguments[-1]) in _ANYTHING:
+        return True
+    items = value.values() if isinstance(value, dict) else value
+    return all(type(item) is inner or _has_json_type(item, inner) for item in items)
 
 
 def _scalars_in(hint: Any) -> frozenset[type]:

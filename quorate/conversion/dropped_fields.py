@@ -14,7 +14,6 @@ from quorate.conversion.shapes.members import (
     Member,
     alias_paths,
     config_of,
-    has_pydantic_fields,
     members_of,
 )
 from quorate.conversion.shapes.records import Record
@@ -23,27 +22,36 @@ from quorate.conversion.shapes.unions import Choice
 if TYPE_CHECKING:
     from quorate.conversion.annotations import Annotation
 
-Dropped = tuple[Record | Items, str]  # A class, and a key that it lacks.
+# A class, a key that it lacks, and the object that has the key.
+Dropped = tuple[Record | Items, str, dict[str, Any]]
 
 
-def dropped_fields(annotation: Annotation, value: Any) -> list[str]:
-    """The fields of the plain *value*, which fits *annotation*, that its classes do not have.
+def dropped_fields(annotation: Annotation, value: Any, *, only_unknown: bool = False) -> list[str]:
+    """The fields of the plain *value* that the classes of *annotation* do not have.
 
-    Each is named once, with the class that lacks it: `Order.needs_review`.
+    Each is named once, with the class that lacks it: `Order.needs_review`. With *only_unknown*,
+    they are those of `unknown_keys`.
     """
-    value = annotation.decrypted(value)
     shape = annotation.shape if isinstance(value, dict | list) else None
-    found = () if shape is None else _dropped(shape, value)
-    return list(dict.fromkeys(f"{record.kind.__name__}.{key}" for record, key in found))
+    if shape is None or not _has_classes(shape):
+        return []
+    found = (unknown_keys if only_unknown else _dropped)(shape, annotation.decrypted(value))
+    return list(dict.fromkeys(f"{record.kind.__name__}.{key}" for record, key, _ in found))
 
 
-def undeclared_keys(shape: Shape, value: Any) -> Iterator[Dropped]:
-    """The dropped keys of TypedDicts and dataclasses. A pydantic model always ignores extras."""
-    for record, key in _dropped(shape, value):
-        kind = record.kind
-        is_init_var = key in getattr(kind, "__dataclass_fields__", ())
-        if not (has_pydantic_fields(kind) or is_init_var or config_of(kind).get("extra")):
-            yield record, key
+def unknown_keys(shape: Shape, value: Any) -> Iterator[Dropped]:
+    """The dropped keys of the classes that do not expect any."""
+    for record, key, fields in _dropped(shape, value):
+        is_init_var = key in getattr(record.kind, "__dataclass_fields__", ())
+        if not (is_init_var or (isinstance(record, Record) and expects_extra_keys(record))):
+            yield record, key, fields
+
+
+@lru_cache(maxsize=4_096)
+def expects_extra_keys(record: Record) -> bool:
+    """Whether the class states `extra`, or has code that may read keys beside its fields."""
+    is_stated = bool(config_of(record.kind).get("extra"))
+    return is_stated or has_custom_init(record) or handles_extra_keys(record)
 
 
 def declares_key(shape: Shape | None, key: str) -> bool:
@@ -63,6 +71,14 @@ def drops_key(shape: Shape | None, key: str) -> bool:
     if not isinstance(shape, Record) or has_custom_init(shape):
         return False
     return not (shape.is_root or handles_extra_keys(shape) or declares_key(shape, key))
+
+
+@lru_cache(maxsize=4_096)
+def _has_classes(shape: Shape) -> bool:
+    return any(
+        isinstance(part, Record) or (isinstance(part, Items) and hasattr(part.kind, "_fields"))
+        for part in shape.walk()
+    )
 
 
 def _dropped(shape: Shape, value: Any) -> Iterator[Dropped]:
@@ -111,8 +127,8 @@ def _of_object(record: Record | Items, value: dict[Any, Any]) -> Iterator[Droppe
     shapes = shapes_by_key(record)
     for key, item in value.items():
         if key not in shapes:
-            yield record, key
-        elif (shape := shapes[key]) is not None:
+            yield record, key, value
+        elif isinstance(item, dict | list) and (shape := shapes[key]) is not None:
             yield from _dropped(shape, item)
 
 

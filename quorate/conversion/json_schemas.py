@@ -24,14 +24,17 @@ from pydantic.json_schema import GenerateJsonSchema, JsonSchemaMode, SkipJsonSch
 from pydantic_core import PydanticOmit
 
 from quorate.conversion.annotations import Annotation
+from quorate.conversion.dropped_fields import expects_extra_keys
 from quorate.conversion.pydantic_types import adapter_of, dump_model
 from quorate.conversion.shapes.making import classes_in, shape_of
 from quorate.conversion.shapes.members import has_pydantic_fields, is_model, members_of
+from quorate.conversion.shapes.records import Record
 
 Schema = dict[str, Any]
 
 UNDESCRIBED = "x-undescribed"  # Its value says why a schema allows any value.
 ADJUSTED = "x-adjusted"  # Python may change the value before it checks the bounds within.
+TOLERANT = "x-tolerant"  # The class expects fields that it does not declare.
 HIDDEN_DEFAULT = "x-hidden-default"
 
 _LIMITS = {"gt": "exclusiveMinimum", "ge": "minimum", "lt": "exclusiveMaximum", "le": "maximum"}
@@ -120,6 +123,15 @@ class _PlainForms(GenerateJsonSchema):
         bare = {key: value for key, value in schema.items() if key not in ("serialization", "ref")}
         reference = {"ref": schema["ref"]} if "ref" in schema else {}
         return {"type": "union", "choices": [bare, serialized], **reference}
+
+    def model_schema(self, schema: Any) -> Schema:
+        return super().model_schema(schema) | _tolerance_of(schema)
+
+    def dataclass_schema(self, schema: Any) -> Schema:
+        return super().dataclass_schema(schema) | _tolerance_of(schema)
+
+    def typed_dict_schema(self, schema: Any) -> Schema:
+        return super().typed_dict_schema(schema) | _tolerance_of(schema)
 
     def model_fields_schema(self, schema: Any) -> Schema:
         fields = {name: self._as_sent(name, field) for name, field in schema["fields"].items()}
@@ -312,6 +324,11 @@ class _PlainForms(GenerateJsonSchema):
 
     def handle_invalid_for_json_schema(self, schema: Any, error_info: str) -> Schema:  # noqa: ARG002
         return {UNDESCRIBED: _NO_FORM}
+
+
+def _tolerance_of(schema: Any) -> Schema:
+    shape = shape_of(schema.get("cls") or Any)
+    return {TOLERANT: True} if isinstance(shape, Record) and expects_extra_keys(shape) else {}
 
 
 def _adjustment_by(schema: Any) -> Schema:

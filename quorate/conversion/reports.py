@@ -27,7 +27,11 @@ class ReportTypes:
     ) -> ReportTypes:
         """Evaluate the *hints* of the handler *name*, as if they annotated its *function*."""
         annotations = {
-            kind: Annotation(resolved(hint, function), owner=f"the {kind} of {name!r}")
+            kind: Annotation(
+                resolved(hint, function),
+                owner=f"the {kind} of {name!r}",
+                is_lenient=kind != "checkpoint",  # Only a checkpoint comes back to the handler.
+            )
             for kind, hint in hints.items()
         }
         return cls(annotations)
@@ -50,6 +54,8 @@ class ReportTypes:
             form = annotation.write(value)
         except Misfit as error:
             raise TypeError(f"the {kind} {error}") from error
+        except TypeError as error:
+            raise TypeError(f"the {kind} cannot be sent: {error}") from error
         return _marked(kind, form) if annotation.is_encrypted else form
 
     def read(self, kind: Report, value: Any) -> Any:

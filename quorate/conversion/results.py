@@ -1,7 +1,7 @@
 """Converts the results of steps, and the data of signals, to their annotated types.
 
-It is stricter than `Annotation`, which lets any value pass for one of JSON's types: a signal with
-`{"approved": false}` must not be accepted as a `bool`, because the dict would count as true.
+It is stricter than a lenient `Annotation`, which lets any value pass for one of JSON's types: a
+signal with `{"approved": false}` must not pass as a `bool`, because the dict would count as true.
 """
 
 from __future__ import annotations
@@ -34,7 +34,9 @@ class ResultType:
         self._hint = annotation.hint
         self._is_exact = is_exact
         is_untyped = self._hint in (Any, inspect.Parameter.empty)
-        self._is_open = is_untyped or (self._hint is NoneType and not is_exact)  # All values fit.
+        # Whether it names no types but containers, as `list[dict]` does.
+        self.is_loose = _is_loose(self._hint) and not annotation.is_encrypted
+        self._is_open = is_untyped or (self._hint is NoneType and not is_exact)  # All fit.
         self._fitting: set[type] = set()  # The classes whose values have passed the check.
 
     @cached_property
@@ -45,14 +47,15 @@ class ResultType:
         """Convert a plain value. Raises `Misfit` if it does not fit, or `EncryptionError`."""
         annotation = self.annotation
         if annotation.is_encrypted:
-            return annotation.privately(self._read_clear, annotation.decrypted(value))
+            return annotation.privately(self.read_clear, annotation.decrypted(value))
         if self._is_open:
             return value
         if type(value) is dict and is_envelope(value):
             raise EncryptionError(f"the value is encrypted, but {annotation!r} is not Encrypted")
-        return self._read_clear(value)
+        return self.read_clear(value)
 
-    def _read_clear(self, value: Any) -> Any:
+    def read_clear(self, value: Any) -> Any:
+        """Like `read`, for a value that is not encrypted."""
         if self._is_open or type(value) is self._hint:
             return value
         converted = self.annotation.read_clear(value)
@@ -77,6 +80,15 @@ class ResultType:
             return True
         items = value.values() if kind is dict else value
         return all(self._fits(item, arguments[-1]) for item in items)
+
+
+def _is_loose(hint: Any) -> bool:
+    origin, arguments = get_origin(hint), get_args(hint)
+    if origin in (Union, UnionType):
+        return all(option is NoneType or _is_loose(option) for option in arguments)
+    if origin is list or (origin is dict and arguments[:1] in ((), (str,))):
+        return not arguments or _is_loose(arguments[-1])
+    return hint in (Any, object, inspect.Parameter.empty, list, dict)
 
 
 ANYTHING = ResultType(Annotation(Any, owner="a step", is_result=True))

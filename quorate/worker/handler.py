@@ -8,6 +8,7 @@ from __future__ import annotations
 import inspect
 import sys
 from collections.abc import Callable, Coroutine, Mapping, Sequence
+from contextlib import suppress
 from contextvars import ContextVar
 from copy import copy
 from functools import cached_property, partial, update_wrapper
@@ -38,6 +39,7 @@ from quorate.client.submissions import (
 )
 from quorate.cluster.errors import EncryptionError
 from quorate.conversion.annotations import Annotation, Misfit, signature_of
+from quorate.conversion.dropped_fields import dropped_fields
 from quorate.conversion.encryption import child_data
 from quorate.conversion.encryption.envelopes import (
     ARGUMENT,
@@ -389,17 +391,18 @@ class Handler(ManyItems[R], Generic[P, R]):
             NotStarted: the data does not match the parameters of this version.
         """
         try:
-            if argument not in (ALL_ARGUMENTS, None) or not is_marked(payload):
-                return self.reading.bind(payload, argument)
-            if child_data.is_sealed(payload):
+            has_mark = argument in (ALL_ARGUMENTS, None) and is_marked(payload)
+            if has_mark and child_data.is_sealed(payload):
                 return self._bind_sealed(payload)
-            arguments = self.reading.bind(*unmarked(payload))
+            arguments = self.reading.bind(*(unmarked(payload) if has_mark else (payload, argument)))
         except Mismatch as error:
             fields = payload if argument in (ALL_ARGUMENTS, None) else {argument: payload}
             raise self._not_started(error, fields) from None
         for name, value in arguments.items():
-            if not self.annotations[name].is_encrypted and has_envelope(value):
+            if has_mark and not self.annotations[name].is_encrypted and has_envelope(value):
                 raise NotStarted(f"{self.name}: {name} is encrypted, but not annotated Encrypted")
+            if argument is not None and type(value) in (dict, list):
+                self._refuse_unknown_fields(name, value)
         return arguments
 
     def _bind_sealed(self, payload: Any) -> dict[str, Any]:
@@ -415,6 +418,16 @@ class Handler(ManyItems[R], Generic[P, R]):
             return child_data.unsealed(payload, (self.name, *self.former_names))
         except EncryptionError as error:
             raise NotStarted(f"{self.name}: the data cannot be decrypted: {error}") from None
+
+    def _refuse_unknown_fields(self, name: str, value: Any) -> None:
+        """The submitting handler has checked *value*, so its classes must differ from ours."""
+        with suppress(EncryptionError):  # `read` reports it.
+            if unknown := dropped_fields(self.annotations[name], value, only_unknown=True):
+                raise NotStarted(
+                    f"{self.name}: {name} has the unknown field {unknown[0][:200]}, so other code"
+                    " has submitted the task. Let the class read that name, or give it"
+                    ' extra="ignore" to drop the field'
+                )
 
     def read(self, arguments: dict[str, Any]) -> dict[str, Any]:
         """Convert the arguments that `bind` returned to their annotated types.

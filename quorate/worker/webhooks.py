@@ -21,6 +21,7 @@ from typing import Any, Unpack, cast
 from weakref import WeakKeyDictionary, WeakValueDictionary
 
 from quorate.client.submissions import TaskOptions, without_none
+from quorate.conversion.annotations import Annotation
 from quorate.protocol.wire import timestamps
 from quorate.protocol.wire.encoding import Format, encode
 from quorate.protocol.wire.ids import new_id, normalized, unix_ms_of, wall_ms
@@ -81,7 +82,10 @@ def webhook(
     chosen["backoff"] = {**_DEFAULTS["backoff"], **without_none(chosen["backoff"])}
     pace = _paces.setdefault(url, Pace())
     receiver = _Receiver(name, endpoint, pace, _keys_of(name, secrets), chosen)
-    return task(name, **cast("TaskOptions", chosen))(receiver.deliver)
+    handler = task(name, **cast("TaskOptions", chosen))(receiver.deliver)
+    # The receiver gets JSON, so a date or a `Decimal` is meant to become text.
+    handler.annotations["data"] = Annotation(Any, owner=f"the data of {name!r}", is_lenient=True)
+    return handler
 
 
 def is_webhook(handler: Handler[..., Any]) -> bool:

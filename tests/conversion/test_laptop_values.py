@@ -17,7 +17,6 @@ def echoing(hint):
 
 
 @pytest.mark.integration
-@pytest.mark.filterwarnings("error:the parameter")
 @pytest.mark.parametrize("library", ["pd", "pl"])
 def test_the_recipes_for_data_frames_work(quorate_cluster, caplog, library):
     names = {}
@@ -49,5 +48,5 @@ def test_the_advice_for_values_of_pandas_leads_somewhere():
 
     with pytest.raises(TypeError, match=r"its serializer failed.*column mixed"):
         echoing(names["Frame"]).submission(pandas.DataFrame({"mixed": [1, "a"]}))
-    with pytest.warns(UserWarning, match="Annotate it with datetime"):
+    with pytest.raises(TypeError, match="Annotate it with datetime"):
         echoing(object).submission(pandas.Timestamp("2030-01-31"))

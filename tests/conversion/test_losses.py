@@ -1,6 +1,7 @@
-"""A value that its annotation does not bring back is sent as before, with one warning."""
+"""An argument that its annotation does not bring back is refused. Such a result is logged."""
 
 import dataclasses
+import os
 from collections import Counter, OrderedDict, defaultdict
 from collections.abc import Mapping
 from datetime import date, datetime
@@ -18,10 +19,11 @@ from django.utils.datastructures import CaseInsensitiveMapping, MultiValueDict
 from django.utils.safestring import SafeString
 from multidict import CIMultiDict, MultiDict
 
-from quorate import Context, Encrypted, Signal, batch_task, task
+from quorate import Context, Encrypted, Signal, batch_task, task, webhook
 from quorate.client.signals import as_sent
 from quorate.conversion.annotations import READ_BACK_MAX, Annotation
 from quorate.conversion.values import plain
+from quorate.worker.context import NotStarted
 from quorate.worker.kept_values import kept_result
 from tests.encryption.judge import KEY, VARIABLE
 
@@ -56,33 +58,26 @@ class User(pydantic.BaseModel):
 EVENT, PAID = Event(date.min, {}), Paid(date.min, {}, 2)
 
 
-def test_submit_warns_once_for_each_parameter_and_sends_the_same():
+def test_submit_refuses_an_argument_that_would_arrive_changed():
     @task("bill")
-    def bill(line: dict[str, Any], n: int): ...
+    def bill(price): ...
 
-    with pytest.warns(UserWarning, match="bill") as warned:
-        sent = [bill.using(delay=1).submission({"price": PRICE}, "abc").data for _ in range(2)]
+    with pytest.raises(TypeError) as refused:
+        bill.submission({"net": PRICE})
 
-    assert plain(sent) == [{"line": {"price": "9.90"}, "n": "abc"}] * 2
-    assert {each.filename for each in warned} == {__file__}
-    assert [str(each.message) for each in warned] == [
-        (
-            "the parameter 'line' of 'bill': in price, Decimal arrives as str. Annotate it"
-            " with Decimal, as a parameter or a field of a dataclass"
-        ),
-        (
-            "the parameter 'n' of 'bill': int is annotated, but str is sent, and is not converted."
-            " Convert it, or annotate int | str"
-        ),
-    ]
+    assert str(refused.value) == (
+        "bill: price cannot be sent: in net, Decimal arrives as str. Annotate it with Decimal, as a"
+        " parameter or a field of a dataclass"
+    )
 
 
 @pytest.mark.parametrize(
     ("hint", "value", "message"),
     [
-        (NOTHING, PRICE, "it: Decimal arrives as str. Annotate it with Decimal"),
+        (NOTHING, PRICE, "Decimal arrives as str. Annotate it with Decimal"),
         (NOTHING, Path("a"), "Annotate it with Path"),
-        (NOTHING, (1, 2), "tuple arrives as list. Annotate it with tuple"),
+        (NOTHING, ((1, PRICE),), "in 0.1, Decimal arrives as str"),
+        (NOTHING, os.terminal_size((1, 2)), "terminal_size arrives as list"),
         (NOTHING, Status.PAID, "Status arrives as str"),
         (Any, Event(date.min, {}), "Event arrives as dict. Annotate it with Event"),
         (list, [1, date.min], r"in 1, date arrives as str. Annotate the items with date"),
@@ -110,17 +105,16 @@ def test_submit_warns_once_for_each_parameter_and_sends_the_same():
         (pydantic.Json, r'{"a": "\u00e4"}', "looks as if it were encoded already"),
     ],
 )
-def test_a_warning_names_the_place_and_what_helps(hint, value, message):
-    with pytest.warns(UserWarning, match=message):
-        written = Annotation(hint, owner="it").write(value)
-
-    assert plain(written) == plain(value)
+def test_a_refusal_names_the_place_and_what_helps(hint, value, message):
+    with pytest.raises(TypeError, match=message):
+        Annotation(hint, owner="it").write(value)
 
 
 @pytest.mark.parametrize(
     ("hint", "value"),
     [
         (NOTHING, {"a": [1, 1.5, None, b"", OrderedDict(b=True)]}),
+        (NOTHING, {"rows": [(1, 2)]}),
         (int, "5"),
         (dict, MultiValueDict({"tag": ["1"]})),
         (Mapping[str, int], MappingProxyType({"a": 1, "A": 2})),
@@ -139,17 +133,49 @@ def test_a_warning_names_the_place_and_what_helps(hint, value, message):
         (Mended, Mended(price=PRICE)),
     ],
 )
-def test_a_value_that_arrives_as_annotated_causes_no_warning(hint, value, recwarn):
-    Annotation(hint, owner="it").write(value)
+def test_a_value_that_arrives_as_annotated_is_sent(hint, value):
+    def handle(it: hint):
+        return it
 
-    assert not recwarn
+    handler = task("any")(handle)
+    sent = handler.submission(value)
+
+    assert handler.call(Context(), handler.bind(plain(sent.data), sent.argument))
 
 
-def test_the_worker_logs_once_that_data_from_http_has_another_type(caplog):
-    annotation = Annotation(int, owner="n")
+@pytest.mark.parametrize(
+    ("hint", "data", "expected"),
+    [
+        (int, "5", 5),
+        (float, 5, 5),
+        (list[int], ["5", 6], [5, 6]),
+        (dict[str, float] | None, {"a": "1.5"}, {"a": 1.5}),
+        (list[int | str], ["5", 6], ["5", 6]),
+        (list[dict], [{"a": [1]}], [{"a": [1]}]),
+    ],
+)
+def test_the_worker_converts_json_types_if_that_loses_nothing(hint, data, expected):
+    assert repr(Annotation(hint, owner="it").read(data)) == repr(expected)
 
-    assert [annotation.read(each) for each in ("5", "abc", "abc")] == [5, "abc", "abc"]
-    assert caplog.messages == ["n is annotated int, but gets a value of type str"]
+
+@pytest.mark.parametrize(
+    ("hint", "data"),
+    [
+        *((int, each) for each in ("abc", 1.5, None, [1], {})),
+        *((list[str], each) for each in ("abc", [None], {"a": "b"})),
+        (str, None),
+        (bool, 2),
+        (dict, [1]),
+        (dict[str, list[float]], {"a": ["b"]}),
+    ],
+)
+def test_the_worker_rejects_data_of_another_json_type(hint, data):
+    def handle(it: hint): ...
+
+    handler = task("any")(handle)
+
+    with pytest.raises(NotStarted, match="any: it must be"):
+        handler.call(Context(), handler.bind(data, "it"))
 
 
 @pytest.mark.parametrize(
@@ -183,47 +209,55 @@ def test_the_warning_of_an_encrypted_result_shows_no_value(monkeypatch, caplog):
     assert "secret" not in caplog.text
 
 
-def test_a_signal_warns_too():
-    with pytest.warns(UserWarning, match="the signal 'offer': in price, Decimal"):
+def test_a_signal_is_refused_too():
+    with pytest.raises(TypeError, match="the signal 'offer' cannot be sent: in price, Decimal"):
         as_sent(Signal[dict]("offer"), {"price": PRICE})
+
+
+def test_a_checkpoint_is_refused_too_but_output_is_only_logged(caplog):
+    reports = task("any", checkpoint=dict, output=dict)(lambda: None).reports
+
+    with pytest.raises(TypeError, match="the checkpoint cannot be sent: in price, Decimal"):
+        reports.write("checkpoint", {"price": PRICE})
+    assert plain(reports.write("output", {"price": PRICE})) == {"price": "9.90"}
+    assert "the output of 'any': in price, Decimal arrives as str" in caplog.text
+
+
+def test_a_webhook_takes_what_has_a_form_in_json():
+    hook = webhook("paid", url="http://localhost/", secrets=[f"whsec_{'A' * 32}"])
+
+    assert plain(hook.submission({"price": PRICE}).data) == {"price": "9.90"}
 
 
 def test_messages_show_no_key_of_an_encrypted_value(monkeypatch):
     monkeypatch.setenv(VARIABLE, KEY)
     annotation = Annotation(Encrypted[dict], owner="it")
 
-    with pytest.warns(UserWarning, match="^it: Decimal arrives as str"):
+    with pytest.raises(TypeError, match=r"^Decimal arrives as str"):
         annotation.write({"secret": PRICE})
     with pytest.raises(OverflowError, match=r"^an integer of 71 bits"):
         annotation.write({"secret": 2**70})
 
 
 def test_the_worker_logs_once_that_a_result_changes(quorate_cluster, caplog):
-    def price():
-        return PRICE
-
     @batch_task("many", wait=0)
     def many(items: list[int]) -> list[Any]:
         return [date.min for _ in items]
 
     @task("flow")
-    async def flow(context: Context) -> dict:
-        prices = [await context.step(f"price {number}", price) for number in range(2)]
-        return {"prices": prices, "total": PRICE}
+    async def flow() -> dict:
+        return {"total": PRICE}
 
     quorate_cluster.serve(flow, many)
 
     results = [flow.submit().result(timeout=60) for _ in range(2)]
     many.submit(1).result(timeout=60)
 
-    assert results == [{"prices": ["9.90", "9.90"], "total": "9.90"}] * 2
+    assert results == [{"total": "9.90"}] * 2
     assert [each.partition(". ")[0] for each in caplog.messages if "arrives" in each] == [
-        f"the result of the step function {price.__qualname__!r}: Decimal arrives as str",
         "the result of 'flow': in total, Decimal arrives as str",
         "a result of 'many': date arrives as str",
     ]
-    (advised,) = (each for each in caplog.messages if "In place of a lambda" in each)
-    assert "step function" in advised
 
 
 @pytest.mark.slow
@@ -238,20 +272,20 @@ def test_a_row_whose_fields_a_commit_has_expired_is_not_sent_empty_in_silence():
         session.add(customer)
         session.commit()
 
-        with pytest.warns(UserWarning, match=r"without id, name.* session\.refresh"):
+        with pytest.raises(TypeError, match=r"without id, name.* session\.refresh"):
             Annotation(Customer, owner="it").write(customer)
     engine.dispose()
 
 
 @pytest.mark.slow
-def test_a_row_causes_a_warning_only_if_it_has_related_rows():
+def test_a_row_is_refused_only_if_it_has_related_rows():
     from tests.conversion.tables import Customer, Invoice  # noqa: PLC0415 - It is slow.
 
     annotation = Annotation(Customer, owner="it")
 
-    alone = annotation.write(Customer(id=1, name="acme", invoices=[]))
-    with pytest.warns(UserWarning, match=r"without its related invoices\. Send the row's id"):
-        assert annotation.write(Customer(id=1, name="acme", invoices=[Invoice(id=None)])) == alone
+    assert annotation.write(Customer(id=1, name="acme", invoices=[]))
+    with pytest.raises(TypeError, match=r"without its related invoices\. Send the row's id"):
+        annotation.write(Customer(id=1, name="acme", invoices=[Invoice(id=None)]))
 
 
 @pytest.mark.slow

@@ -17,6 +17,7 @@ from pydantic._internal._generate_schema import GenerateSchema
 from quorate import BlockingClient, Context, RequestRefused, Signal, TaskFailed, task
 from quorate.testing.cluster import MemoryCluster
 from tests.conversion.samples import BY_LIBRARY, EXTRA_MODULES, SAMPLES, STANDARD, cases_of
+from tests.waiting import until
 
 pytestmark = pytest.mark.slow
 
@@ -111,6 +112,13 @@ def ways_of(case):
         handle.result(timeout=60)
         return seen.pop()
 
+    def seen_unless_stopped(handle):
+        until(lambda: handle.status() not in ("pending", "processing"))
+        if "steps_changed" in (error := handle.task()["error"] or ""):
+            handle.cancel(force=True)
+            raise TypeError(error)
+        return seen_by(handle)
+
     def signalled(handle):
         handle.signal(signal, value)
         return seen_by(handle)
@@ -121,7 +129,7 @@ def ways_of(case):
     return {
         "argument": (handler(takes), lambda submit: seen_by(submit(value))),
         "result": (handler(gives), lambda submit: submit().result(timeout=60)),
-        "step": (handler(steps), lambda submit: seen_by(submit())),
+        "step": (handler(steps), lambda submit: seen_unless_stopped(submit())),
         "signal": (handler(waits), lambda submit: signalled(submit())),
     }
 
@@ -138,7 +146,7 @@ def fault_of(case, send, caplog):
     said = [each for each in said if "the_place" in each or "the result" in each]
     if arrived == case.value:
         return f"a false alarm: {said}" if said and case.survives else None
-    # What a release has accepted is still sent, but with a warning.
+    # A result is still stored, but with a warning.
     return None if said and not case.survives else f"{case.value!r} arrived as {arrived!r} {said}"
 
 
@@ -164,7 +172,5 @@ def test_a_value_arrives_equal_if_it_survives_pydantics_json(name, places, caplo
         ]
 
     if name in AS_DOCUMENTED:
-        faults = [
-            each for each in faults if AS_DOCUMENTED[name] not in each.partition("arrived")[2]
-        ]
+        faults = [each for each in faults if AS_DOCUMENTED[name] not in each.partition(": ")[2]]
     assert not faults, "\n".join(faults)

@@ -8,7 +8,6 @@ from collections.abc import Sequence
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from enum import Enum
-from pathlib import Path
 from typing import Annotated, Any, Generic, Literal, NamedTuple, NotRequired, TypedDict, TypeVar
 from uuid import UUID, uuid4
 from zoneinfo import ZoneInfo
@@ -251,15 +250,13 @@ def test_a_result_that_several_types_could_have_written_is_not_guessed():
     [
         (Suspend, {"user": "7"}, Suspend(7)),
         (Box[date], Box("2030-01-31"), Box(date(2030, 1, 31))),
-        (Box[Any], Box((1, date(2030, 1, 31))), Box([1, "2030-01-31"])),
-        (Path | str, Path("a"), "a"),
+        (Box[Any], Box((1, 2)), Box([1, 2])),
         (set[int], [1, 1], {1}),
         (Sequence[date], (date(2030, 1, 31),), [date(2030, 1, 31)]),
         (Annotated[str, AfterValidator(str.lower)], "A", "a"),
         (Annotated[list[int], AfterValidator(sorted)], [2, 1], [1, 2]),
     ],
 )
-@pytest.mark.filterwarnings("ignore:the parameter")  # test_losses.py checks the warnings.
 def test_conversions_that_the_annotation_asks_for_are_no_change(hint, value, expected):
     handler = handler_of(hint)
 

@@ -86,8 +86,9 @@ def test_data_whose_class_is_certain_may_have_further_fields(hint, data, value):
     assert Annotation(hint, owner="a test").read(data) == value
 
 
-def test_a_field_that_resembles_none_is_read_but_its_sender_is_warned():
+def test_a_field_that_resembles_none_is_read_but_not_sent():
     annotation, data = Annotation(Whole | Share, owner="a test"), {"charge": "c", "sum": 5}
 
-    with pytest.warns(Warning, match="Whole would drop 'sum'"):
-        assert annotation.read(annotation.write(data)) == Whole(charge="c")
+    assert annotation.read(data) == Whole(charge="c")
+    with pytest.raises(TypeError, match="Whole would drop 'sum'"):
+        annotation.write(data)

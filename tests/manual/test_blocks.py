@@ -4,14 +4,12 @@ import json
 import re
 import shlex
 import tomllib
-from decimal import Decimal
 
 import click
 import pytest
 import yaml
 
 import quorate
-from quorate import task
 from quorate.conversion.reports import UNDECLARED
 from quorate.gateway.access import claims, tokens
 from quorate.gateway.resources.catalogue import CALLS
@@ -130,14 +128,6 @@ def check_typescript(text):
     assert quoted in (ROOT / first.removeprefix("// ")).read_text()
 
 
-def check_warning(text):
-    @task("shop.bill")
-    def bill(line: dict): ...
-
-    with pytest.warns(UserWarning, match=re.escape(text.strip().removeprefix("UserWarning: "))):
-        bill.submission({"price": Decimal("9.90")})
-
-
 def check_compose(text):
     """The block is one of the files that `tests/docker/test_single_server.py` runs."""
     assert text in [file.read_text() for file in ROOT.glob("deploy/single-server/*.yaml")]
@@ -174,7 +164,6 @@ CHECKS = {
     ("mermaid", "flowchart"): check_flowchart,
     ("mermaid", "sequenceDiagram"): check_sequence,
     ("text", "no rule of "): check_refused_login,
-    ("text", "UserWarning: "): check_warning,
     ("php", ""): checked_on_a_node,
     ("ruby", ""): checked_on_a_node,
     ("html", "<progress"): checked_on_a_node,

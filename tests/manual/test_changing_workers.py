@@ -174,14 +174,15 @@ def test_a_renamed_field_passes_between_both_versions(
     assert submitting.submit(value).result(timeout=30) is True
 
 
-def test_an_old_worker_ignores_a_new_field(quorate_cluster, save):
+def test_an_old_worker_rejects_a_new_field(quorate_cluster, save):
     old = block(DEPLOYING, "# shop.py")
     new = save("shop", old.replace("    needs_review", "    gift: bool = False\n    needs_review"))
     handle = new.accept.submit(new.Order(gift=True))
 
     quorate_cluster.serve(save("shop", old))
+    quorate_cluster.advance(3_600)
 
-    assert handle.ended(timeout=30)["status"] == "completed"
+    assert "the unknown field Order.gift" in handle.ended(timeout=30)["error"]
 
 
 def test_declarations_are_applied_and_pruned(save, enter):

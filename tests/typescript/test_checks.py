@@ -97,7 +97,8 @@ def test_a_faulty_member_of_a_union_does_not_pass_for_another(outcomes):
 
     for each in found[: len(MISTAKEN)]:
         assert refusals(each)[:3] == ["sent", "returned", "handled"], each
-    assert not any(map(refusals, found[len(MISTAKEN) :]))
+    for each in found[len(MISTAKEN) :]:  # Only an argument must have no undeclared field.
+        assert refusals(each) == (["sent", "handled"] if "not declared" in str(each) else []), each
     assert found[0]["sent"].endswith("value.cents must be an integer, not 1998.9999999999998")
 
 
@@ -151,12 +152,19 @@ def test_a_client_leaves_a_bound_to_python_if_that_adjusts_the_value_first(outco
     assert "handled" in refusals(found[0])
 
 
-def test_an_undeclared_field_causes_one_warning(outcomes):
-    (outcome,) = outcomes((list[Full], "Array(2).fill({ charge: 'c', password: 'hunter2' })"))
+class Tolerant(p.BaseModel, extra="ignore"):
+    charge: str
 
-    (warning,) = outcome["warnings"]
-    assert "t0: arguments.value[0].password is not declared" in warning
-    assert "hunter2" not in warning
+
+def test_an_undeclared_field_is_refused_in_an_argument_unless_its_class_expects_it(outcomes):
+    source = "Array(2).fill({ charge: 'c', password: 'hunter2' })"
+
+    strict, tolerant = outcomes((list[Full], source), (list[Tolerant], source))
+
+    (warning,) = strict["warnings"]  # That of the result.
+    assert (refusals(strict), refusals(tolerant)) == (["sent", "handled"], [])
+    assert "t0: arguments.value[0].password is not declared" in strict["sent"]
+    assert "hunter2" not in strict["sent"] + warning
 
 
 def test_a_handler_gets_the_defaults_of_fields(outcomes):

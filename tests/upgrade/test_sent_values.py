@@ -29,7 +29,6 @@ def test_each_sample_keeps_its_form(release, released_root, now, tmp_path):
 
     changed = {name for name, form in before.items() if form[0] is not None and now[name] != form}
     corrected = {name for name in changed if now[name][1] and not before[name][1]}
-    # A pattern arrived without its flags, and is refused now.
-    refused = {name for name in changed if "re.Pattern" in name and not before[name][1]}
+    refused = {name for name in changed if now[name][0] is None and not before[name][1]}
     assert changed - corrected - refused == set()
     assert sum(is_right for _, is_right in before.values()) > 3_000

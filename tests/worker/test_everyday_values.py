@@ -251,39 +251,19 @@ def bare(_context: Context, data, more=None):  # type: ignore[no-untyped-def]
     return [data, more]
 
 
-@task("everyday.loose")
-def loose(_context: Context, data: dict, more: Any) -> dict:  # type: ignore[type-arg]
-    return [data, more]  # type: ignore[return-value]
-
-
 @task("everyday.sloppy")
 def sloppy(_context: Context, data: Iterable[int], more: int = None) -> Any:  # type: ignore[assignment]  # noqa: RUF013
     return [list(data), list(data), more]
 
 
-@task("everyday.inexact")
-def inexact(_context: Context, name: str, times: int, parts: dict[str, list[float]] | None) -> int:
-    return [name, times, parts]  # type: ignore[return-value]
+PLAIN = (bare, sloppy)
 
 
-PLAIN = (bare, loose, sloppy, inexact)
-
-
-@pytest.mark.parametrize("handler", [bare, loose])
 @pytest.mark.parametrize("data", ["2026-03-01", 5, [1], {"a": None}, b"\xff"])
-@pytest.mark.filterwarnings("ignore:the parameter")  # test_losses.py checks the warnings.
 def test_handlers_without_precise_annotations_get_the_data_as_it_is(
-    client: BlockingClient, handler: Handler[..., Any], data: Any
+    client: BlockingClient, data: Any
 ) -> None:
-    assert client.submit(handler, data, data).result(timeout=30) == [data, data]
-
-
-@pytest.mark.filterwarnings("ignore:the parameter")  # test_losses.py checks the warnings.
-def test_json_types_are_not_enforced(client: BlockingClient) -> None:
-    """Earlier releases did not enforce JSON types, so existing annotations may be inaccurate."""
-    data: Any = [None, 1.5, {"a": "b"}]
-
-    assert client.submit(inexact, *data).result(timeout=30) == data
+    assert client.submit(bare, data, data).result(timeout=30) == [data, data]
 
 
 @pytest.mark.parametrize(
@@ -293,7 +273,6 @@ def test_json_types_are_not_enforced(client: BlockingClient) -> None:
         (float | None, "1.5", 1.5),
         (bool, "true", True),
         (str, 7, "7"),
-        (int, "a", "a"),
     ],
 )
 def test_scalars_from_csv_and_forms_are_converted_if_they_fit(

@@ -3,7 +3,7 @@
 import { hasEncrypted, isEnvelope, type Keys, type Method, type Places } from "./encryption.js";
 import { InvalidValue } from "./errors.js";
 import { isMembers, type Members, type Plain } from "./msgpack.js";
-import { converted, type Schema } from "./values.js";
+import { converted, type Schema, type Setting } from "./values.js";
 
 declare const dateTime: unique symbol;
 
@@ -75,6 +75,8 @@ export type Report = "result" | "output" | "progress";
 
 const ALL_ARGUMENTS = "*";
 const MARK = "$encrypted_argument";
+const DROPPED = "so Python would drop it. Declare it, or leave it out";
+const OTHER_CODE = "so other code has submitted the task. Generate the file again";
 const ANYTHING: Declared = { schema: {} };
 
 /** Converts the values of one task type. */
@@ -135,7 +137,8 @@ export class TaskType {
 			? Object.fromEntries(Object.entries(data).filter(([key]) => key !== MARK))
 			: byName(data, argument, parameters, declared.schema.required ?? []);
 		try {
-			return await this.#read(members, declared, "arguments");
+			const reason = argument === null ? undefined : OTHER_CODE;
+			return await this.#read(members, declared, "arguments", reason);
 		} catch (error) {
 			if (argument !== null || !namesOnly(data, parameters)) throw error;
 			return this.#read(data, declared, "arguments");
@@ -196,17 +199,28 @@ export class TaskType {
 	}
 
 	#sent(value: unknown, declared: Declared, what: string): Plain {
-		return this.#converted(value, declared, what, { isSent: true });
+		const undeclaredReason = what === "arguments" ? DROPPED : undefined;
+		return this.#converted(value, declared, what, { isSent: true, undeclaredReason });
 	}
 
-	async #read(value: Plain, declared: Declared, what: string): Promise<unknown> {
+	async #read(
+		value: Plain,
+		declared: Declared,
+		what: string,
+		undeclaredReason?: string,
+	): Promise<unknown> {
 		// A workflow's output may have the encrypted values of its children.
 		const decrypts = declared.encrypted || (what === "output" && this.#declaration);
 		const clear = decrypts ? await this.#keys.decrypt(value) : value;
-		return this.#converted(clear, declared, what, { isSent: false });
+		return this.#converted(clear, declared, what, { isSent: false, undeclaredReason });
 	}
 
-	#converted(value: unknown, declared: Declared, what: string, way: { isSent: boolean }): Plain {
+	#converted(
+		value: unknown,
+		declared: Declared,
+		what: string,
+		way: Pick<Setting, "isSent" | "undeclaredReason">,
+	): Plain {
 		const isForHandler = !way.isSent && what === "arguments";
 		const setting = {
 			...way,

@@ -18,6 +18,8 @@ export interface Surplus {
 	part: Located;
 	schema: Schema;
 	keys: string[];
+	/** Whether Python's class expects such keys. */
+	isExpected: boolean;
 	/** These are not sent. */
 	getters: string[];
 	/** A required field that has got its default. */
@@ -27,7 +29,7 @@ export interface Surplus {
 const WARNINGS_MAX = 20; // For each class.
 const warned = new WeakMap<object, Set<string>>();
 
-/** They are still sent, because the reader may have a newer class, or a validator for them. */
+/** For the fields that are still sent: those of a result or a signal, and expected ones. */
 export function warnOf({ part, schema, keys }: Surplus): void {
 	for (const key of keys) {
 		warnOnce(

@@ -28,6 +28,8 @@ export interface Schema {
 	bounds?: Bounds;
 	/** Whether Python may change the value before it checks the bounds within. */
 	isAdjusted?: boolean;
+	/** Whether the class expects fields that it does not declare. */
+	isTolerant?: boolean;
 }
 
 export interface Setting {
@@ -36,6 +38,8 @@ export interface Setting {
 	isSent: boolean;
 	/** Whether a handler gets the value, so that Python neither checks it nor adds defaults. */
 	isForHandler?: boolean;
+	/** Why an undeclared field is refused, unless its class expects such fields. */
+	undeclaredReason?: string | undefined;
 	/** The parts that messages must not quote. */
 	encrypted?: Places;
 }
@@ -86,6 +90,11 @@ export function converted(value: unknown, schema: Schema, place: string, setting
 	const walk: Walk = { setting, checksBounds, surplus: [], unknown: 0, defaults: 0, recast: 0 };
 	try {
 		const result = new Part(value, place, 0, walk, setting.encrypted ?? false).as(schema);
+		const fatal = walk.surplus.find(({ keys, isExpected }) => keys.length > 0 && !isExpected);
+		if (fatal && setting.undeclaredReason) {
+			const field = fatal.part.placeOf(fatal.keys[0] as string);
+			throw new InvalidValue(`${field} is not declared, ${setting.undeclaredReason}`);
+		}
 		if (setting.isSent) walk.surplus.forEach(warnOf);
 		return result;
 	} catch (error) {
@@ -398,7 +407,10 @@ class Part {
 		const getters = schema.properties ? gettersOf(given).filter((key) => !keys.has(key)) : [];
 		this.walk.unknown += unknown.length + getters.length;
 		if (!other && unknown.length + getters.length > 0) {
-			this.walk.surplus.push({ part: this, schema, keys: unknown, getters, lacking: lacking[0] });
+			// Within a validator of the user's, bounds are not checked either.
+			const isExpected = schema.isTolerant === true || !this.walk.checksBounds;
+			const surplus = { part: this, schema, keys: unknown, getters, isExpected };
+			this.walk.surplus.push({ ...surplus, lacking: lacking[0] });
 		}
 		if (!schema.properties && keys.size === 0 && gettersOf(given).length > 0) {
 			const text = "is sent as {}, without its getters. Give its class a toJSON method";

@@ -1,6 +1,6 @@
 """Finds the parts of a value that arrive as another type, such as a `Decimal` annotated `Any`.
 
-Such values are sent nevertheless, because programs rely on that. Messages quote no value.
+A plain tuple counts as a list. Messages quote no value.
 """
 
 from __future__ import annotations
@@ -60,8 +60,8 @@ class LostBehaviour(Loss):
 class Losses:
     """Searches the values of one annotation for losses.
 
-    If *is_converted* is false, the annotation has only JSON's types, which nothing enforces. A part
-    of another type is then a loss too, unless *allows_misfits* is true.
+    If *is_converted* is false, the annotation has only JSON's types. A part of another type is then
+    a loss too, unless *allows_misfits* is true.
     """
 
     def __init__(self, shape: Shape, *, is_converted: bool, allows_misfits: bool) -> None:
@@ -113,7 +113,7 @@ class Losses:
                 raise
 
     def _in_anything(self, value: Any) -> None:
-        if isinstance(value, list):
+        if isinstance(value, list) or type(value) is tuple:
             if not _SCALARS.issuperset(map(type, value)):
                 self._in_parts(count(), repeat(_ANY), value)
         elif isinstance(value, dict | Mapping):

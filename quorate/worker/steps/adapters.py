@@ -95,7 +95,9 @@ def encrypt_output(context: Context) -> None:
     declared = context._reports.annotations
     if "output" not in context._reports.encrypted:
         hint: Any = declared["output"].declared if "output" in declared else Any
-        output = Annotation(encrypted(hint), owner=f"the output of {context.type!r}")
+        output = Annotation(
+            encrypted(hint), owner=f"the output of {context.type!r}", is_lenient=True
+        )
         context._reports = ReportTypes({**declared, "output": output})
 
 

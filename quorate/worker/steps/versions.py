@@ -38,6 +38,8 @@ class Rules:
         self.saves_large_results = third  # Only then is the cluster sure to take the upload.
         self.shows_late_results = fourth  # Of steps that complete in spite of a cancel.
         self.encrypts_untyped = fourth  # Results and children's data, if the run has a secret.
+        self.keeps_types = fourth  # Of a function's result, where its annotation names none.
+        self.refuses_changes = fourth  # Otherwise a child's argument may arrive as another type.
         self.ends_cancelled = fourth  # If it has compensated for a failure, and was cancelled too.
 
 

@@ -26,7 +26,7 @@ from quorate.cluster.state_machine.step_values import (
     PATCH_PREFIX,
 )
 from quorate.conversion import results
-from quorate.conversion.annotations import short_repr
+from quorate.conversion.annotations import short_repr, tolerates_changes
 from quorate.conversion.encryption import child_data
 from quorate.conversion.encryption.places import is_in_use
 from quorate.conversion.scrubbing import NO_RUN
@@ -340,6 +340,7 @@ class Workflow:
         self._add(step)
         # A saved child needs no request. While steps are loading, matching may still rename it.
         if step.name not in self.replay.saved or self.replay.phases.steps == "loading":
+            tolerance = tolerates_changes.set(not self.replay.rules.refuses_changes)
             try:
                 submission = work.submission(*args, **kwargs) if isinstance(work, Handler) else work
                 self._check_forwarding(step.name, submission)
@@ -348,6 +349,8 @@ class Workflow:
                 step.request, step.request_bytes = fields
             except EncryptionError as error:
                 self.replay.refuse(step, error)
+            finally:
+                tolerates_changes.reset(tolerance)
         return step
 
     def _check_forwarding(self, name: str, child: Submission[Any]) -> None:

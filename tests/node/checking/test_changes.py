@@ -53,8 +53,8 @@ CHANGES = {
     "add a field with a default": change(TEXT, f"{TEXT}    pages: int = 1\n"),
     "add a required field": change(TEXT, f"{TEXT}    pages: int\n", misfit=MAILS),
     "change a field's type": change("text: str", "text: list[int]", misfit=MAILS),
-    "rename a nested field": change("is_signed", "has_signature", dropped_field=MAILS),
-    "rename a field of a workflow's data": change("needs_review", "review", dropped_field=ORDERS),
+    "rename a nested field": change("is_signed", "has_signature", misfit=MAILS),
+    "rename a field of a workflow's data": change("needs_review", "review", misfit=ORDERS),
     "rename a field of a result": change("is_paid", "paid", dropped_field=CHARGED),
     "rename a field of a signal": change("is_urgent", "is_pressing", dropped_field=APPROVED),
     "add a required field to a result": change(
@@ -144,7 +144,7 @@ async def observed(client, task_id, before, effects, order):
     if task["status"] == "pending":
         return "no_handler"
     if task["status"] in ("failed", "retrying"):
-        is_misfit = "mail: " in task["error"] or "InvalidSignal" in task["error"]
+        is_misfit = any(each in task["error"] for each in ("mail: ", "order: ", "InvalidSignal"))
         return "misfit" if is_misfit else "stops"
     if task["status"] == "blocked":
         return "other_wait"

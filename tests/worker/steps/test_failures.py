@@ -142,7 +142,10 @@ async def reuses(context):
 
 
 async def returns_a_lock(context):
-    await context.step("lock", threading.Lock)
+    def lock() -> int:
+        return threading.Lock()
+
+    await context.step("lock", lock)
 
 
 async def breaks_its_annotation(context):

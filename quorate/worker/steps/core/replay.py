@@ -9,10 +9,12 @@ from __future__ import annotations
 import math
 from collections import deque
 from collections.abc import Iterable
+from functools import partial
 from typing import Any
 
 from quorate.cluster.errors import EncryptionError
 from quorate.cluster.state_machine.step_values import AFTER_FAILURE, CANCEL, STEPS_MAX
+from quorate.conversion import step_results
 from quorate.conversion.encryption.envelopes import is_envelope, opened
 from quorate.conversion.results import ANYTHING, ResultType
 from quorate.conversion.scrubbing import NO_RUN
@@ -178,13 +180,15 @@ class Replay:
 
     def result_of(self, name: str, returns: ResultType) -> Any:
         """The saved result of a completed step, converted. Raises `Misfit` if it does not fit."""
-        result = self.saved[name].result()
-        if returns.annotation.is_encrypted:  # The caller may lack the run's context variables.
-            value = self.secrets.run(returns.read, result)
+        result, annotation, read = self.saved[name].result(), returns.annotation, returns.read
+        if annotation.is_encrypted:  # The caller may lack the run's context variables.
+            result = self.secrets.run(annotation.decrypted, result)
+            read = partial(annotation.privately, returns.read_clear)
         elif type(result) is dict and is_envelope(result) and self._opens(name, returns):
-            value = returns.annotation.privately(returns.read, self.secrets.run(opened, result))
-        else:
-            value = returns.read(result)
+            result = self.secrets.run(opened, result)
+            read = partial(annotation.privately, returns.read)
+        keeps_types = self.rules.keeps_types and self.saved[name].kind == "function"
+        value = step_results.restored(result, returns, read) if keeps_types else read(result)
         return with_sorted_sets(value) if returns.has_sets and self.rules.sorts_sets else value
 
     def _opens(self, name: str, returns: ResultType) -> bool:

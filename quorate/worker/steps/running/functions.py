@@ -13,9 +13,10 @@ from functools import partial
 from typing import Any, Protocol
 
 from quorate.cluster.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
+from quorate.conversion import step_results
 from quorate.conversion.encryption.envelopes import is_envelope
 from quorate.worker.context import Cancellation, Context, GiveUp, StopReason
-from quorate.worker.kept_values import kept_encrypted, kept_result
+from quorate.worker.kept_values import kept_encrypted, kept_result, kept_with_size
 from quorate.worker.outcomes import Completed, UnreportableError, exited, failure
 from quorate.worker.session.actions import Object
 from quorate.worker.steps.core.replay import Replay
@@ -240,15 +241,20 @@ async def _await_inside(around: Around, step: Single, work: Awaitable[Any] | Non
 
 
 def _completed(step: Single, result: Any) -> Ended:
+    replay, annotation = step.workflow.replay, step.returns.annotation
+    may_be_large = step.kind == "task" or replay.rules.saves_large_results
+    bytes_max = LARGE_BYTES_MAX if may_be_large else PAYLOAD_BYTES_MAX
+    keeps_types = step.kind == "function" and replay.rules.keeps_types
     try:
-        if step.returns.annotation.is_encrypted and step.kind == "function":
-            result = step.returns.annotation.encrypted(result)
-        may_be_large = step.kind == "task" or step.workflow.replay.rules.saves_large_results
-        bytes_max = LARGE_BYTES_MAX if may_be_large else PAYLOAD_BYTES_MAX
-        copy, size = kept_result(result, step.returns.annotation, bytes_max, _owner(step))
-        step.returns.read(copy)  # Once it is saved, no replay could get past it.
-        if _must_encrypt(step, copy):
-            copy, size = kept_encrypted(copy, step.workflow.replay.secrets, bytes_max)
+        if typed := keeps_types and step_results.with_types(result, step.returns):
+            copy, size = kept_with_size(typed, bytes_max)
+        else:
+            if annotation.is_encrypted and step.kind == "function":
+                result = annotation.encrypted(result)
+            copy, size = kept_result(result, annotation, bytes_max, _owner(step))
+            step.returns.read(copy)  # Once it is saved, no replay could get past it.
+        if (typed and annotation.is_encrypted) or _must_encrypt(step, copy):
+            copy, size = kept_encrypted(copy, replay.secrets, bytes_max)
     except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
         return UnreportableError(error)
     return Completed(copy, size)

@@ -172,7 +172,6 @@ def _watching_logs(report):
     handler.addFilter(report_error)
     with contextlib.ExitStack() as stack, warnings.catch_warnings():
         warnings.filterwarnings("ignore", "coroutine 'as_completed.* was never awaited")
-        warnings.filterwarnings("ignore", ".* of 'child'.* tuple arrives as list")  # It converts.
         gc.collect()  # What earlier tests have left does not count.
         stack.callback(ours.setLevel, ours.level)
         ours.setLevel(logging.CRITICAL)

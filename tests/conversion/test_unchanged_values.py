@@ -1,0 +1,246 @@
+"""A value reaches your code equal and with its type, or not at all."""
+
+import dataclasses
+import enum
+import random
+from collections import Counter
+from datetime import UTC, date, datetime, time, timedelta, timezone
+from decimal import Decimal
+from inspect import Parameter
+from pathlib import Path
+from typing import Any, TypedDict
+from uuid import UUID
+
+import pydantic
+import pytest
+
+from quorate import Context, Encrypted, task
+from quorate.worker.context import NotStarted
+from quorate.worker.kept_values import kept
+from tests.encryption.judge import KEY, VARIABLE
+
+PRICE = Decimal("9.90")
+VALUES = 300
+
+
+class Colour(enum.Enum):
+    RED = "red"
+
+
+@dataclasses.dataclass
+class Line:
+    price: Decimal
+
+
+class Order(pydantic.BaseModel):
+    needs_review: bool = False
+
+
+OF_JSON = [True, 7, -(2**63), 1.5, "", "5", "9.90", "2030-01-31", b"\xff"]
+KEPT_BY_STEPS = [
+    *(PRICE, Decimal("1E+30"), UUID(int=7), date(2030, 1, 31), time(12, 30, 0, 5)),
+    *(time(1, tzinfo=UTC), timedelta(days=800), timedelta(microseconds=-1)),
+    datetime(2030, 1, 31),  # noqa: DTZ001 - It must stay naive.
+    datetime(2030, 1, 31, tzinfo=timezone(timedelta(hours=2))),
+]
+OTHERS = [Colour.RED, Path("a/b"), Line(PRICE), Order(needs_review=True)]
+KEYS = ["a", "$types", "$value", "0", 7, True, PRICE, UUID(int=7), date(2030, 1, 31)]
+
+
+def generated(rng, depth=3):
+    """A value, its exact annotation, and whether a step without an annotation must keep it."""
+    kind = rng.choice(["single", "single", "list", "dict", "set"] if depth else ["single"])
+    if kind == "single":
+        group = rng.choice([OF_JSON, KEPT_BY_STEPS, KEPT_BY_STEPS, OTHERS])
+        value = rng.choice(group)
+        return value, Path if isinstance(value, Path) else type(value), group is not OTHERS
+    if kind == "set":
+        value = rng.choice(KEYS)
+        return {value}, set[type(value)], False
+    value, hint, is_kept = generated(rng, depth - 1)
+    if kind == "list":
+        return [value, None], list[hint | None], is_kept
+    key = rng.choice(KEYS)
+    return {key: value}, dict[type(key), hint], is_kept
+
+
+def described(value):
+    """The value with the classes of all its parts."""
+    if isinstance(value, dict):
+        return [(described(key), described(item)) for key, item in value.items()]
+    if isinstance(value, list | set):
+        return isinstance(value, set), [*map(described, value)]
+    return type(value), str(value)
+
+
+def as_argument(value, hint):
+    def handle(it: hint):
+        return [it]
+
+    handler = task("any")(handle)
+    try:
+        sent = handler.submission(value)
+    except TypeError:
+        return []
+    return handler.call(Context(), handler.bind(kept(sent.data), sent.argument))
+
+
+def through_step(value, hint):
+    def give() -> hint:
+        return value
+
+    try:
+        return [Context().step("give", give).result()]
+    except NotStarted:
+        return []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("send", [as_argument, through_step])
+def test_a_value_arrives_equal_and_with_its_type_or_not_at_all(send):
+    rng, seen = random.Random(1), Counter()
+    for value, exact, is_kept in (generated(rng) for _ in range(VALUES)):
+        loose = [type(value)] if type(value) in (list, dict) else []
+        for hint in (exact, Parameter.empty, Any, *loose):
+            arrived = send(value, hint)
+
+            seen[bool(arrived)] += 1
+            assert described(arrived) in (described([value]), described([])), (value, hint)
+            assert arrived or not (hint is exact or (is_kept and send is through_step)), value
+    assert min(seen[True], seen[False]) > 50
+
+
+def test_a_lambda_gives_back_its_types_in_each_replay(quorate_cluster):
+    seen = []
+
+    @task("bill")
+    async def bill(context):
+        line = await context.step("price", lambda: {"prices": [PRICE], "rate": float("inf")})
+        seen.append((line["prices"][0] * 2, line["rate"]))
+        await context.sleep("rest", 60)
+
+    quorate_cluster.serve(bill)
+    handle = bill.submit()
+    quorate_cluster.advance(61)
+
+    assert handle.ended(timeout=60)["status"] == "completed"
+    assert len(seen) > 1
+    assert set(seen) == {(Decimal("19.80"), float("inf"))}
+
+
+def test_tuples_and_subclasses_of_json_types_pass_a_step_in_their_plain_form():
+    value = (Counter("a"), enum.StrEnum("Status", "PAID").PAID, PRICE)
+
+    assert repr(Context().step("give", lambda: value).result()) == repr([{"a": 1}, "paid", PRICE])
+
+
+@pytest.mark.parametrize(
+    ("value", "hint", "expected"), [(Line(PRICE), Line, Line(PRICE)), (object(), None, None)]
+)
+def test_another_class_stops_the_replay_until_the_step_has_an_annotation(
+    quorate_cluster, value, hint, expected
+):
+    effects, seen = [], []
+
+    def charge():
+        effects.append("charged")
+        return value
+
+    def annotated() -> hint:
+        return charge()
+
+    def flow_with(function):
+        return task("flow")(lambda context: seen.append(context.step("charge", function).result()))
+
+    quorate_cluster.serve(flow := flow_with(charge))
+    handle = flow.submit()
+    quorate_cluster.advance(3_600)
+    stopped = handle.ended(timeout=60)
+    quorate_cluster.stop_workers()
+    quorate_cluster.serve(flow_with(annotated))
+    handle.resume()
+    handle.result(timeout=60)
+
+    assert "steps_changed: step 'charge#1'" in stopped["error"]
+    assert type(value).__name__ in stopped["error"]
+    assert (effects, seen) == (["charged"], [expected])
+
+
+def test_a_run_with_a_secret_keeps_the_types_and_names_the_remedy(quorate_cluster, monkeypatch):
+    monkeypatch.setenv(VARIABLE, KEY)
+    seen = []
+
+    def annotated() -> Encrypted[Line]: ...
+
+    def flow_with(function):
+        def flow(context, _iban: Encrypted[str]):
+            seen.append(context.step("price", lambda: [PRICE]).result())
+            seen.append(context.step("line", function).result())
+
+        return task("flow")(flow)
+
+    quorate_cluster.serve(flow := flow_with(lambda: Line(PRICE)))
+    handle = flow.submit("DE89")
+    quorate_cluster.advance(3_600)
+    stopped = handle.ended(timeout=60)
+    quorate_cluster.stop_workers()
+    quorate_cluster.serve(flow_with(annotated))
+    handle.resume()
+    handle.result(timeout=60)
+
+    assert "needs an annotation to bring back the type" in stopped["error"]
+    assert seen[-2:] == [[PRICE], Line(PRICE)]
+
+
+class Reviewed(pydantic.BaseModel):
+    review: bool = False
+
+
+class Tolerant(Reviewed, extra="ignore"):
+    pass
+
+
+class Aliased(pydantic.BaseModel):
+    review: bool = pydantic.Field(False, validation_alias="needs_review")
+
+
+@dataclasses.dataclass
+class Plain:
+    review: bool = False
+
+
+class Keyed(TypedDict, total=False):
+    review: bool
+
+
+def accepting(hint):
+    def accept(orders: list[hint]):
+        return orders[0]
+
+    return task("accept")(accept)
+
+
+WAITING = accepting(Order).submission([Order(needs_review=True)])
+
+
+@pytest.mark.parametrize("hint", [Reviewed, Plain, Keyed, Reviewed | None])
+def test_a_field_that_the_worker_lacks_rejects_a_task_from_a_handler(hint):
+    with pytest.raises(NotStarted, match=r"unknown field \w+\.needs_review, so other code has"):
+        accepting(hint).bind(kept(WAITING.data), WAITING.argument)
+
+
+@pytest.mark.parametrize(
+    ("hint", "argument", "review"),
+    [(Tolerant, "orders", False), (Aliased, "orders", True), (Reviewed, None, False)],
+)
+def test_the_task_runs_if_the_class_knows_the_field_or_it_came_over_http(hint, argument, review):
+    handler = accepting(hint)
+
+    assert handler.call(Context(), handler.bind(kept(WAITING.data), argument)).review is review
+
+
+def test_a_key_that_the_model_ignores_is_not_sent():
+    given = {"review": True, "note": "a"}
+
+    assert accepting(Reviewed).submission([given]).data == [{"review": True}]
+    assert "note" in given
