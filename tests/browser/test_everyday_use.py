@@ -14,7 +14,7 @@ from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.gateway.statistics.versions import DIFFERENCE_MS_MIN
 from quorate.protocol.wire.ids import new_id
 from tests.browser.visits import HOSTILE, take_picture
-from tests.worker.test_doubts import DOUBT, SHIFTED, send
+from tests.worker.test_doubts import DOUBT, WRAPPED, failing
 
 pytestmark = pytest.mark.skipif(
     not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
@@ -289,12 +289,12 @@ def test_an_operator_holds_the_cluster_refuses_a_type_and_stops_a_purge(
     assert [each["status"] for each in client.tasks()] == ["pending"]
 
 
-def test_a_task_with_shifted_arguments_shows_why(opened, client, quorate_cluster):
-    quorate_cluster.serve(send)
-    ended = client.submit("send", SHIFTED).ended(timeout=60)
+def test_a_task_with_ambiguous_data_shows_why(opened, client, quorate_cluster):
+    quorate_cluster.serve(failing)
+    ended = client.submit("hook", WRAPPED).ended(timeout=60)
 
     tab = opened.open(f"tasks/{ended['id']}")
 
-    expect(tab.locator("#main")).to_contain_text("no attribute 'format'")
-    expect(tab.locator("#main")).to_contain_text(f"Warning: send: {DOUBT}")
-    take_picture(tab, "shifted-arguments")
+    expect(tab.locator("#main")).to_contain_text("KeyError")
+    expect(tab.locator("#main")).to_contain_text(f"Warning: {DOUBT}")
+    take_picture(tab, "ambiguous-data")

@@ -31,7 +31,7 @@ from tests.conftest import StartCluster
 from tests.node.working import working
 from tests.upgrade.released import REPOSITORY, program
 from tests.waiting import wait_until
-from tests.worker.test_doubts import SHIFTED, garbled
+from tests.worker.test_doubts import WRAPPED, plain
 
 
 @task("pay", queue="money", max_attempts=1)
@@ -104,8 +104,8 @@ async def test_a_task_with_a_warning_completes_on_a_released_node(
     start_cluster: StartCluster, released_root: Path
 ) -> None:
     cluster = await start_cluster(nodes=1, workers=0, node_program=program(released_root))
-    async with working(cluster.urls[0], garbled), Client(cluster.urls) as client:
-        ended = await (await client.submit(garbled.name, SHIFTED)).ended(timeout=60)
+    async with working(cluster.urls[0], plain), Client(cluster.urls) as client:
+        ended = await (await client.submit(plain.name, WRAPPED)).ended(timeout=60)
 
     assert (ended["status"], ended["deliveries"]) == ("completed", 1)
     assert ended["warnings"]
