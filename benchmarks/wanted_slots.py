@@ -29,6 +29,7 @@ from quorate.cluster.state_machine.scheduling.wanted_slots import CountWantedSlo
 from quorate.cluster.state_machine.tasks.commands import Submit
 
 BATCH_TASKS = 500
+HOSTS = 9_000  # Each has a limit, and a cluster has room for 10,000 limits.
 PAUSE_MS_MAX = 50
 Options = Callable[[int], dict[str, Any]]
 
@@ -38,7 +39,7 @@ BACKLOGS: dict[str, Options] = {
     "keys": lambda n: {"key": str(n)},
     "tenants": lambda n: {"tenant": str(n), "limits": (("each", 1),)},
     "blocked_tenants": lambda n: {"tenant": str(n), "limits": (("each", 3),)},
-    "hosts": lambda n: {"limits": (("all", 1), (f"host{n}", 1))},
+    "hosts": lambda n: {"limits": (("all", 1), (f"host{n % HOSTS}", 1))},
     "queues": lambda n: {"queue": f"q{n % 1_000}", "tenant": str(n), "limits": (("each", 1),)},
 }
 
@@ -47,6 +48,7 @@ def _commands(options: Options, count: int) -> Iterator[Command[Any]]:
     yield RaiseVersion(NEWEST_VERSION)
     yield SetLimit("each", LimitSettings(2, Rate(1, 1_000), per_tenant=True))
     yield SetLimit("all", LimitSettings(100))
+    yield from (SetLimit(f"host{n}", LimitSettings(100)) for n in range(HOSTS))
     for first in range(0, count, BATCH_TASKS):
         numbers = range(first, first + BATCH_TASKS)
         yield Submit(tuple(NewTask.of(str(n), "t", b"1", "json", **options(n)) for n in numbers))

@@ -38,7 +38,6 @@ from quorate.gateway.server.outages import send_away_when_out
 from quorate.gateway.server.service import BackupAge, Peer, Service
 from quorate.gateway.server.streams import EVENT_STREAM
 from quorate.gateway.server.submit_defaults import SubmitDefaults
-from quorate.gateway.server.unknown_limits import UnknownLimits
 from quorate.gateway.submitting.http_submissions import ROUTE as GROUPED_ROUTE
 from quorate.gateway.submitting.http_submissions import HttpSubmissions
 from quorate.gateway.websocket import connect
@@ -153,7 +152,6 @@ def open_app(
         asyncio.create_task(service.authenticator.watch()),
         asyncio.create_task(service.recorder.run(service.member_views)),
         asyncio.create_task(send_away_when_out(service)),
-        asyncio.create_task(UnknownLimits(service.replica).run()),
         asyncio.create_task(observe_progress(service)),
     )
     for task in state.running:

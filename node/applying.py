@@ -37,6 +37,7 @@ from quorate.worker.schedules import Stated
 log = logging.getLogger(__name__)
 
 _SETTERS = {"limit": "set_limit", "queue": "set_queue", "schedule": "put_schedule"}
+_IN_USE = "unfinished tasks name it; --prune removes it when they have ended"
 
 
 class Change(NamedTuple):
@@ -203,6 +204,8 @@ class _Plan:
                 step.note = self._twin_note(step.key) or "no longer declared; --prune removes it"
             elif others:
                 step.change, step.note = "disowned", f"still declared in {others}"
+            elif self._options.dry_run and _is_in_use(self.existing[step.key]):
+                step.change, step.note = "kept", _IN_USE
         # A renamed schedule is deleted before its successor is set, so both never submit a task.
         # Limits and queues are set before the schedules that use them, and deleted after them.
         steps = self._steps.values()
@@ -291,6 +294,11 @@ class _Plan:
         return set(self.existing.get(key, {}).get("owners", ()))
 
 
+def _is_in_use(item: Object) -> bool:
+    """Whether *item* is a limit under which tasks run or wait. Delayed tasks do not show here."""
+    return bool(item.get("in_use") or ("in_use" in item and item["waiting"]))
+
+
 async def _carry_out(client: Client, step: _Step) -> None:
     kind, name = step.key
     if step.body is not None:
@@ -300,10 +308,13 @@ async def _carry_out(client: Client, step: _Step) -> None:
     if not step.leaving:
         return
     try:
-        await client.call(f"disown_{kind}", {"name": name, "owners": sorted(step.leaving)})
+        reply = await client.call(f"disown_{kind}", {"name": name, "owners": sorted(step.leaving)})
     except RequestRefused as error:
         if error.code != f"{kind}_unknown":  # A repeated request finds the item deleted.
             raise
+        return
+    if step.leaving.intersection(reply["owners"]):
+        step.change, step.note = "kept", _IN_USE
 
 
 async def _check_token(client: Client, steps: list[_Step]) -> None:

@@ -46,6 +46,7 @@ class Refusal(StrEnum):
     SCHEDULES_FULL = "schedules_full"  # There are too many schedules.
     QUEUE_FULL = "queue_full"  # The queue has reached its `max_length`.
     LIMIT_UNKNOWN = "limit_unknown"
+    LIMIT_IN_USE = "limit_in_use"  # Unfinished tasks name the limit.
     LIMIT_UNUSED = "limit_unused"  # A task may pause only its own limits.
     # Other modules own the limit, queue or schedule, and have declared other settings.
     OWNED_BY_OTHERS = "owned_by_others"

@@ -14,6 +14,7 @@ from quorate.cluster.state_machine.memory import protection
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import (
     HALVING_FROM,
+    MISSING_LIMITS_FROM,
     ONE_ORDER_FROM,
     REOPENING_FROM,
     STATISTICS_FROM,
@@ -38,6 +39,8 @@ def raise_version(state: State, command: RaiseVersion) -> Noted:
     if before < ONE_ORDER_FROM <= command.version:
         usage.open_due(state)
         state.groups.mark_groups(state.groups.by_profile.values())
+    if before < MISSING_LIMITS_FROM <= command.version:
+        changes.hold_for_missing(state)
     if before < STATISTICS_FROM <= command.version:
         sampling.advance(state)
     protection.begin(state)

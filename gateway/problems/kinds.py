@@ -44,6 +44,14 @@ KINDS: Mapping[types.WorkProblemKind, Kind] = {
         "pending",
         ", with the tags {}",
     ),
+    "unknown_limit": Kind(
+        "error",
+        "task waits for a limit that does not exist",
+        "tasks wait for a limit that does not exist",
+        "Create the limit with `quorate apply`. If its name is a mistake, create it with"
+        " `quorate limits set`, or cancel the tasks.",
+        name=", with the limit {}",
+    ),
     "stalled": Kind(
         "warning",
         "task waits",
@@ -141,13 +149,6 @@ KINDS: Mapping[types.WorkProblemKind, Kind] = {
         "pending",
         ", with the limit {}",
         "needs_limit",
-    ),
-    "unknown_limit": Kind(
-        "warning",
-        "limit does not exist, so the tasks that name it are not limited",
-        "limits do not exist, so the tasks that name them are not limited",
-        "Create the limit, or correct its name.",
-        name=", with the limit {}",
     ),
     "failed_children": Kind(
         "warning",

@@ -160,10 +160,10 @@ async def set_limit(call: Call, name: str, command: SetLimit) -> Reply[types.Lim
     scope=ALL_QUEUES,
     retry=RetrySafety.NEVER,
     is_audited=True,
-    problems=["limit_unknown"],
+    problems=["limit_unknown", "limit_in_use"],
 )
 async def delete_limit(call: Call, name: str) -> Reply[types.Success]:
-    """Delete a limit. Tasks that list it in their `limits` are no longer restricted by it."""
+    """Delete a limit that no unfinished task names."""
     return succeeded(await call.service.propose(DeleteLimit(name)))
 
 
@@ -180,7 +180,7 @@ async def resume_limit(call: Call, name: str, body: FieldValues) -> Reply[types.
 
 @_post("/{name}/disown", body=owners.DISOWNING, problems=["limit_unknown"])
 async def disown_limit(call: Call, name: str, body: FieldValues) -> Reply[types.Disowned]:
-    """Remove owners from a limit. If they were its last, the limit is deleted."""
+    """Remove owners from a limit. The last ones delete it, or stay while tasks name it."""
     return await owners.disown(call, Kind.LIMIT, name, body)
 
 
@@ -203,7 +203,7 @@ def _metrics(service: Service) -> list[Metric]:
         ),
         metrics.gauges(
             "limit_unknown",
-            "1 for a limit that does not exist, but that tasks have named in the last ten minutes.",
+            "1 for a limit that does not exist, and for which tasks wait.",
             "limit",
             {use.name: 1 for use in service.replica.machine.answer(ListUnknownLimits())},
         ),

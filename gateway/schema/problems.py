@@ -68,6 +68,7 @@ PROBLEM_TYPES: Mapping[str, ProblemType] = {
     "id_conflict": ProblemType(409, "The id is already in use"),
     "not_cancellable": ProblemType(409, "The task has already ended"),
     "task_ended": ProblemType(409, "The task has ended, and takes no more signals"),
+    "limit_in_use": ProblemType(409, "Unfinished tasks name the limit"),
     "signal_discarded": ProblemType(409, "A resume has discarded the signal with this id"),
     "not_retryable": ProblemType(409, "The task cannot be resumed in this way"),
     "compensations_differ": ProblemType(409, "The workflows have not all compensated alike"),

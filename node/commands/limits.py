@@ -48,8 +48,8 @@ def limits(context: click.Context, *, url: str, patience: float, wants_json: boo
         print_table(rows, columns, wants_json=wants_json)
         for use in (await client.call("limits", {"limit": 1}))["unknown"]:
             echo(
-                f"Tasks of the type {use['type']} in the queue {use['queue']} name the limit"
-                f" {use['name']}, which does not exist, so it does not limit them.",
+                f"Tasks of the type {use['type']} in the queue {use['queue']} wait for the limit"
+                f" {use['name']}, which does not exist. Create it with `quorate apply`.",
                 err=True,
             )
         return 0
@@ -97,7 +97,7 @@ async def show(client: Client, *, name: str, wants_json: bool) -> int:
 @click.argument("name")
 @client_command
 async def delete(client: Client, *, name: str, wants_json: bool) -> int:
-    """Delete the limit NAME. Tasks that refer to it are no longer limited by it."""
+    """Delete the limit NAME. This is refused while unfinished tasks name it."""
     await client.delete_limit(name)
     print_row({"name": name, "change": "deleted"}, wants_json=wants_json)
     return 0

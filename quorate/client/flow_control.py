@@ -81,13 +81,14 @@ class FlowControl(Calls):
         return await self.call("limit", {"name": name})
 
     async def delete_limit(self, name: str) -> None:
-        """Delete a limit. Tasks that list it in their `limits` are no longer restricted by it.
+        """Delete a limit.
 
         Args:
             name: the limit's name.
 
         Raises:
             LimitUnknown: there is no limit with this name.
+            RequestRefused: unfinished tasks name the limit (`limit_in_use`).
         """
         await self.call("delete_limit", {"name": name})
 

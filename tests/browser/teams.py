@@ -44,8 +44,6 @@ class Teams:
     def fill(self):
         """Undo whatever a button has done."""
         self._call("end_maintenance")
-        for limit in self._call("limits")["limits"]:
-            self._call("delete_limit", name=limit["name"])
         for worker in self.client.workers():
             with suppress(WorkerLost):
                 self._call("leave", id=worker["id"])
@@ -54,6 +52,8 @@ class Teams:
                 if "replay" in each and each["status"] in ("pending", "processing", "blocked"):
                     self.client.cancel(each["id"], force=True)
             self._call("delete_tasks", all=True)
+        for limit in self._call("limits")["limits"]:
+            self._call("delete_limit", name=limit["name"])
         self.names = {}
         self._call("set_limit", name="api", concurrency=9)
         for queue in QUEUES:

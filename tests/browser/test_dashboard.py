@@ -428,9 +428,9 @@ def test_a_task_links_to_the_task_that_has_got_its_unread_messages(visit: OpenTa
 def test_an_unknown_limit_is_a_warning_until_it_is_declared(visit: OpenTab) -> None:
     with MemoryCluster() as cluster, BlockingClient(cluster.url) as client:
         cluster.serve(answer)
-        client.submit("answer", "yes", limits={"crm": 1}).result(timeout=60)
+        client.submit("answer", "yes", limits={"crm": 1})
         opened = visit(cluster.url)
-        warning = "name the limit crm, which does not exist"
+        warning = "wait for the limit crm, which does not exist"
 
         expect(opened.open("").locator("[data-kind=unknown_limit]")).to_contain_text("limit crm")
         tab = opened.open("limits")

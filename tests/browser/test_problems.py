@@ -125,8 +125,8 @@ def a_limit_is_too_small(client):
 def a_limit_is_misspelt(client):
     yield
     client.submit("call", queue="typo", limits={"opnai": 1})
-    run(client, "typo", [None])
     yield [("unknown_limit", "call", "does not exist")]
+    clear(client, "typo")
     client.set_limit("opnai", concurrency=1)
 
 
@@ -325,11 +325,15 @@ def test_one_card_and_one_dialog_repair_an_incident(visit, quorate_cluster, clie
 
 def test_a_failing_worker_is_named_and_drained_from_its_card(visit, quorate_cluster, client):
     workers = {name: client.register(name=name)["worker_id"] for name in ("broken", "sound")}
-    for name in ["broken", "sound"] * 5:
-        client.submit("resize", backoff=LONG)
-        (lease,) = client.lease(workers[name])
-        end = client.fail if name == "broken" else client.complete
-        end(lease["id"], lease["lease_token"], "OSError: no space left")
+
+    def is_held_back_after_a_round():
+        for name, end in (("sound", client.complete), ("broken", client.fail)):
+            client.submit("resize", backoff=LONG)
+            (lease,) = client.lease(workers[name])
+            end(lease["id"], lease["lease_token"], "OSError: no space left")
+        return client.worker(workers["broken"])["held_back"] == ["resize"]
+
+    until(is_held_back_after_a_round)
     opened = visit(quorate_cluster.url)
 
     expect(opened.open("types/resize").locator(".problems")).to_contain_text("the worker broken")

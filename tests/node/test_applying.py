@@ -57,6 +57,18 @@ async def test_declarations_are_created_once_and_then_updated(client):
     assert (await client.limit("crm"))["rate"]["count"] == 20
 
 
+async def test_pruning_leaves_a_limit_until_its_tasks_have_ended(client):
+    await apply(client, {"shop": [crm()]})
+    handle = await client.submit("sync", limits={"crm": 1})
+
+    dry = await apply(client, {"shop": []}, prune=True, dry_run=True)
+    kept = await apply(client, {"shop": []}, prune=True)
+    await client.cancel(handle.id)
+
+    assert dry == kept == ["limit crm kept"]
+    assert await apply(client, {"shop": []}, prune=True) == ["limit crm deleted"]
+
+
 async def test_pruning_removes_only_what_the_modules_own(client):
     await client.set_limit("by-hand", concurrency=1)
     await client.put_schedule("customer-7", Submission("report"), every=DECADE)

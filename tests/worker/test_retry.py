@@ -110,11 +110,10 @@ async def test_a_retry_pauses_the_limit_of_its_tenant(client, handler):
 
 
 @in_module_loop
-@pytest.mark.parametrize("limits", [{}, {"missing": 1}], ids=["not its own", "unknown"])
-async def test_a_limit_that_cannot_be_paused_leaves_the_rest_of_the_retry(client, limits, caplog):
+async def test_a_limit_that_cannot_be_paused_leaves_the_rest_of_the_retry(client, caplog):
     choice = {"after": 0, "counts": False, "pause": "missing"}
 
-    handle = await client.submit(on_loop.using(limits=limits, backoff=NEVER), 1, choice)
+    handle = await client.submit(on_loop.using(backoff=NEVER), 1, choice)
 
     assert (await handle.result(timeout=60))[:2] == [1, 2]
     assert "is retried without a pause" in caplog.text

@@ -14,7 +14,7 @@ from quorate.cluster.state_machine.flow_control.commands import (
     SettingsChanged,
     unknown_limit,
 )
-from quorate.cluster.state_machine.model import PROCESSING
+from quorate.cluster.state_machine.model import PROCESSING, WAITING
 from quorate.cluster.state_machine.owners.records import Owners, claim, described
 from quorate.cluster.state_machine.records.limit_registry import Limit, tenant_limiter
 from quorate.cluster.state_machine.records.limiters import Limiter
@@ -27,9 +27,14 @@ from quorate.cluster.state_machine.records.ready.sub_queues import (
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS
 from quorate.cluster.state_machine.records.tasks import SharedSpec
 from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import FLOW_CONTROL_FROM, OWNERS_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    FLOW_CONTROL_FROM,
+    MISSING_LIMITS_FROM,
+    OWNERS_FROM,
+)
 from quorate.cluster.state_machine.scope import all_queues, of_queue
 from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.workflows.records import Workflows
 
 LIMITS_MAX = 10_000  # The maximum number of limits.
 SET_QUEUES_MAX = 10_000  # How many queues may have settings.
@@ -174,15 +179,45 @@ def _replace_limit(
     describe=all_fields,
 )
 def delete_limit(state: State, command: DeleteLimit) -> SettingsChanged | Refused:
-    """Delete a limit, and lease the tasks that may start now."""
+    """Delete a limit. Refused: LIMIT_UNKNOWN; LIMIT_IN_USE."""
     limit = state.flow.by_key.get(command.name)
     if limit is None:
         return unknown_limit(command.name)
+    if state.machine_version >= MISSING_LIMITS_FROM and _is_named(state, command.name):
+        return Refused(
+            Refusal.LIMIT_IN_USE,
+            f"unfinished tasks name the limit {command.name}, and would wait for ever without it:"
+            f" raise the limit, or delete it when they have ended. `quorate tasks --needs-limit"
+            f" {command.name}` lists them",
+        )
     state.flow.remove(limit)
     pauses.drop_all(state, limit)
     _reattach_users(state, command.name)
     state.emit_cluster_event("limit_deleted", error=f"limit {command.name}")
     return SettingsChanged(command.name)
+
+
+def hold_for_missing(state: State) -> None:
+    """From now on, let tasks wait for the limits that do not exist."""
+    state.flow.hold_for_missing()
+    for name in [name for name in state.flow.sub_queues if name not in state.flow.by_key]:
+        _reattach_users(state, name)
+
+
+def _is_named(state: State, name: str) -> bool:
+    """Whether an unfinished task names a limit, or a function that waits for its next attempt."""
+    for step in state.of(Workflows).backoffs:
+        if step.attempts is not None and name in dict(step.attempts.limits):
+            return True
+    specs = {spec: None for spec in state.specs.shared.values() if name in dict(spec.limits)}
+    types = {spec.type: None for spec in specs}
+    return any(
+        task.spec in specs and not task.status.is_final
+        for page in state.tables.listing.pages()
+        if page.statuses[PROCESSING] or any(page.statuses[status] for status in WAITING)
+        if not types.keys().isdisjoint(page.types)
+        for task in page.tasks
+    )
 
 
 def limit_queue(state: State, queue: Queue) -> None:

@@ -49,7 +49,7 @@ class SetLimit(Command[SettingsChanged | Refused]):
 
 @dataclass(frozen=True, slots=True)
 class DeleteLimit(Command[SettingsChanged | Refused]):
-    """Delete a limit. Tasks that still name the limit then run without it."""
+    """Delete a limit that no unfinished task names."""
 
     op: ClassVar[str] = "delete_limit"
     name: str

@@ -72,7 +72,7 @@ def _check_limiters(state: State) -> Iterator[str]:
         used.update(dict(state.flow.limiters_of(overrun.spec)))
     limiters = list(_all_limiters(state))
     for limiter in limiters:
-        if limiter.used != used.pop(limiter, 0):
+        if limiter.used != used.pop(limiter, 0) and limiter is not state.flow.missing:
             yield f"limiter {limiter.key} counts {limiter.used} units in use, which is wrong"
         if limiter.siblings is not None and not (limiter.used or limiter.waiters or limiter.timer):
             yield f"limiter {limiter.key} is stored although no task or timer needs it"
@@ -129,6 +129,8 @@ def _check_lines(state: State) -> Iterator[str]:
 
 
 def _all_limiters(state: State) -> Iterator[Limiter]:
+    if state.flow.missing is not None:
+        yield state.flow.missing
     for limit in state.flow.by_key.values():
         yield from limit.limiters.values()
     for queue in state.tables.queues:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from quorate.cluster.state_machine.flow_control.changes import limit_queue
+from quorate.cluster.state_machine.flow_control.changes import hold_for_missing, limit_queue
 from quorate.cluster.state_machine.flow_control.invariants import check
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.parts import (
@@ -24,7 +24,7 @@ from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS, LimitSettings, QueueSettings
 from quorate.cluster.state_machine.records.tables import Tables
 from quorate.cluster.state_machine.records.turns import Tenant, Tenants
-from quorate.cluster.state_machine.rule_versions import ROUND_ROBIN_FROM
+from quorate.cluster.state_machine.rule_versions import MISSING_LIMITS_FROM, ROUND_ROBIN_FROM
 from quorate.cluster.state_machine.state import State
 
 
@@ -177,6 +177,11 @@ def _by_tenant(item: tuple[str | None, object]) -> str:
     return item[0] or ""
 
 
+def _loaded(loading: Loading) -> None:
+    if loading.state.machine_version >= MISSING_LIMITS_FROM:
+        hold_for_missing(loading.state)
+
+
 def _free(state: State) -> Iterator[None]:
     for queue in state.tables.queues:
         (queue.tenant_limiters or {}).clear()  # Each limiter refers to this dict.
@@ -212,6 +217,7 @@ LIMITS = Part(
         ),
         TablesSection("tenants", lambda _, tables: batches(_tenant_rows(tables)), _load_tenants),
     ),
+    loaded=_loaded,
     free=_free,
     check=check,
     bytes_used=None,

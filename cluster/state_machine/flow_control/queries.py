@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 from heapq import nsmallest
 from itertools import islice
@@ -9,14 +10,18 @@ from typing import NamedTuple
 
 from quorate.cluster.constants import PAUSED_TENANTS_MAX
 from quorate.cluster.state_machine import calendar
+from quorate.cluster.state_machine.flow_control.savings import first_of
 from quorate.cluster.state_machine.queries import Query, Sees
 from quorate.cluster.state_machine.records.limit_registry import Limit
 from quorate.cluster.state_machine.records.settings import LimitSettings
+from quorate.cluster.state_machine.records.steps import NO_ATTEMPTS, Step
+from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import Hides, no_queue
 from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.workflows.records import Workflows
 
-UNKNOWN_LISTED_MS = 600_000  # How long an unknown limit is listed after its last task has started.
+UNKNOWN_LISTED_MAX = 100
 LANES_MAX = 20_000  # How many lists of waiting tasks one query counts, for all its limits together.
 
 
@@ -62,7 +67,7 @@ class ListLimits(Query[LimitPage]):
 
 
 class UnknownLimit(NamedTuple):
-    """The latest task of a queue that started without the limit *name*, which does not exist."""
+    """A task of a queue that waits for the limit *name*, which does not exist."""
 
     name: str
     queue: str
@@ -72,10 +77,7 @@ class UnknownLimit(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ListUnknownLimits(Query[tuple[UnknownLimit, ...]]):
-    """The limits that do not exist, but that tasks which started recently have named.
-
-    A node knows only of the tasks that started after its last loaded snapshot.
-    """
+    """The limits that do not exist, and for which tasks or their functions wait."""
 
     sees: Sees | None = None
 
@@ -83,15 +85,31 @@ class ListUnknownLimits(Query[tuple[UnknownLimit, ...]]):
 @answers(ListUnknownLimits, scope=no_queue, hides=Hides.RECORDS)
 def list_unknown(state: State, query: ListUnknownLimits) -> tuple[UnknownLimit, ...]:
     """The unknown limits, sorted by name and queue."""
+    uses: dict[tuple[str, str], UnknownLimit] = {}
+    for name, task in _waiting_for_missing(state):
+        queue = task.spec.queue
+        if (name, queue) not in uses and (query.sees is None or query.sees(queue)):
+            uses[name, queue] = UnknownLimit(name, queue, task.id, task.spec.type)
+    return tuple(nsmallest(UNKNOWN_LISTED_MAX, uses.values()))
+
+
+def _waiting_for_missing(state: State) -> Iterator[tuple[str, Task]]:
+    """Samples of the tasks that wait for a limit which does not exist, each with its name."""
     flow = state.flow
-    uses = [
-        UnknownLimit(name, queue, task_id, type_)
-        for (name, queue), (task_id, type_, at_ms) in flow.unknown_uses.items()
-        if name not in flow.by_key
-        and flow.now_ms - at_ms < UNKNOWN_LISTED_MS
-        and (query.sees is None or query.sees(queue))
-    ]
-    return tuple(sorted(uses))
+    names = flow.missing_of(tuple([(name, 1) for name in islice(flow.sub_queues, LANES_MAX)]))
+    for name in names:
+        for sub_queue in islice(flow.sub_queues[name], LANES_MAX // len(names)):
+            yield name, first_of(next(iter(sub_queue.lanes.values())))
+    # Each review of such a function moves it to the end.
+    for step in islice(reversed(state.of(Workflows).backoffs), LANES_MAX):
+        if step.owner is not None:
+            yield from [(name, step.owner) for name in missing_for(state, step)]
+
+
+def missing_for(state: State, step: Step) -> list[str]:
+    """The limits that do not exist, and for which *step* waits."""
+    attempts = step.attempts or NO_ATTEMPTS
+    return state.flow.missing_of(attempts.limits) if attempts.waits_for_limit else []
 
 
 @answers(GetLimit, scope=no_queue, hides=Hides.RECORDS)

@@ -43,8 +43,6 @@ def take(state: State, task: Task, *, uses_turn: bool = True) -> None:
     if not spec.has_limiters:
         return
     flow = state.flow
-    if spec.limits:
-        flow.note_unknown(task.id, spec, spec.limits)
     for limiter, units in flow.limiters_of(spec):
         if state.machine_version >= SAVINGS_FROM:
             limiter.last_sort_key = task.sort_key

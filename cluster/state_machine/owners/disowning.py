@@ -49,7 +49,8 @@ class Disowned(NamedTuple):
 class Disown(Command[Disowned | Refused]):
     """Remove *owners* from an item. If they were its last, delete it; a queue loses its settings.
 
-    An item that none of them owns stays as it is. Since state machine version 4.
+    An item that none of them owns stays as it is, and so does a limit that cannot be deleted yet.
+    Since state machine version 4.
     """
 
     op: ClassVar[str] = "disown"
@@ -83,7 +84,8 @@ def disown(state: State, command: Disown) -> Disowned | Refused:
     if left == item.owners:
         return Disowned(left)
     if not left:
-        _delete(state, command)
+        if isinstance(_delete(state, command), Refused):
+            return Disowned(item.owners)
     elif isinstance(item, Schedule):
         schedules.set_owners(state, item, left)
     else:
@@ -105,11 +107,10 @@ def find(state: State, kind: Kind, name: str) -> Item | None:
     return state.of(Schedules).by_key.get(name)
 
 
-def _delete(state: State, command: Disown) -> None:
+def _delete(state: State, command: Disown) -> object:
     name = command.name
     if command.kind is Kind.LIMIT:
-        flow_control.delete_limit(state, DeleteLimit(name))
-    elif command.kind is Kind.QUEUE:
-        flow_control.set_queue(state, SetQueue(name, NO_SETTINGS))
-    else:
-        schedules.delete(state, DeleteSchedule(name))
+        return flow_control.delete_limit(state, DeleteLimit(name))
+    if command.kind is Kind.QUEUE:
+        return flow_control.set_queue(state, SetQueue(name, NO_SETTINGS))
+    return schedules.delete(state, DeleteSchedule(name))

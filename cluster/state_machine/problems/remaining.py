@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
+from quorate.cluster.state_machine.flow_control.queries import missing_for
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.memory import notification_space
 from quorate.cluster.state_machine.model import BLOCKED, PENDING, RETRYING, SCHEDULED, WAITING
@@ -129,6 +130,8 @@ def _state_of(view: Viewpoint, task: Task) -> str:
 def _state_of_pending(state: State, task: Task) -> str:
     if keys.is_held_back(task) or (key_of(task) is not None and not task.has_key):
         return "behind_key"
+    if state.flow.missing_of(task.spec.limits):
+        return "over_limit"
     limiters = state.flow.limiters_of(task.spec) if task.spec.has_limiters else ()
     for limiter, units in limiters:
         if limiter.paused_until_ms is not None:
@@ -149,7 +152,8 @@ def _is_about_to_wake(view: Viewpoint, task: Task) -> bool:
         return at_ms is not None and at_ms <= view.wall_ms
     steps = steps_of(task)
     assert steps is not None, "a blocked task must have steps"
-    awaited = filter(None, map(steps.by_name.get, blocked_on(steps)))
+    known = filter(None, map(steps.by_name.get, blocked_on(steps)))
+    awaited = [step for step in known if not missing_for(view.state, step)]
     if any(step.attempts is not None and step.attempts.waits_for_limit for step in awaited):
         return True
     until_ms = blocked_until_ms(view.state, steps)

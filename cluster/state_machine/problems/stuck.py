@@ -10,7 +10,7 @@ from __future__ import annotations
 from itertools import islice
 from typing import Final
 
-from quorate.cluster.state_machine.flow_control.queries import ListUnknownLimits, list_unknown
+from quorate.cluster.state_machine.flow_control.queries import missing_for
 from quorate.cluster.state_machine.memory import notification_space, quota
 from quorate.cluster.state_machine.model import PENDING, WorkerStatus
 from quorate.cluster.state_machine.problems.census import (
@@ -32,6 +32,7 @@ from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.searches.waiting import is_served
 from quorate.cluster.state_machine.sorted_records import Ordered
 from quorate.cluster.state_machine.tasks import suspects
+from quorate.cluster.state_machine.workflows.records import Workflows
 
 NO_WORKER: Final = "no_worker"
 SMALL_LIMIT: Final = "small_limit"
@@ -69,9 +70,7 @@ def count(view: Viewpoint, problems: Problems, judge: Judge) -> Work:
     yield from _held_keys(view, problems)
     yield from _crashing_tasks(view, problems)
     yield from _workers(view, problems)
-    for name, queue_name, task_id, type_ in list_unknown(state, ListUnknownLimits(view.sees)):
-        tally = tally_of(problems, Subject(UNKNOWN_LIMIT, queue_name, type_, name), Tally)
-        tally.count, tally.task_id = 1, task_id
+    yield from _functions_without_limit(view, problems)
 
 
 def _in_queue(view: Viewpoint, problems: Problems, judge: Judge, queue: Queue) -> Work:
@@ -99,6 +98,8 @@ def _tally_for(
 ) -> Tally | None:
     """The problem of the list that begins with *task*, unless a user has asked for its wait."""
     state, spec, is_limited = view.state, task.spec, False
+    if missing := state.flow.missing_of(spec.limits):
+        return tally_of(problems, Subject(UNKNOWN_LIMIT, spec.queue, spec.type, missing[0]), Tally)
     limiters = state.flow.limiters_of(spec) if spec.has_limiters else ()
     for limiter, units in limiters:
         # The task can never fit. But a limit of 0 is a deliberate stop, and no problem.
@@ -153,6 +154,18 @@ def _dead_letter_space(view: Viewpoint, problems: Problems) -> None:
             tally = tally_of(problems, Subject(DEAD_LETTER_SPACE), Tally)
             tally.count += count
             tally.types[type_] += count
+
+
+def _functions_without_limit(view: Viewpoint, problems: Problems) -> Work:
+    counted: dict[int, None] = {}  # The numbers of tasks. Each counts once, whatever its steps.
+    for steps in chunks(list(view.state.of(Workflows).backoffs)):
+        for step in steps:
+            task, missing = step.owner, missing_for(view.state, step)
+            if missing and task and task.number not in counted and view.sees(task.spec.queue):
+                counted[task.number] = None
+                subject = Subject(UNKNOWN_LIMIT, task.spec.queue, task.spec.type, missing[0])
+                tally_of(problems, subject, Tally).add(task, 1, step.created_ms)
+        yield CHUNK
 
 
 def _held_keys(view: Viewpoint, problems: Problems) -> Work:

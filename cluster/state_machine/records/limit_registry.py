@@ -24,7 +24,7 @@ Limits = tuple[tuple[str, int], ...]
 # Pairs of a limiter and the number of its units that a task needs.
 Limiters = tuple[tuple[Limiter, int], ...]
 
-UNKNOWN_USES_MAX: Final = 100
+_FOR_EVER: Final = 1 << 62
 
 _by_name = attrgetter("name")
 _by_end = attrgetter("until_ms", "name", "tenant")
@@ -81,6 +81,7 @@ class FlowControl:
     __slots__ = (
         "by_key",
         "listing",
+        "missing",
         "now_ms",
         "opening",
         "overruns",
@@ -88,7 +89,6 @@ class FlowControl:
         "postponed",
         "sub_queues",
         "timers",
-        "unknown_uses",
         "version",
     )
 
@@ -106,9 +106,9 @@ class FlowControl:
         # Limiters with free units whose lines the next scheduler pass opens, in the same log entry.
         self.opening: dict[Limiter, None] = {}
         self.overruns = Overruns()  # The runs that have timed out, but still use their units.
-        # By limit and queue, the latest task that named a limit which does not exist: its id, type
-        # and cluster time of start. Only warnings read this. It is not in snapshots.
-        self.unknown_uses: dict[tuple[str, str], tuple[str, str, int]] = {}
+        # It stands in for all limits that do not exist, and is paused for ever, so that nothing
+        # reads its counters. None under the rules that ignore such limits.
+        self.missing: Limiter | None = None
         self.pauses: Ordered[Pause] = Ordered(_by_end)  # Of all limits.
         self.now_ms = 0  # The cluster time of the newest entry.
         # Incremented when a limit is added, or a limiter is removed or replaced. This invalidates
@@ -127,16 +127,15 @@ class FlowControl:
         self.listing.remove(limit)
         self.retire(limit.limiters.values())
 
-    def note_unknown(self, task_id: str, spec: SharedSpec, limits: Limits) -> None:
-        """Remember the limits that a starting task or its function names, but that do not exist."""
-        for name, _ in limits:
-            if name in self.by_key:
-                continue
-            uses, key = self.unknown_uses, (name, spec.queue)
-            # Move the key to the end. If it is new and the table is full, drop the oldest.
-            if uses.pop(key, None) is None and len(uses) >= UNKNOWN_USES_MAX:
-                del uses[next(iter(uses))]
-            uses[key] = (task_id, spec.type, self.now_ms)
+    def hold_for_missing(self) -> None:
+        """Let tasks wait for limits that do not exist. Then call `attach`, as after `add`."""
+        self.version += 1
+        self.missing = Limiter(("missing", "", ""), None, None)
+        self.missing.paused_until_ms = _FOR_EVER
+
+    def missing_of(self, limits: Limits) -> list[str]:
+        """The names of those *limits* that hold a task back, because they do not exist."""
+        return [name for name, _ in limits if name not in self.by_key and self.missing is not None]
 
     def retire(self, limiters: Iterable[Limiter]) -> None:
         """Stop using limiters that were replaced.
@@ -189,6 +188,8 @@ class FlowControl:
     def shared_limiters(self, limits: Limits) -> Limiters:
         """The limiters for *limits*, excluding per-tenant limits."""
         limiters = []
+        if self.missing is not None and self.missing_of(limits):
+            limiters.append((self.missing, 1))
         for name, units in limits:
             limit = self.by_key.get(name)
             if limit is not None and not limit.settings.per_tenant:

@@ -35,7 +35,7 @@ _GAP_PARTS: Final = 4
 # longer by this margin, but by a tenth at most. A late call then does not count in the next period.
 _MARGIN_MS: Final = 500
 
-# Identifies a limiter by scope ("limit", "queue" or "tenant"), name and tenant. The
+# Identifies a limiter by scope ("limit", "queue", "tenant" or "missing"), name and tenant. The
 # tenant is "" if all tenants share the limiter. Limiters whose timers are due at the same time are
 # sorted by this key.
 LimiterKey = tuple[str, str, str]

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.flow_control import saver_search
+from quorate.cluster.state_machine.flow_control.queries import missing_for
 from quorate.cluster.state_machine.flow_control.savings import is_suspect
 from quorate.cluster.state_machine.memory import notification_space
 from quorate.cluster.state_machine.model import BLOCKED, PENDING, RETRYING, TaskStatus, due_ms
@@ -51,12 +52,15 @@ def waiting(state: State, task: Task) -> Waiting:
     a task that is retried without having failed.
     """
     if task.status is BLOCKED:
-        return _for_steps(task)
+        return _for_steps(state, task)
     if task.status is not PENDING:
         return _for_retry(task) if task.status is RETRYING else _NO_REASON
     spec = task.spec
     if spec.queue_record.is_paused:
         return Waiting("paused", f"the queue {spec.queue} is paused")
+    if missing := state.flow.missing_of(spec.limits):
+        detail = f"the limit {missing[0]} does not exist: create it with `quorate apply`"
+        return Waiting(f"limit:{missing[0]}", detail)
     groups = _sample_groups(state, spec)
     if not groups:
         return _for_worker(spec)
@@ -100,7 +104,8 @@ def blocked_until_ms(state: State, steps: Steps) -> int | None:
     for name, lists in islice(steps.wait.lists.items(), BLOCKED_ON_MAX):
         step = steps.by_name.get(name)
         # A sleep or a backoff, which is the last step of a list.
-        if step is not None and step.task_id is None and missing[lists[0]] == 1:
+        is_timed = step is not None and step.task_id is None and not missing_for(state, step)
+        if step is not None and is_timed and missing[lists[0]] == 1:
             attempts = step.attempts or NO_ATTEMPTS
             end_ms = attempts.turn_ms if attempts.waits_for_limit else due_ms(step.order)
             ends.append(end_ms + (0 if step.is_dated else state.calendar_offset_ms))
@@ -135,11 +140,11 @@ def _for_worker(spec: SharedSpec) -> Waiting:
     return Waiting("worker", detail)
 
 
-def _for_steps(task: Task) -> Waiting:
+def _for_steps(state: State, task: Task) -> Waiting:
     steps = steps_of(task)
     assert steps is not None, "a blocked task must have steps"
     assert steps.wait is not None, "a blocked task must wait for steps"
-    named = [_step_text(steps, name) for name in blocked_on(steps)[:_NAMED_MAX]]
+    named = [_step_text(state, steps, name) for name in blocked_on(steps)[:_NAMED_MAX]]
     if others := len(steps.wait.lists) - len(named):
         named.append(f"{others:,} more")
     last = named.pop()
@@ -149,12 +154,14 @@ def _for_steps(task: Task) -> Waiting:
     return Waiting(None, f"the task waits for {listed}")  # Frozen: see `frozen_texts.js`.
 
 
-def _step_text(steps: Steps, name: str) -> str:
+def _step_text(state: State, steps: Steps, name: str) -> str:
     step = steps.by_name.get(name)
     if step is None:
         return f"the signal {name.removeprefix(SIGNAL_PREFIX).partition('#')[0]!r}"
     if step.is_dependency:
         return f"the dependency {step.task_id}"
+    if missing := missing_for(state, step):
+        return f"the missing limit {' and '.join(missing)} of {name!r}"
     if step.attempts is not None and step.attempts.waits_for_limit:
         return f"the limit {' and '.join(dict(step.attempts.limits))} of {name!r}"
     if step.attempts is not None:

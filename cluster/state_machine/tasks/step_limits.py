@@ -2,7 +2,8 @@
 
 A function that may not begin waits like one in its backoff, and so holds no worker. It gets a
 *turn* at the end of its limiter's line, so that the waiting functions do not all return at once.
-A turn promises nothing: only the limiter decides, when the worker asks again.
+A turn promises nothing: only the limiter decides, when the worker asks again. A function whose
+limit does not exist waits in no line.
 
 Functions return a little before their turns, and take their units in advance. The worker waits for
 the rest of the time. So neither a replay nor a pending task makes them miss a start. If the worker
@@ -45,8 +46,9 @@ def objection(state: State, name: str, limits: Limits) -> str | None:
 
 
 def warnings(state: State, limits: Limits) -> tuple[str, ...]:
-    """A warning for each of a function's *limits* that does not exist."""
-    unknown = [name for name, _ in limits if name not in state.flow.by_key]
+    """Under rules that ignore them, a warning for each of the *limits* that does not exist."""
+    flow = state.flow
+    unknown = [name for name, _ in limits if name not in flow.by_key and flow.missing is None]
     return tuple([_UNKNOWN.format(name) for name in unknown])
 
 
@@ -56,7 +58,8 @@ def ask(state: State, task: Task, attempts: Attempts, *, has_waited: bool) -> At
     The result's `turn_ms` is the wall time of the start or turn. If it must wait, `token` is 0.
     """
     now_ms = state.now.cluster_ms
-    state.flow.note_unknown(task.id, task.spec, attempts.limits)
+    if state.flow.missing_of(attempts.limits):
+        return attempts._replace(token=0, turn_ms=state.now.wall_ms + REVIEW_MS)
     limiters = _limiters(state, task, attempts)
     closed = [pair for pair in limiters if _opens_ms(state, pair[0]) > now_ms]
     starts_ms = now_ms
@@ -108,7 +111,7 @@ def postpone(state: State, task: Task, step: Step, attempts: Attempts) -> bool:
 
     Returns False, and changes nothing, if its turn is near or its limiters have no line any more.
     """
-    has_line = any(
+    has_line = bool(state.flow.missing_of(attempts.limits)) or any(
         limiter.paused_until_ms is not None or _has_turn(state, limiter, attempts)
         for limiter, _ in _limiters(state, task, attempts)
     )
@@ -126,6 +129,8 @@ def _has_turn(state: State, limiter: Limiter, attempts: Attempts) -> bool:
 
 def _left_ms(state: State, task: Task, attempts: Attempts) -> int:
     """The time until a waiting function must ask again."""
+    if state.flow.missing_of(attempts.limits):
+        return REVIEW_MS
     limiters = _limiters(state, task, attempts)
     # Lines that have ended must count as equal, because snapshots leave them out.
     longest, _ = max(limiters, key=lambda pair: max(pair[0].line_ms(), state.now.cluster_ms))

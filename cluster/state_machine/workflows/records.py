@@ -102,7 +102,7 @@ class Workflows:
         # not change.
         self.sleeps: Ordered[Step] = Ordered(_by_order)  # Backoffs, and sleeps in wall time.
         self.dated: Ordered[Step] = Ordered(_by_order)  # Sleeps in calendar time.
-        self.backoffs: dict[Step, None] = {}  # The functions in `sleeps`. Only queries read this.
+        self.backoffs: dict[Step, None] = {}  # The functions in `sleeps`, in any order.
         # The steps that wait for a dependency, by the dependency's id. No value is empty.
         self.dependants: dict[str, Ordered[Step]] = {}
 

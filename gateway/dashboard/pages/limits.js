@@ -73,7 +73,7 @@ export const limits = {
 };
 
 const unknownLimit = ({ name, type }) =>
-	`Tasks of the type ${brief(type, 40)} name the limit ${brief(name, 40)}, which does not exist, so they are not limited.`;
+	`Tasks of the type ${brief(type, 40)} wait for the limit ${brief(name, 40)}, which does not exist. Create it with quorate apply.`;
 
 const cells = (limit) => [
 	[
@@ -192,7 +192,7 @@ const resume = (name) =>
 const remove = ({ name, owners }) =>
 	ask({
 		question: `Delete ${name}?`,
-		detail: `Tasks that name it will run without a limit.${declaredNote({ owners })}`,
+		detail: `This is refused while unfinished tasks name it. New tasks that name it will wait.${declaredNote({ owners })}`,
 		isDangerous: true,
 		run: () => change("DELETE", `limits/${part(name)}`),
 		done: `${name} is deleted.`,

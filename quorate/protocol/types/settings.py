@@ -99,7 +99,7 @@ class Limit(TypedDict):
 class UnknownLimit(TypedDict):
     name: str
     queue: str
-    task_id: Annotated[Id, "The latest task of the queue that started without the limit."]
+    task_id: Annotated[Id, "A task of the queue that waits for the limit."]
     type: Annotated[str, "The type of that task."]
 
 
@@ -107,10 +107,7 @@ class LimitPage(TypedDict):
     limits: list[Limit]
     count: Count
     next: Cursor
-    unknown: Annotated[
-        list[UnknownLimit],
-        "Limits that do not exist, but that tasks have named in the last ten minutes.",
-    ]
+    unknown: Annotated[list[UnknownLimit], "Limits that do not exist, and for which tasks wait."]
 
 
 class LastRun(TypedDict):

@@ -46,7 +46,7 @@ async def _create(client: Client, limit: Limit) -> None:
     try:
         stored = await client.limit(limit.name)
     except Forbidden:
-        # This is the usual token of a worker. The nodes warn if the limit is missing.
+        # This is the usual token of a worker. If the limit is missing, its tasks wait.
         log.debug("the token may not look up the limit %s", limit.name)
         return
     except LimitUnknown:

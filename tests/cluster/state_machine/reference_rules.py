@@ -284,10 +284,13 @@ class Rules(Suspects):
                 failed_on=[each.id for each in self.workers.values() if each in task.failed_on],
             )
             for task in (self.tasks.values() if workers else ())
-            if task.status == "pending" and not task.is_suspect
+            if task.status == "pending" and not task.is_suspect and not self.lacks_limit(task)
         ]
         found = rule.next_lease(rule.Cluster(tasks, workers, paused_queues=self.paused))
         return found and (self.tasks[found[0].id], self.workers[found[1].id])
+
+    def lacks_limit(self, task):
+        return bool(task.spec.limits) and self.version >= 11
 
     def lease_ahead(self):
         while self.reporting:
@@ -296,6 +299,7 @@ class Rules(Suspects):
     def serve_ahead(self, worker):
         pending = [task for task in self.tasks.values() if task.status == "pending"]
         pending = [task for task in pending if task.spec.queue not in self.paused]
+        pending = [task for task in pending if not self.lacks_limit(task)]
         pending = [task for task in pending if worker in self.serving(task) and not task.is_suspect]
         slots = min(worker.slots - worker.blocked, worker.asked)
         if self.is_held or not pending or not slots or worker.is_reserved or worker.is_silent:

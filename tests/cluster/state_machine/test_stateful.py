@@ -580,7 +580,7 @@ TestClients.settings = settings(max_examples=EXAMPLES, stateful_step_count=STEPS
 
 def test_a_task_takes_an_unknown_limit_from_its_type():
     clients = Clients()
-    clients.begin([Register("w", "name", ("default",), (), (), 1, "n1")], version=NEWEST_VERSION)
+    clients.begin([Register("w", "name", ("default",), (), (), 1, "n1")], version=10)
     clients.set_type_options(SetTypeOptions((), (TypeOptions("x", limits=(("api", 1),)),)))
     clients.submit(Submit((NewTask.of("t", "x", b"", "json", left_out=0b1111111111),)))
     clients.all_is_as_it_should_be()

@@ -1,12 +1,11 @@
-"""Owners of limits, queues and schedules over HTTP, and the warning about unknown limits."""
+"""Owners of limits, queues and schedules over HTTP, and the list of unknown limits."""
 
 from __future__ import annotations
 
 import pytest
 
-from quorate.gateway.server.unknown_limits import UnknownLimits
 from tests.gateway.calls import call
-from tests.gateway.resources.test_flow_control import leased, submit
+from tests.gateway.resources.test_flow_control import submit
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -46,21 +45,16 @@ async def test_a_limit_that_exists_is_returned_as_it_is(http, queue):
     assert [(status, limit["concurrency"]) for status, limit in answers] == [(201, 1), (200, 1)]
 
 
-async def test_an_unknown_limit_is_listed_and_logged_until_it_exists(http, queue, replica, caplog):
+async def test_an_unknown_limit_is_listed_until_it_exists_and_then_stays(http, queue):
     await call(http, "PUT", f"/queues/{queue}")  # This waits for the newest rules.
     _, task = await submit(http, queue, limits={"crn": 1})
-    await leased(http, queue)
-    warnings = UnknownLimits(replica)
 
-    caplog.clear()
-    warnings.check()
-    warnings.check()
-    logged = [each for each in caplog.messages if "names the limit crn, which does not" in each]
     _, before = await call(http, "GET", "/limits")
     await call(http, "PUT", "/limits/crn", concurrency=1)
     _, after = await call(http, "GET", "/limits")
+    status, refused = await call(http, "DELETE", "/limits/crn")
 
-    assert len(logged) == 1
+    assert (status, refused["code"]) == (409, "limit_in_use")
     assert before["unknown"] == [
         {"name": "crn", "queue": queue, "task_id": task["id"], "type": "t"}
     ]

@@ -116,9 +116,8 @@ def test_a_limited_token_cannot_set_options(command_line, tmp_path):
 
 def test_the_list_of_limits_names_those_that_are_missing(client, command_line):
     client.submit("buy", queue="ship.labels", limits={"carrier": 1})
-    client.lease(client.register(queues=["ship.labels"])["worker_id"], wait=30)
 
-    assert "name the limit carrier, which does not exist" in command_line.run("limits").stderr
+    assert "wait for the limit carrier, which does not exist" in command_line.run("limits").stderr
 
 
 def test_an_invalid_option_is_named(quorate_cluster):

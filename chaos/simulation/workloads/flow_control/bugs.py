@@ -15,9 +15,10 @@ from quorate.chaos.simulation.bugs.patching import (
     wrap,
 )
 from quorate.cluster.state_machine.commands import Noted
-from quorate.cluster.state_machine.flow_control import saver_search, usage
+from quorate.cluster.state_machine.flow_control import changes, saver_search, usage
 from quorate.cluster.state_machine.idempotency import idempotency_keys
 from quorate.cluster.state_machine.records import keys
+from quorate.cluster.state_machine.records.limit_registry import FlowControl
 from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.turns import Tenant
@@ -31,6 +32,16 @@ PROFILE = "limited"
 @planted("limits-exceeded", removes="no more tasks run than a limit allows", profile=PROFILE)
 def _limits_exceeded(stack: ExitStack) -> None:
     replace(stack, Limiter, "has_capacity", constant(True))
+
+
+@planted("missing-limits-ignored", "a task waits for a limit that does not exist", profile=PROFILE)
+def _missing_limits_ignored(stack: ExitStack) -> None:
+    replace(stack, FlowControl, "missing_of", constant([]))
+
+
+@planted("named-limits-deleted", removes="a limit stays while tasks name it", profile=PROFILE)
+def _named_limits_deleted(stack: ExitStack) -> None:
+    replace(stack, changes, "_is_named", constant(False))
 
 
 @planted("rates-exceeded", removes="no more tasks start than a rate allows", profile=PROFILE)

@@ -6,6 +6,7 @@ They also submit tasks whose names collide, as users with tokens for different q
 from __future__ import annotations
 
 import asyncio
+from itertools import count
 from typing import Any
 
 from quorate.chaos.simulation.clients.clients import LIMITS, QUEUES, TENANTS, TYPES, Client
@@ -16,6 +17,7 @@ from quorate.cluster.state_machine.flow_control.commands import (
     SetLimit,
     SetQueue,
 )
+from quorate.cluster.state_machine.flow_control.queries import ListUnknownLimits
 from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Unique, UniqueAmong
 from quorate.cluster.state_machine.records.settings import (
     NO_SETTINGS,
@@ -91,3 +93,28 @@ class LimitAdmin(Client):
 
     def _rate(self) -> Rate | None:
         return self.rng.choice((None, None, Rate(10, 1_000, 2)))
+
+
+class LimitCreator(Client):
+    """Creates each limit for which tasks wait, after a while, as an operator does with `apply`."""
+
+    async def run(self) -> None:
+        ample = LimitSettings(rate=Rate(1_000, 1_000, 1_000))
+        while True:
+            await self.rest(0.5)
+            machines = [node.replica.machine for node in self.nodes if node.replica is not None]
+            uses = [use for machine in machines for use in machine.answer(ListUnknownLimits())]
+            commands = [SetLimit(name, ample, only_if_missing=True) for name, *_ in uses]
+            await asyncio.gather(*map(self.propose, dict.fromkeys(commands)))
+
+
+class EarlyUser(Client):
+    """Submits tasks before their limits exist, and deletes those limits before the tasks end."""
+
+    async def run(self) -> None:
+        for number in count():
+            name = f"{self.name}-{number}"
+            task = NewTask.of(name, "echo", b"", "text/plain", limits=((name, 1),))
+            await self.propose(Submit((task,)))
+            await self.rest(1.0)
+            await self.propose(DeleteLimit(name))

@@ -32,6 +32,7 @@ from quorate.cluster.state_machine.records.settings import (
 )
 from quorate.cluster.state_machine.records.steps import RETRIED
 from quorate.cluster.state_machine.records.tasks import steps_of
+from quorate.cluster.state_machine.rule_versions import MISSING_LIMITS_FROM
 
 _ENDS = ("completed", "failed", "cancelled", "expired", "removed")
 
@@ -88,6 +89,7 @@ class FlowPromises:
         self._pending: dict[str, bool] = {}
         self._limits: dict[str, LimitSettings] = {}
         self._queues: dict[str, QueueSettings] = {}
+        self._holds_for_missing = False  # Under the rules at the start of the entry.
 
     def follow(self, machine: StateMachine) -> None:
         """Switch to *machine*, which is a copy of the state machine that was checked so far."""
@@ -101,6 +103,8 @@ class FlowPromises:
             if isinstance(reply, SettingsChanged) and not reply.is_duplicate
         ]
         for command in changes:
+            if isinstance(command, DeleteLimit) and len(replies) == 1:
+                yield from self._check_deletion(command.name)
             self._apply_settings(command)
         # If an entry changes settings and also has other commands, it is not certain which settings
         # applied to a task.
@@ -111,6 +115,12 @@ class FlowPromises:
             if is_overrun and event.task_id in self._tasks:
                 self._timed_out[event.lease_token] = self._tasks[event.task_id]
             yield from self._check_event(event, is_certain=is_certain)
+        self._holds_for_missing = self._machine.version >= MISSING_LIMITS_FROM
+
+    def _check_deletion(self, name: str) -> Iterator[Finding]:
+        for task_id in (*self._pending, *self._running):
+            if self._holds_for_missing and name in dict(self._tasks[task_id].spec.limits):
+                yield "a limit stays while tasks name it", f"{task_id} names {name}"
 
     def _apply_settings(self, command: Command[Any]) -> None:
         if isinstance(command, SetQueue):
@@ -261,6 +271,9 @@ class FlowPromises:
                 yield "tasks with a key run in order", f"{task.id} started before {first}"
             if self._is_key_kept(task):
                 yield "a run keeps its key after a timeout", f"{task.id} started beside such a run"
+        missing = [name for name, _ in task.spec.limits if name not in self._limits]
+        if is_certain and missing and self._holds_for_missing:
+            yield "a task waits for a limit that does not exist", f"{task.id} lacks {missing}"
         for limit, units, concurrency, rate in self._shares(task):
             used = self._used(limit)
             if is_certain and concurrency is not None and used + units > concurrency:

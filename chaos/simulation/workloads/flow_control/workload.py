@@ -1,7 +1,11 @@
 """What the simulation runs for flow control."""
 
 from quorate.chaos.simulation.faults import generators
-from quorate.chaos.simulation.workloads.flow_control.clients import LimitAdmin
+from quorate.chaos.simulation.workloads.flow_control.clients import (
+    EarlyUser,
+    LimitAdmin,
+    LimitCreator,
+)
 from quorate.chaos.simulation.workloads.flow_control.invariants import FlowPromises
 from quorate.chaos.simulation.workloads.flow_control.tenants import TenantTurns
 from quorate.chaos.simulation.workloads.workload import Workload, WorkloadProfile
@@ -16,6 +20,7 @@ LIMITED = WorkloadProfile(
         "workers": (3, 4),
         "readers": (0,),
         "limiters": (1,),
+        "early_users": (1,),
         "pause_seconds": (0.1,),
         "burst": (1, 4),
         "payload_bytes": (16,),
@@ -25,6 +30,11 @@ LIMITED = WorkloadProfile(
 )
 WORKLOAD = Workload(
     profiles={"limited": LIMITED},
-    clients=lambda plan: {LimitAdmin: plan.limiters},
+    knobs={"early_users": 0},
+    clients=lambda plan: {
+        LimitAdmin: plan.limiters,
+        LimitCreator: min(1, plan.limiters + plan.workflow_users),
+        EarlyUser: int(plan.knobs["early_users"]),
+    },
     invariants=(FlowPromises, TenantTurns),
 )

@@ -8,6 +8,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace, skip_sections, wrap
+from quorate.cluster.state_machine.records.limit_registry import FlowControl
 from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.steps import Attempts
 from quorate.cluster.state_machine.records.tasks import Task
@@ -20,6 +21,11 @@ _planted = partial(planted, profile="step-limits")
 @_planted("step-units-not-taken", "a function takes the units of its limits")
 def _units_not_taken(stack: ExitStack) -> None:
     replace(stack, Limiter, "charge", constant(None))
+
+
+@_planted("missing-step-limits-ignored", "a function waits for a limit that does not exist")
+def _missing_limits_ignored(stack: ExitStack) -> None:
+    replace(stack, FlowControl, "missing_of", constant([]))
 
 
 @_planted("step-margin-not-kept", "functions keep a margin in each period of a rate")

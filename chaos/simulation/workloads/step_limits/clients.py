@@ -32,6 +32,7 @@ RATES = {
     PER_TENANT: (Rate(1, 1_000, 1), Rate(3, 2_000, 2)),
     SHARED: (Rate(2, 1_000, 1), Rate(3, 1_000, 3)),
 }
+BEFORE_LIMITS = 3  # How many agents are submitted before the limits exist.
 CALLS = ("call#1", "call#2")
 DISTURBED = 0.03  # The chance of a cancellation after a submission, and that of a limit's change.
 PAUSING = 0.08  # The share of calls that pause a limit.
@@ -43,9 +44,10 @@ class AgentUser(Client):
     """Sets the limits, and submits more agents than they admit."""
 
     async def run(self) -> None:
-        for name in RATES:
-            await self.propose(self._setting(name))
         for number in count():
+            if number == BEFORE_LIMITS:
+                for name in RATES:
+                    await self.propose(self._setting(name))
             await self.rest(self.plan.pause_seconds)
             await self._submit(f"{self.name}-{number}", self.rng.choice(TENANTS))
             if self.rng.random() < DISTURBED:

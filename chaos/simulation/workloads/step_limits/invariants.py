@@ -16,6 +16,7 @@ from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, ResumeLimit, SetLimit
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.records.settings import LimitSettings, Rate
+from quorate.cluster.state_machine.rule_versions import MISSING_LIMITS_FROM
 from quorate.cluster.state_machine.tasks.commands import Cancel, Fail
 from quorate.cluster.state_machine.workflows.commands import AddSteps
 from quorate.cluster.state_machine.workflows.queries import GetSteps
@@ -96,6 +97,12 @@ class StepLimitPromises:
             for limit, units in limits.items()
             if limit in self._limits and (rate := self._limits[limit].rate)
         }
+        missing = [limit for limit in limits if limit not in self._limits]
+        if missing and machine.version >= MISSING_LIMITS_FROM:
+            is_first = (command.lease_token, name) not in self._admitted
+            if is_first and step.starts_in_ms is not None:
+                yield "a function waits for a limit that does not exist", f"{what} lacks {missing}"
+            return
         wait_ms = step.starts_in_ms
         if wait_ms is None:
             wait_ms = (step.until_ms or 0) - machine.calendar_offset_ms - machine.wall_time_ms

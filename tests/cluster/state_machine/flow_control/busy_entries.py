@@ -7,7 +7,7 @@ from quorate.cluster.state_machine.commands import Tick
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetLimit, SetQueue
 from quorate.cluster.state_machine.new_task import NewTask, Policy
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
+from quorate.cluster.state_machine.rule_versions import MISSING_LIMITS_FROM, NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import (
     Heartbeat,
     Leave,
@@ -36,6 +36,9 @@ class Work:
         self.rng = rng = random.Random(seed)
         self.driver = FlowDriver(version)
         self.count = 0
+        if version >= MISSING_LIMITS_FROM and seed % 7:  # Otherwise tasks wait for missing limits.
+            for name in ("api", "db", "fs", "gpu", "host1", "host2"):
+                self.driver.limit(name, concurrency=1_000)
         self.has_round_robin = version >= 5 and seed % 4 < 2
         self.queues = self.some(("default", "other"))
         self.tenants = self.some((None, None, "a", "b", "c"))

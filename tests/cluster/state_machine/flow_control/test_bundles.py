@@ -189,7 +189,8 @@ def test_the_same_tasks_start_as_without_bundles(seeds, monkeypatch):
 
 def test_a_sub_queue_that_was_bundled_before_its_turn_obeys_the_common_limit(driver):
     driver.worker(slots=3)
-    driver.limit("shared", concurrency=1)
+    for name in ("shared", *HOSTS):
+        driver.limit(name, concurrency=1)
     tasks = [
         NewTask.of(host, "t", b"", "json", limits=((host, 1), ("shared", 1))) for host in HOSTS
     ]

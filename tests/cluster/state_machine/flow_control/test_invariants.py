@@ -154,6 +154,7 @@ def test_a_copy_keeps_the_rates(driver):
 def test_what_a_match_left_undone_is_still_to_do(driver, monkeypatch):
     # With no work budget, the scheduler cannot finish matching tasks to workers.
     monkeypatch.setattr(timers, "UNITS_MAX", 0)
+    driver.limit("api", concurrency=2)
     driver.worker("w", 1)
     driver.submit("a", "b", limits=API)
 

@@ -12,10 +12,8 @@ from quorate.cluster.state_machine.flow_control.commands import (
     SettingsChanged,
 )
 from quorate.cluster.state_machine.flow_control.queries import (
-    UNKNOWN_LISTED_MS,
     GetLimit,
     ListLimits,
-    ListUnknownLimits,
 )
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import StateMachine
@@ -89,7 +87,8 @@ def test_a_limit_counts_tasks_that_run_already(driver):
     assert driver.running() == ["b", "c"]
 
 
-def test_without_its_limit_everything_runs(driver):
+def test_under_rules_10_everything_runs_without_its_limit():
+    driver = FlowDriver(10)
     driver.limit("api", concurrency=0)
     driver.submit("a", "b", limits=API)
     driver.worker(slots=2)
@@ -346,29 +345,6 @@ def test_a_task_that_arrives_when_a_rate_opens_does_not_keep_it_closed(driver):
     driver.submit("c", type="other", limits=API)
 
     assert driver.running() == ["a", "b"]
-
-
-def test_a_limit_is_listed_as_unknown_for_ten_minutes_after_a_start(driver):
-    driver.limit("known", concurrency=9)
-    driver.worker(slots=2)
-    driver.submit("a", "b", limits=(("crn", 1), ("known", 1)))
-
-    listed = driver.machine.answer(ListUnknownLimits())
-    hidden = driver.machine.answer(ListUnknownLimits(sees=lambda queue: queue != "default"))
-    driver.work_off()
-    driver.after(UNKNOWN_LISTED_MS)
-
-    assert (listed, hidden) == ((("crn", "default", "b", "t"),), ())
-    assert driver.machine.answer(ListUnknownLimits()) == ()
-
-
-def test_only_the_latest_unknown_limits_are_remembered(driver):
-    names = [f"l{number:03}" for number in range(104)]
-    driver.worker(slots=13)
-    for first in range(0, len(names), 8):
-        driver.submit(f"t{first}", limits=tuple((name, 1) for name in names[first : first + 8]))
-
-    assert [use.name for use in driver.machine.answer(ListUnknownLimits())] == names[-100:]
 
 
 def test_a_loaded_node_agrees_on_a_task_that_arrives_as_the_rate_of_its_queue_recovers(driver):

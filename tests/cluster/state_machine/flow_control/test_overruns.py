@@ -177,6 +177,7 @@ def test_the_key_stays_taken_when_all_tasks_of_the_queue_are_gone(driver):
 @pytest.mark.parametrize("name", [name for name in EXCLUSIONS if name != "key"])
 def test_a_limit_that_is_set_after_the_timeout_counts_the_run(driver, name):
     settings, options, _ = EXCLUSIONS[name]
+    driver.limit("l", concurrency=9)
     driver.submit("a", **ONCE, **options)
     driver.after(TIMEOUT_MS)
     driver.heartbeat("w", 1)

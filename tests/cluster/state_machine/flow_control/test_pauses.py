@@ -11,6 +11,7 @@ from quorate.cluster.state_machine.new_task import Backoff
 from quorate.cluster.state_machine.scheduling.commands import Offer
 from quorate.cluster.state_machine.tasks.commands import Cancel, Fail
 from tests.cluster.state_machine.copying import copy_of
+from tests.cluster.state_machine.flow_control.conftest import FlowDriver
 
 API = (("api", 1),)
 
@@ -119,11 +120,14 @@ def test_a_lost_lease_pauses_nothing(shared):
 
 
 @pytest.mark.parametrize(("name", "code"), [("api", "limit_unused"), ("db", "limit_unknown")])
-def test_only_an_own_limit_that_exists_can_be_paused(shared, name, code):
-    shared.submit("other", limits=(("db", 1),))
+def test_only_an_own_limit_that_exists_can_be_paused(name, code):
+    driver = FlowDriver(10)  # Later rules start no task without its limit.
+    driver.limit("api", concurrency=1)
+    driver.worker()
+    driver.submit("other", limits=(("db", 1),))
 
-    assert pause(shared, "other", pause=name).refusal == code
-    assert (shared.status("other"), view(shared).pauses) == ("processing", 0)
+    assert pause(driver, "other", pause=name).refusal == code
+    assert (driver.status("other"), view(driver).pauses) == ("processing", 0)
 
 
 def test_a_paused_task_is_not_prefetched(driver):
@@ -188,10 +192,11 @@ def test_new_settings_keep_the_pause_unless_they_change_whom_it_concerns(
 def test_a_pause_is_deleted_with_its_limit(shared):
     pause(shared, "a")
 
-    shared.do(DeleteLimit("api"))
+    shared.entry(*[Cancel(each, force=True) for each in "abc"], DeleteLimit("api"))
     shared.limit("api", concurrency=9)
+    shared.submit("d", limits=API)
 
-    assert (shared.running(), view(shared).pauses) == (["b", "c"], 0)
+    assert (shared.running(), view(shared).pauses) == (["d"], 0)
 
 
 def test_nothing_is_saved_for_a_task_whose_other_limit_is_paused(driver):

@@ -296,6 +296,8 @@ class History:
                 continue
             if self.driver.retries.is_paused(task.spec.plain):
                 continue
+            if not all(name in state.flow.by_key for name, _ in task.spec.limits):
+                continue
             free = [
                 worker.id
                 for group in state.groups.by_queue.get(task.spec.queue, ())

@@ -290,7 +290,8 @@ def test_a_task_says_that_a_place_in_its_queue_is_saved(driver, settings, reason
 def around_another_queue(driver, monkeypatch, *, own, other):
     """Two of three units are free. It is the turn of `late`, but `early` is ahead of `between`."""
     monkeypatch.setattr(bundles, "BUNDLED_MIN", 2)
-    driver.limit("api", concurrency=3)
+    for name in ("api", "host1", "host2"):
+        driver.limit(name, concurrency=3)
     driver.worker("busy", queues=("busy",))
     driver.submit("running", queue="busy", limits=ONE)
     driver.submit("unserved", tenant="a", requires=("gpu",))

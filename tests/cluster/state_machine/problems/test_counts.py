@@ -122,9 +122,10 @@ def test_nothing_is_stuck_in_maintenance_mode(driver):
 
 def test_limits_that_are_too_small_or_unknown_and_queues_that_fill_are_named(driver):
     driver.limit("api", concurrency=2)
-    driver.queue(max_length=2)
+    driver.queue(max_length=3)
     driver.worker()
-    driver.submit("free", limits=(("typo", 1),))
+    driver.submit("running")
+    driver.submit("misspelt", limits=(("typo", 1),))
     driver.submit("a", "b", limits=(("api", 2),))
     driver.limit("api", concurrency=1)
 
@@ -133,7 +134,7 @@ def test_limits_that_are_too_small_or_unknown_and_queues_that_fill_are_named(dri
     assert {subject[::3]: tally.count for subject, tally in found.items()} == {
         ("small_limit", "api"): 2,
         ("unknown_limit", "typo"): 1,
-        ("full_queue", ""): 2,
+        ("full_queue", ""): 3,
     }
 
 

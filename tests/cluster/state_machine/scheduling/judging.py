@@ -42,6 +42,8 @@ class Limits(dict):
                 found = self.of(key, settings.concurrency, settings.rate, limit.limiters.get(owner))
                 found.is_per_tenant, found.is_paused = settings.per_tenant, owner in limit.pauses
                 needs[found] = units
+            elif self.state.machine_version >= 11:  # A limit that does not exist admits nothing.
+                needs[self.setdefault(name, model.Limit(is_paused=True))] = units
         settings = queue.settings
         if settings.max_concurrency is not None or settings.rate:
             key = "queue", queue.name, None

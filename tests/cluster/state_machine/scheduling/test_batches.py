@@ -170,6 +170,7 @@ def test_a_batch_can_be_kept_to_one_tenant(driver, per_tenant, expected):
 
 
 def test_a_tenants_items_share_a_batch_whatever_their_limits(driver):
+    driver.limit("api", concurrency=9)
     driver.submit("a", tenant="x")
     driver.submit("b", tenant="x", limits=(("api", 2),))
 

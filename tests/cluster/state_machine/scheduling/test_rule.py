@@ -6,6 +6,7 @@
 import os
 import random
 from collections import Counter
+from functools import partial
 from itertools import islice
 
 import pytest
@@ -151,8 +152,8 @@ def test_urgent_workflows_agree_with_the_rule(seeds):
 @pytest.mark.parametrize(
     "seeds",
     [
-        pytest.param(range(1), id="some", marks=pytest.mark.slow),
-        pytest.param(range(1, 7), id="more", marks=pytest.mark.integration),
+        pytest.param(range(1, 2), id="some", marks=pytest.mark.slow),
+        pytest.param(range(2, 12), id="more", marks=pytest.mark.integration),
         pytest.param(range(SEED, SEED + WORKLOADS), id="new", marks=pytest.mark.search),
     ],
 )
@@ -161,7 +162,12 @@ def test_workers_that_are_held_back_agree_with_the_rule(seeds, monkeypatch):
     for name, value in {"FAILURES_MIN": 1, "EVIDENCE_MIN": 1, "SETTLING_MS": -(10**9)}.items():
         monkeypatch.setattr(streaks, name, value)
 
-    seen = [compare_all(seeds, kind) for kind in (Work, CrowdedWork, BatchWork)]
+    def failing(kind, seed):
+        work = kind(seed)
+        work.steps += [work.fail] * 4
+        return work
+
+    seen = [compare_all(seeds, partial(failing, kind)) for kind in (Work, CrowdedWork, BatchWork)]
 
     assert "held back" in set.union(*seen)
 

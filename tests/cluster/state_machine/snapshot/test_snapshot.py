@@ -127,7 +127,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
         "by_key", "listing", "now_ms", "opening", "postponed", "sub_queues", "timers", "version",
         "overruns",
         "pauses",  # An index of the limits' pauses.
-        "unknown_uses",  # It serves only for warnings.
+        "missing",  # It follows from the version.
     }  # fmt: skip
     assert set(Tenants.__slots__) == {"_order", "by_name", "clock", "starts", "weights"}
     assert set(Tenant.__slots__) == {"lists", "rank", "ranked", "served", "since"}

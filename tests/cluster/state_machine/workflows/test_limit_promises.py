@@ -12,6 +12,7 @@ from math import ceil
 
 import pytest
 
+from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.erasing.erasures import EraseTenant
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, ResumeLimit, SetLimit
 from quorate.cluster.state_machine.invariants import check
@@ -90,10 +91,12 @@ class History:
         for _ in range(2):  # A turn may be so near that the function must ask again at once.
             self.driver.add(task_id, begun("f", limits=agent[0]))
             step = self.driver.steps(task_id)["f"]
+        is_missing = any(name not in self.rates.limits for name, _ in agent[0])
         if step.starts_in_ms is None:
-            assert 0 < closed_ms <= step.until_ms - self.driver.wall_ms
+            assert is_missing or 0 < closed_ms <= step.until_ms - self.driver.wall_ms
             self.driver.suspend(task_id, "f")
             return None
+        assert not is_missing
         assert step.starts_in_ms == closed_ms <= AHEAD_MS
         assert not self.rates.is_paused(*agent, self.now_ms)
         self.rates.start(*agent, self.now_ms + closed_ms)
@@ -143,8 +146,8 @@ class History:
             case "set":
                 self.set_limit(name)
             case "delete":
-                self.driver.do(DeleteLimit(name))
-                self.rates.limits.pop(name, None)
+                if not isinstance(self.driver.do(DeleteLimit(name)), Refused):
+                    del self.rates.limits[name]
             case "resume" if name in self.rates.limits:
                 self.driver.do(ResumeLimit(name))
                 self.rates.limits[name].paused_until.clear()
@@ -182,6 +185,8 @@ class History:
 
     def drain(self):
         """Run each agent as soon as it is due. Return by how much that took too long."""
+        for name in [name for name in NAMES if name not in self.rates.limits]:
+            self.set_limit(name)
         work_ms = sum(self.rates.work_ms(needs) for needs, _ in self.agents.values())
         opens_ms = max([self.now_ms, *(self.rates.opens_ms(*e) for e in self.agents.values())])
         while self.agents:

@@ -5,6 +5,7 @@ import pytest
 from quorate.cluster import codec
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, ResumeLimit, SetLimit
 from quorate.cluster.state_machine.flow_control.queries import ListUnknownLimits
+from quorate.cluster.state_machine.problems.queries import CountTroubles
 from quorate.cluster.state_machine.records.settings import LimitSettings, Rate
 from quorate.cluster.state_machine.tasks.commands import Cancel, Wake
 from quorate.cluster.state_machine.tasks.step_limits import ADVANCE_MS, LATE_MS, REVIEW_MS
@@ -157,17 +158,15 @@ def test_a_function_that_has_come_early_in_vain_waits_for_its_turn(driver):
     assert driver.status("f") == "blocked"
 
 
-@pytest.mark.parametrize(
-    "change", [lambda d: d.limit(every_ms=10), lambda d: d.do(DeleteLimit("api"))]
-)
-def test_a_long_wait_ends_soon_after_the_limit_has_changed(driver, change):
+def test_a_long_wait_ends_soon_after_the_limit_has_changed(driver):
     driver.limit(every_ms=3_600_000)
     driver.ask("a")
     driver.ask("b")
     driver.after(REVIEW_MS)
     assert driver.status("b") == "blocked"
 
-    change(driver)
+    assert driver.do(DeleteLimit("api")).refusal == "limit_in_use"
+    driver.limit(every_ms=10)
     driver.after(REVIEW_MS)
 
     assert driver.ask("b") == ("starts", 0)
@@ -187,9 +186,26 @@ def test_a_function_can_pause_its_limit_until_an_operator_resumes_it(driver, eve
     assert driver.ask("b") == ("starts", 0)
 
 
-def test_a_limit_that_does_not_exist_holds_nothing_back_and_is_reported(driver):
+def test_a_function_waits_until_its_limit_exists(driver):
+    assert driver.ask("a", (("other", 1),)) == ("waits", REVIEW_MS)
+    driver.after(REVIEW_MS)
+    driver.reload()
+    waiting, listed = driver.task("a"), driver.machine.answer(ListUnknownLimits())
+    census = driver.machine.answer(CountTroubles())
+
+    driver.limit("other")
+    driver.after(REVIEW_MS)
+
+    assert waiting.waiting_detail == "the task waits for the missing limit other of 'f'"
+    assert [(each.name, each.task_id) for each in listed] == [("other", "a")]
+    assert [(each.kind, each.name) for each in census.result.found] == [("unknown_limit", "other")]
+    assert (driver.ask("a", (("other", 1),)), driver.task("a").warnings) == (("starts", 0), ())
+
+
+def test_under_rules_10_a_function_runs_without_a_missing_limit():
+    driver = LimitDriver(10)
+
     assert driver.ask("a", (("other", 1),)) == ("starts", 0)
-    assert [each.name for each in driver.machine.answer(ListUnknownLimits())] == ["other"]
     assert driver.task("a").warnings[0].startswith("a step has run without the limit other, which")
 
 
