@@ -30,9 +30,8 @@ from quorate.worker.context import NotStarted
 from quorate.worker.outcomes import CANCELLED, Completed, Failed, Suspended
 from quorate.worker.progress import Progress
 from quorate.worker.session.actions import Object
-from quorate.worker.steps.core.journal import is_explicit_step, is_handler_step
+from quorate.worker.steps.core.journal import base_of, is_explicit_step, is_handler_step
 from quorate.worker.steps.errors import INVALID_PREFIX, is_saved
-from quorate.worker.steps.matching.matching import base_of
 
 RUN_SECONDS_MAX = 30.0
 _NAMES_MAX = 3
@@ -247,7 +246,7 @@ class _Comparison:
         step = start.step
         new = f"{_KINDS[step.kind]} {base_of(step.name)!r}"
         # A new step without a digest of its inputs must not match a saved one that has None.
-        same = (old for old in self._unused if old.get("inputs") == (step.inputs or ""))
+        same = (old for old in self._unused if old.get("inputs") == (step.sent_inputs or ""))
         if (former := next(filter(_has_effect, same), None)) is not None:
             name = base_of(former["name"])
             text = f"would repeat the saved step {name!r} as the {new}: add it to renamed_steps"

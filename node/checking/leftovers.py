@@ -16,7 +16,7 @@ from quorate.node.checking.local_run import LocalRun
 from quorate.node.checking.saved_tasks import SavedTask
 from quorate.worker.handler import Handler
 from quorate.worker.session.actions import Object
-from quorate.worker.steps.matching.matching import base_of
+from quorate.worker.steps.core.journal import base_of
 
 LeftoverKind = Literal["former_name", "renamed_step", "patch"]
 

@@ -15,9 +15,8 @@ from quorate.node.checking.saved_tasks import SavedTask
 from quorate.worker.handler import Handler
 from quorate.worker.kept_values import kept_with_size
 from quorate.worker.session.actions import Object
-from quorate.worker.steps.core.journal import is_handler_step
+from quorate.worker.steps.core.journal import Saved, base_of, is_handler_step
 from quorate.worker.steps.kinds import Single
-from quorate.worker.steps.matching.matching import base_of
 from quorate.worker.steps.versions import rules_of
 
 
@@ -44,7 +43,7 @@ def _is_recognized(step: Object, made: Single | None) -> bool:
     # `call` consists of the handler or submission, and its arguments.
     if made.kind == "task" and made.call[0] is None:
         return True  # An adapter has reached the child, but lacks its code.
-    return made.inputs is not None and made.inputs == step.get("inputs")
+    return made.inputs is not None and made.inputs == Saved(step).inputs
 
 
 async def _not_resumed(client: Client, task_id: str) -> set[str]:

@@ -18,6 +18,7 @@ from quorate.celery.link import ClusterUnavailable, Link
 from quorate.celery.messages import RUNS_AS, SENT, Envelope, Object, submission_of, usable_task_id
 from quorate.celery.revocations import Revocations, revoked_by
 from quorate.client.blocking_submissions import DirectCall
+from quorate.client.current_run import begin_effect
 from quorate.client.errors import RequestRefused
 from quorate.cluster.errors import QuorateError
 from quorate.logs import Rarely
@@ -72,6 +73,7 @@ class Publisher:
 
     def _submit(self, envelope: Envelope, queue: str, spare_id: str) -> None:
         task = submission_of(envelope, queue, self._link.address)
+        begin_effect("task", task["type"])
         running = get_current_worker_task()
         properties = None if running is None else running.request.properties
         if origin := retried_task_id.get() or (properties or {}).get(RUNS_AS):

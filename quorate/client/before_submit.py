@@ -8,7 +8,7 @@ from __future__ import annotations
 from copy import copy
 from typing import TypeVar
 
-from quorate.client.current_run import origin_fields
+from quorate.client.current_run import begin_effect, origin_fields
 from quorate.client.defaults import sources
 from quorate.client.middleware import Outgoing
 from quorate.client.submissions import Submission, entries_of, implicit_names, without_none
@@ -17,7 +17,9 @@ R = TypeVar("R")
 
 
 def before_submit(outgoing: Outgoing) -> None:
-    """Change the tasks as `prepared` does. This must be the first middleware."""
+    """Tell the calling run, and change the tasks as `prepared` does. It must come first."""
+    if outgoing.submissions:
+        begin_effect("task", outgoing.submissions[0].type)
     if sources.before_submit:
         outgoing.tasks = [prepared(submission).body() for submission in outgoing.submissions]
     elif origin := origin_fields():

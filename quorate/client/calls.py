@@ -12,6 +12,7 @@ from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Literal, TypedDict, TypeVar, Unpack, overload
 
 from quorate.client.callers import Callers, DefaultCallers
+from quorate.client.current_run import begin_effect
 from quorate.client.failover import REPLY_SECONDS, Caller
 from quorate.client.large_values import download
 from quorate.client.signals import Signal, as_sent
@@ -535,6 +536,8 @@ class Pages(Calls):
             TaskUnknown: there is no task with this id, or it is no longer kept.
         """
         name, data = as_sent(name, data)
+        if id is None:  # Otherwise the cluster drops the repetitions of a replay.
+            begin_effect("signal", name)
         signal = {"name": name, "data": data, "id": new_id() if id is None else id}
         return await self.call("signal", {"task_id": task_id, **signal})
 

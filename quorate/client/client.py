@@ -16,6 +16,7 @@ from quorate.client.bulk_actions import BulkActions
 from quorate.client.callers import Callers, DefaultCallers
 from quorate.client.connection import Reply
 from quorate.client.copies import Copies
+from quorate.client.current_run import begin_effect
 from quorate.client.defaults import ClientOptions, ClientSettings
 from quorate.client.flow_control import FlowControl
 from quorate.client.handles import Handle
@@ -403,6 +404,7 @@ def one_message(
             f"a message needs a submission, such as handler.submission(…), not {short_repr(task)}"
         )
     name, data = as_sent(name, data)
+    begin_effect("message", name)
     unique = copy(task)  # With the option, equal arguments are encrypted alike.
     unique.options = {"unique": "unfinished", **task.options}
     message = {"name": name, "data": data, "id": new_id() if message_id is None else message_id}

@@ -5,10 +5,13 @@ It imports nothing of the worker, so that the client and the logs can read it ch
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
-from typing import Protocol
+from typing import Literal, Protocol
+
+EffectKind = Literal["task", "signal", "message", "webhook"]
+Effect = tuple[EffectKind, str]  # What is sent, and its name.
 
 
 class HandlerRun(Protocol):
@@ -34,11 +37,32 @@ class HandlerRun(Protocol):
     def _begin_lock(self, name: str) -> None:
         """Raise or warn if a replay would take the lock *name* again."""
 
+    def _begin_effect(self, effect: Effect) -> None:
+        """End the run if it is a replay, and the caller is the workflow's own code."""
+
 
 # The worker sets this to the `Context` of each run, in the run's own context variables.
 current_run: ContextVar[HandlerRun | None] = ContextVar("quorate.current_run", default=None)
 # In a job of a thread pool: the `origin_fields` of the code that submitted the job.
 pooled_origin: ContextVar[Mapping[str, str] | None] = ContextVar("quorate.origin", default=None)
+_is_around: ContextVar[bool] = ContextVar("quorate.is_around", default=False)
+
+
+def begin_effect(kind: EffectKind, name: str) -> None:
+    """Call this before sending what a workflow must not send between its steps."""
+    if (run := current_run.get()) is not None and not _is_around.get():
+        run._begin_effect((kind, name))
+
+
+@contextmanager
+def around_handler() -> Iterator[None]:
+    """Mark a block that an integration runs around each run. It is no code of a workflow."""
+    token = _is_around.set(True)
+    try:
+        yield
+    finally:
+        _is_around.reset(token)
+
 
 # A function that gets a task's id, and returns a context manager that is active while the program
 # waits for that task. Workers set such a function to notice handlers that wait for other tasks.

@@ -18,6 +18,7 @@ from django.utils.module_loading import import_string
 
 from quorate.client.before_submit import prepared
 from quorate.client.blocking import BlockingClient, keep_open_at_exit
+from quorate.client.current_run import begin_effect
 from quorate.client.defaults import default_settings
 from quorate.client.errors import Forbidden, TaskUnknown
 from quorate.client.submissions import Submission
@@ -140,6 +141,7 @@ class QuorateBackend(BaseTaskBackend):
         if "outbox" not in self.options and self.alias not in _warned and is_in_transaction():
             once.mark(_warned, self.alias)
             log.warning(_INSIDE_TRANSACTION, task.module_path, self.alias)
+        begin_effect("task", submission.type)
         body = prepared(submission).body()
         stored = {**UNREAD, "data": submission.data, **self.client.call("submit", body)}
         if "data_bytes" in stored:  # The response leaves out large data.

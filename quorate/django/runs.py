@@ -16,6 +16,7 @@ from django.db import connections
 from django.utils import timezone
 
 from quorate.client.blocking import BlockingClient
+from quorate.client.current_run import around_handler
 from quorate.client.errors import Forbidden
 from quorate.cluster.errors import QuorateError
 from quorate.django import results
@@ -117,7 +118,11 @@ class DjangoTaskRun:
             self._result = self._read()
         except QuorateError as error:  # With `NotStarted`, the task does not use up an attempt.
             raise NotStarted(str(error)) from None
-        task_started.send_robust(type(self._backend), task_result=self._result)
+        self._send(task_started)
+
+    def _send(self, signal: Any) -> None:
+        with around_handler():  # A receiver may enqueue, also in each run of a workflow.
+            signal.send_robust(type(self._backend), task_result=self._result)
 
     def _read(self) -> TaskResult[Any]:
         """The task's state. For a first attempt, the lease has all of it, which saves a request."""
@@ -175,7 +180,7 @@ class DjangoTaskRun:
             reason = reason or "cancelled"
         if isinstance(error, Retry) and not error.counts and reason is None:  # Not a failure.
             results.change(self._result, status=TaskResultStatus.READY)
-            task_finished.send_robust(type(self._backend), task_result=self._result)
+            self._send(task_finished)
             return
         is_from_task = reason is None or (reason == "cancelled" and isinstance(error, Exception))
         if error is None or not is_from_task:
@@ -197,7 +202,7 @@ class DjangoTaskRun:
     def _finish(self, status: Any, **values: Any) -> None:
         if not self._result.is_finished:  # An async task may be cancelled while it sends a signal.
             results.change(self._result, status=status, finished_at=timezone.now(), **values)
-            task_finished.send_robust(type(self._backend), task_result=self._result)
+            self._send(task_finished)
 
 
 def _path_of(kind: type[BaseException]) -> str:

@@ -235,7 +235,7 @@ def _refuse(_value: object) -> NoReturn:
 class _NoSteps:
     """The `WorkflowSource` of a batch's context, which refuses all steps."""
 
-    is_resumed = sorts_sets = False
+    is_resumed = sorts_sets = stops_at_effects = False
 
     def open_workflow(self, context: Context) -> NoReturn:
         _refuse(context)

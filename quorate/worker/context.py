@@ -19,7 +19,7 @@ from datetime import datetime, timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any, Literal, NoReturn, ParamSpec, Protocol, TypeVar, overload
 
-from quorate.client.current_run import current_run, log_fields
+from quorate.client.current_run import Effect, current_run, log_fields
 from quorate.client.signals import Signal, hint_of
 from quorate.conversion.annotations import Annotation
 from quorate.conversion.reports import UNDECLARED, Report, ReportTypes, write_encrypted
@@ -101,6 +101,10 @@ class WorkflowSource(Protocol):
     @property
     def sorts_sets(self) -> bool:
         """Whether the sets in the task's data must iterate in sorted order."""
+
+    @property
+    def stops_at_effects(self) -> bool:
+        """Whether the handler has been called, and must not submit between its steps."""
 
     def open_workflow(self, context: Context) -> Workflow:
         """Create the steps of the run, which has just used its first one."""
@@ -253,6 +257,7 @@ class Context:
     _workflow: Workflow | None = field(default=None, repr=False, compare=False)
     # The warning for a map or a lock before any step.
     _replay_warning: str | None = field(default=None, repr=False, compare=False)
+    _effect: Effect | None = field(default=None, repr=False, compare=False)  # Before any step.
     _secrets: RunSecrets | None = field(default=None, repr=False, compare=False)
     # See `Around` in steps/running/functions.py.
     _around_step: Callable[..., Any] | None = field(default=None, repr=False, compare=False)
@@ -622,6 +627,14 @@ class Context:
 
     def _begin_lock(self, name: str) -> None:
         self._require_step(_REPEATED_LOCK.format(name))
+
+    def _begin_effect(self, effect: Effect) -> None:
+        if self._source is None or not self._source.stops_at_effects:
+            return
+        if self._workflow is not None or self._source.is_resumed:
+            self._open_workflow().on_effect(effect)
+        else:
+            self._effect = self._effect or effect
 
     def _require_step(self, mistake: str) -> None:
         """Raise *mistake* between a workflow's steps. Before any step, keep it as a warning."""

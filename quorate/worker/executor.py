@@ -222,8 +222,16 @@ class HandlerRun:
     @property
     def is_resumed(self) -> bool:
         """Whether the handler is running here, and an earlier run has reached a step."""
-        has_called = self._variables_of_call is not None and not self._handler.in_process
-        return has_called and is_resumed(self._lease.get("steps"))
+        return self._has_called and is_resumed(self._lease.get("steps"))
+
+    @property
+    def stops_at_effects(self) -> bool:
+        """Whether the handler has been called here, and must not submit between its steps."""
+        return self._has_called and rules_of(self._lease).stops_at_effects
+
+    @property
+    def _has_called(self) -> bool:
+        return self._variables_of_call is not None and not self._handler.in_process
 
     def _on_data(self, fetching: asyncio.Future[Any]) -> None:
         if fetching.cancelled():
@@ -598,7 +606,7 @@ def judge_start(lease: Mapping[str, Any], failed: Failed) -> Failed:
 class _EndedRun:
     """Stops the threads and asyncio tasks that outlive their run at their next step."""
 
-    is_resumed = sorts_sets = False
+    is_resumed = sorts_sets = stops_at_effects = False
 
     def open_workflow(self, context: Context) -> NoReturn:
         raise asyncio.CancelledError(f"the run of task {context.task_id} has ended")

@@ -20,6 +20,7 @@ from http import HTTPStatus
 from typing import Any, Unpack, cast
 from weakref import WeakKeyDictionary, WeakValueDictionary
 
+from quorate.client.current_run import begin_effect
 from quorate.client.submissions import TaskOptions, without_none
 from quorate.conversion.annotations import Annotation
 from quorate.protocol.wire import timestamps
@@ -114,6 +115,8 @@ class _Receiver:
         """Post *data* once."""
         # To defer a call from another handler would repeat all that this handler has done.
         is_own_task = context.type == self._name and context._source is not None
+        if not is_own_task:
+            begin_effect("webhook", self._name)
         pace = self._pace if is_own_task and is_paced.get() else Pace()
         if not pace.may_send(time.monotonic(), context.task_id):
             raise self._deferral(context, pace)
@@ -204,18 +207,19 @@ def _rest_seconds(response: Response) -> float | None:
 def _id_of_call(context: Context, task_id: str, body: bytes) -> str:
     """The id of a message that another handler sends, which must be the same in its next attempt.
 
-    The first message of a run or a step has the task's id or the step's key. Later ids are derived
-    from their content, and count only equal messages, because a retry may change the order.
+    It is derived from the caller and the content, and counts only equal messages, because a retry
+    may change the order. In an older workflow, the first message has the caller's own id.
     """
-    first = task_id
+    first, is_derived = task_id, True
     if context._workflow is not None:  # In each run, another step may make the first call.
+        is_derived = context._workflow.replay.rules.derives_webhook_ids
         with contextlib.suppress(RuntimeError):  # The caller is not the function of a step.
             first = str(uuid.UUID(context.step_key))
     text = json.dumps([first, json.loads(body) | {"timestamp": None}], sort_keys=True)
     content = uuid.uuid5(uuid.NAMESPACE_OID, text)
     with _MESSAGES_LOCK:  # A handler may use several threads.
         counts = _messages.setdefault(context.cancelled, Counter())
-        is_first = not counts
+        is_first = not (counts or is_derived)
         counts[content] += 1
         return first if is_first else str(uuid.uuid5(content, str(counts[content])))
 

@@ -3,10 +3,12 @@
 import pytest
 from django.utils import translation
 from shop import tasks
+from shop.models import Order
 
 from quorate import BlockingClient, webhook
 from quorate.django import current_context
 from quorate.django.handlers import own_connections, project_handlers
+from quorate.django.interface import task_started
 
 pytestmark = pytest.mark.integration
 
@@ -28,6 +30,40 @@ def test_a_sleeper_is_running_and_its_dependant_is_ready(shop, work):
         assert statuses() == ["RUNNING", "READY"]
         client.resume_queue("default")
         assert statuses() == ["SUCCESSFUL", "SUCCESSFUL"]
+
+
+def error_after_a_signal(shop, result, change=lambda: None):
+    shop.run_until_idle(raise_failures=False)
+    change()
+    with BlockingClient(shop.url) as client:
+        client.signal(result.id, "go")
+        shop.run_until_idle(raise_failures=False)
+        return client.task(result.id)["error"] or ""
+
+
+def test_a_replay_stops_at_the_row_of_another_order(shop, work):
+    work(processes=False)
+    first, _second = Order.objects.create(), Order.objects.create()
+
+    error = error_after_a_signal(shop, tasks.remind_each.enqueue(False), first.delete)
+
+    assert "step 'remind#1' has other inputs" in error
+
+
+@pytest.mark.parametrize("enqueues", [False, True])
+def test_a_receiver_may_enqueue_but_not_the_code_between_steps(shop, work, enqueues):
+    def receiver(task_result, **_):
+        if task_result.task.name == "remind_each":
+            tasks.repeat.enqueue(1)
+
+    work(processes=False)
+    task_started.connect(receiver)
+    try:
+        error = error_after_a_signal(shop, tasks.remind_each.enqueue(enqueues))
+    finally:
+        task_started.disconnect(receiver)
+
+    assert ("outside a step" in error, bool(error)) == (enqueues, enqueues)
 
 
 def test_a_shielded_block_outlasts_a_cancel(shop, work):

@@ -30,6 +30,8 @@ class Groups:
 
     async def begin(self, group):
         for type_ in LOOPS:
+            if type_ == "changing_arguments" and group.endswith("-new"):
+                continue  # A workflow that begins now stops at its fresh ids.
             self.handles[group, type_] = await submit(self.client, type_, f"{group}/{type_}")
         for type_ in self.tree_types:
             self.trees[group, type_] = await submit(self.client, type_, f"{group}/{type_}")
@@ -67,6 +69,7 @@ class Groups:
         return {
             type_: (*await end_of(self.handles[group, type_]), effects_of(f"{group}/{type_}"))
             for type_ in LOOPS
+            if (group, type_) in self.handles
         }
 
 

@@ -15,6 +15,7 @@ from standardwebhooks import Webhook, WebhookVerificationError
 from quorate import Context, task, webhook
 from quorate.worker import webhooks
 from quorate.worker.webhooks import DeliveryFailed
+from tests.worker.steps.trail import started
 from tests.worker.webhook_receiver import receiving
 
 OLD, NEW = (f"whsec_{base64.b64encode(key).decode()}" for key in (b"\xfe" * 24, b"n" * 64))
@@ -252,17 +253,55 @@ def test_each_call_of_a_run_has_an_id_that_its_retry_repeats(quorate_cluster, re
 
     @task("caller")
     async def caller(context: Context):
-        for data in "abab" if context.attempt == 1 else "aabb":
+        for data in "abab" if context.attempt == 1 else "baab":
             await hook(context, data)
         assert context.attempt == 2
 
     quorate_cluster.serve(caller)
-    handle = caller.submit()
+    caller.submit()
     quorate_cluster.run_until_idle()
 
     sent = sent_ids(receiver)
-    assert (sent[0], len({id_ for _, id_ in sent})) == (("a", handle.id), 4)
+    assert len({id_ for _, id_ in sent}) == 4
     assert sorted(sent[:4]) == sorted(sent[4:])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_in_step", [False, True])
+def test_a_retry_that_begins_with_another_call_gives_it_another_id(
+    quorate_cluster, receiver, is_in_step
+):
+    hook = webhook("hook", url=receiver.url, secrets=[OLD])
+    receiver.answers, unsent = [204, 500], ["ann", "bob"]
+
+    async def send_all(context):
+        while unsent:
+            await hook(context, unsent[0])
+            del unsent[0]
+
+    @task("caller")
+    async def caller(context: Context):
+        await (context.step("send", send_all, context) if is_in_step else send_all(context))
+
+    quorate_cluster.serve(caller)
+    caller.submit()
+    quorate_cluster.run_until_idle()
+
+    (_, of_ann), (_, of_bob), (_, of_retry) = sent_ids(receiver)
+    assert of_ann != of_bob == of_retry
+
+
+def test_a_call_between_steps_stops_the_workflow(quorate_cluster, receiver):
+    hook = webhook("hook", url=receiver.url, secrets=[OLD])
+
+    @task("flow")
+    async def flow(context: Context):
+        await hook(context, "paid")
+        await context.sleep("rest", 1)
+
+    error = started(quorate_cluster, flow).task()["error"]
+
+    assert ("the webhook 'hook' outside a step" in error, len(receiver.requests)) == (True, 1)
 
 
 @pytest.mark.slow

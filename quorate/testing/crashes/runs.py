@@ -29,10 +29,10 @@ from quorate.testing.node import Node
 from quorate.worker.context import Context, ignore
 from quorate.worker.executor import ENDED
 from quorate.worker.outcomes import GivenBack
+from quorate.worker.steps.core.journal import base_of
 from quorate.worker.steps.core.replay import Replay
 from quorate.worker.steps.interpreter import compensation
 from quorate.worker.steps.kinds import Part, Single, Wait
-from quorate.worker.steps.matching.matching import base_of
 from quorate.worker.steps.running.engine import Engine
 from quorate.worker.steps.running.functions import running_step
 from quorate.worker.steps.running.waiters import Waiter

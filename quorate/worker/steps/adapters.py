@@ -25,17 +25,18 @@ from quorate.conversion.encryption.envelopes import decrypt
 from quorate.conversion.reports import ReportTypes
 from quorate.worker.context import Context, NotStarted
 from quorate.worker.steps import conditions, workflow
+from quorate.worker.steps.core import journal
 from quorate.worker.steps.core.journal import Saved, is_explicit_step
 from quorate.worker.steps.errors import SavedError
 from quorate.worker.steps.interpreter import blocks
 from quorate.worker.steps.kinds import Loading, Note, Single, StepsChanged
-from quorate.worker.steps.matching import inputs, matching
+from quorate.worker.steps.matching import inputs
 from quorate.worker.steps.running import functions
 from quorate.worker.steps.shells.event_loop import AsyncioShell
 from quorate.worker.steps.step import Step
 
 checked_options, sleep_fields = workflow.checked_options, workflow.sleep_fields
-base_of, on_nested_step = matching.base_of, functions.on_nested_step
+base_of, on_nested_step = journal.base_of, functions.on_nested_step
 working_at_exit = blocks.working_at_exit
 Objection = conditions.Objection
 
@@ -210,6 +211,7 @@ class Steps:
         self._workflow._number(base_of(name))  # Use up its number, as the code would have.
         step = Single(self._workflow, name, self.saved[name].kind)
         step.call, step.inputs = (None, (), {}), self.saved[name].inputs
+        step.sent_inputs = step.inputs
         with self._workflow.lock:
             self._replay.matching.made_steps[name] = step
             self._replay.matching.reach(step)

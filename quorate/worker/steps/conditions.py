@@ -9,13 +9,15 @@ from collections.abc import Callable, Generator, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from itertools import count
-from typing import Any, TypeAlias
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 from quorate.protocol.wire import timestamps
 from quorate.worker.retry import SECONDS_MAX
 from quorate.worker.steps.core.replay import Replay
 from quorate.worker.steps.kinds import All, First, Note, Part, Patch, Single
-from quorate.worker.steps.workflow import Workflow
+
+if TYPE_CHECKING:
+    from quorate.worker.steps.workflow import Workflow
 
 TIMEOUT_PREFIX = "timeout:"
 
@@ -38,6 +40,11 @@ def applied(workflow: Workflow, condition: Condition) -> Iterator[None]:
         yield
     finally:
         _conditions.set(outer)
+
+
+def are_applied(workflow: Workflow) -> bool:
+    """Whether the caller is inside a block of `applied`."""
+    return any(owner is workflow for owner, _condition in _conditions.get())
 
 
 class Deadline:

@@ -25,6 +25,7 @@ from quorate.worker.steps.step import Step
 
 if TYPE_CHECKING:
     from quorate.worker.steps.core.replay import Replay
+    from quorate.worker.steps.matching.marks import Marked
     from quorate.worker.steps.workflow import Workflow
 
 Claims = dict[str, int]  # How many signals of each name the earlier parts of one wait would read.
@@ -145,8 +146,12 @@ class Single(Part):
     is_awaited = False  # Set only where `Matching` needs to know.
     has_emitted = False
     is_announced = False  # Whether each attempt is saved before it begins, whatever its options.
+    is_of_agent = False  # Whether an adapter compares it with the saved steps.
+    follows_agent = False  # Its inputs may then have the ids and times of that run's messages.
     remedy = ""  # An adapter's advice for the error about a changed order. Empty for the default.
     inputs: str | None = None
+    marked: Marked | None = None
+    sent_inputs: str | None = None  # `inputs` and the marks, as they are saved.
     key_id: str | None = None  # Of the key for its digests, if its inputs may be secret.
     options: Object = MappingProxyType({})  # Those of a function, from `using`.
 

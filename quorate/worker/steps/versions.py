@@ -41,6 +41,9 @@ class Rules:
         self.keeps_types = fourth  # Of a function's result, where its annotation names none.
         self.refuses_changes = fourth  # Otherwise a child's argument may arrive as another type.
         self.ends_cancelled = fourth  # If it has compensated for a failure, and was cancelled too.
+        self.marks_steps = fourth  # A step that is renamed, or has other values, stops the replay.
+        self.stops_at_effects = fourth  # At a submission or the like between steps.
+        self.derives_webhook_ids = fourth  # Otherwise the first direct call has the caller's id.
 
 
 _RULES = {version: Rules(version) for version in range(FIRST_REPLAY, NEWEST_REPLAY + 1)}

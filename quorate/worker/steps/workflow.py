@@ -14,6 +14,7 @@ from types import FunctionType
 from typing import TYPE_CHECKING, Any, NoReturn, Protocol, TypeVar
 
 from quorate.client.before_submit import prepared
+from quorate.client.current_run import Effect
 from quorate.client.declarations import with_limits
 from quorate.client.submissions import Submission, Submittable, check_data, requested
 from quorate.cluster.constants import LARGE_BYTES_MAX
@@ -40,6 +41,7 @@ from quorate.worker.kept_values import kept_with_size
 from quorate.worker.renames import check_step_name
 from quorate.worker.retry import SECONDS_MAX
 from quorate.worker.session.actions import Object
+from quorate.worker.steps import conditions, effects
 from quorate.worker.steps.core.replay import Replay
 from quorate.worker.steps.errors import is_saved
 from quorate.worker.steps.interpreter import compensation
@@ -106,6 +108,8 @@ class Workflow:
         self._patches: dict[str, Patch] = {}
         if engine is not None:
             context.__class__ = StepContext
+        if context._effect is not None:
+            self.replay.effect = effects.mistake_of(context._effect, is_sent=True)
 
     @property
     def is_in_step(self) -> bool:
@@ -117,6 +121,19 @@ class Workflow:
         if self.engine is None:
             raise mistake
         self.engine.unwind(mistake)
+
+    def on_effect(self, effect: Effect) -> None:
+        """Stop a replay before an effect of the handler's own code, or else the next step."""
+        if self.is_in_step or self.replay.phases.handler != "running":
+            return
+        with self.lock:
+            if not self.context.is_replaying:
+                self.replay.effect = self.replay.effect or effects.mistake_of(effect, is_sent=True)
+                return
+            mistake = effects.mistake_of(effect, is_sent=False)
+            if self.replay.phases.lease != "ended":
+                self.replay.fail(mistake)
+        self.reject(mistake)
 
     def step(self, name: str, work: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Part:
         """Create the step of a function or a child."""
@@ -259,6 +276,8 @@ class Workflow:
             step.is_protected = step.kind != "sleep" or self.shields(step)
         elif self.is_harmless():
             step.is_alert = True
+        if self.of_adapters is not None:
+            step.follows_agent, step.is_of_agent = True, conditions.are_applied(self)
         with self.lock:
             try:
                 if step.kind != "sleep" and (is_in_use() or self.replay.secrets.key_id):

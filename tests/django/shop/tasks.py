@@ -218,3 +218,13 @@ def wrap(text):
 @task
 def hand_over(iban: Encrypted[str]):
     return current_context().step("wrap", wrap, iban).result()
+
+
+@task
+def remind_each(enqueues):
+    context = current_context()
+    for order in Order.objects.order_by("pk"):
+        context.step("remind", lambda order=order: order.pk).result()
+    if enqueues:
+        repeat.enqueue(1)
+    context.signal("go").result()

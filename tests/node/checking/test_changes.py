@@ -80,15 +80,16 @@ CHANGES = {
     "remove a step": change(RESERVE, ""),
     "remove a sleep": change(COOL_OFF, "", late_step=["sleeping"]),
     "rename a step": change(
-        'step("charge"', 'step("pay"',
-        repeats=CHARGED, late_step=["backoff"], stops=["compensating"],
+        'step("charge"', 'step("pay"', stops=(*CHARGED, "backoff", "compensating")
     ),
     "rename a step, with its former name": change(
         'step("charge"', 'step("pay"', ORDER, ORDER + 'renamed_steps={"charge": "pay"}, '
     ),
-    "rename a child's step": change('step("pack"', 'step("wrap"', repeats=BEGUN[2:]),
+    "rename a child's step": change('step("pack"', 'step("wrap"', stops=BEGUN[2:]),
     "rename a sleep": change('"cool-off"', '"pause"', late_step=CHARGED),
-    "change a step's arguments": change('stage, "reserve")', 'stage, "hold")'),
+    "change a step's arguments": change(
+        'stage, "reserve")', 'stage, "hold")', stops=(*BEGUN, "compensating")
+    ),
     "change a sleep's duration": change('HOUR * (stage == "sleeping")', "60"),
     "turn a function into a child": change(
         'cause, stage, "reserve")', "pack, stage + '!')", stops=(*BEGUN, "compensating")

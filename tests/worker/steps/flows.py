@@ -111,6 +111,13 @@ def troubled(context: Context, trail: str, how: str) -> None:
 @task("flows.renamed", process=True, renamed_steps={"pay": "charge"})
 def renamed_in_process(context):
     before = context.patched("before").result()
-    charged = context.step("charge", str, "new").result()
+    charged = context.step("charge", lambda: "new").result()
     context.signal("go").result()
     return [charged, before, context.patched("after").result()]
+
+
+@task("flows.submitting", process=True)
+def submitting_in_process(context):
+    context.step("first", int).result()
+    double.submit(1)
+    context.sleep("rest", 0).result()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import threading
-import uuid
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
@@ -164,7 +163,7 @@ def test_a_loop_that_goes_on_in_another_order_charges_nobody_twice(quorate_clust
     settle(quorate_cluster)
 
     assert (handle.status(), len(charged)) == ("failed", len(set(charged)))
-    assert "sorted(" in handle.task()["error"]
+    assert "steps_changed" in handle.task()["error"]
 
 
 @pytest.mark.slow
@@ -213,11 +212,9 @@ def test_steps_that_match_by_number_ignore_their_inputs(quorate_cluster):
     ("argument", "warnings"),
     [
         (lambda context, _seen: (context, datetime.now(UTC), threading.Lock()), 0),
-        (lambda _context, _seen: uuid.uuid4(), 1),
-        (lambda context, _seen: context.deliveries // 2, 1),
         (lambda _context, seen: seen, 1),
     ],
-    ids=["left out", "fresh id", "of the run", "filled by the steps"],
+    ids=["left out", "filled by the steps"],
 )
 def test_inputs_that_change_with_each_run_are_no_mix_up(quorate_cluster, argument, warnings):
     calls = []
@@ -286,17 +283,17 @@ def test_a_test_of_replays_fails_for_what_would_stop_later(quorate_cluster, func
 
 
 @pytest.mark.slow
-def test_a_test_of_replays_passes_with_a_warning(quorate_cluster):
+def test_a_test_of_replays_passes_loops_whose_order_cannot_matter(quorate_cluster):
     @task("flow")
     async def flow(context):
         for name in sorted(set("abc")):
-            await context.step("charge", lambda *_: None, name, uuid.uuid4())
+            await context.step("charge", lambda *_: None, name)
         for name in set("xy"):
             await context.all(context.step(f"mail {name}", str, name) for _ in range(2))
 
     ended = started(quorate_cluster, flow, replay=True).task()
 
-    assert (ended["status"], len(ended["warnings"])) == ("completed", 1)
+    assert (ended["status"], len(ended["warnings"])) == ("completed", 0)
 
 
 def test_an_unknown_way_to_match_is_refused():

@@ -57,7 +57,7 @@ def billing(charged, mode, *, kind=Item, first="EUR", step="bill", type_="bill",
     ("number", {"kind": Longer}, "stops", "ab", 0),
     (None, {"kind": Longer, "first": "USD"}, "stops", "ab", 1),
     (None, {"type_": "invoice"}, "stops", "ab", 0),
-    (None, {"step": "invoice"}, "repeats", "aabb", 2),
+    (None, {"step": "invoice"}, "stops", "ab", 0),
     ("inputs", {"first": "USD"}, "repeats", "aab", 2),
 ])  # fmt: skip
 async def test_a_retry_does_with_changed_children_what_the_check_has_said(

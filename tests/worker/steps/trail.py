@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from quorate import BlockingClient
+
 
 def note(trail: str, word: str) -> str:
     with Path(trail).open("a") as file:
@@ -21,6 +23,17 @@ def statuses(handle):
 
 def settle(cluster):
     cluster.run_until_idle(raise_failures=False, timeout=30)
+
+
+def begun_by_0_9_0(handler):
+    """Submit a task, and let it begin as a workflow of the last release, without any step."""
+    handle, client = handler.submit(), BlockingClient()
+    worker_id = client.register(steps=True, replay=3)["worker_id"]
+    (lease,) = client.lease(worker_id)
+    run = {"id": lease["id"], "lease_token": lease["lease_token"], "replay": 3}
+    client.call("suspend", run | {"until": [[]]})
+    client.call("leave", {"id": worker_id})
+    return handle
 
 
 def started(cluster, handler, *others, **options):

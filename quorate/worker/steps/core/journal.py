@@ -25,6 +25,7 @@ from quorate.worker.steps.errors import INVALID_PREFIX, StepFailed
 CACHE_BYTES_MAX = 64 << 20
 _STEP_BYTES = 400  # A step without its outcome.
 KEY_SEPARATOR = "~"  # Follows the id of the key in a keyed digest.
+MARKS_SEPARATOR = " "  # Between the digest of a step's inputs and its marks.
 SKIPPED_PREFIX = "skipped:"  # Such a step says that no run needs to wait for the earlier ones.
 
 
@@ -36,6 +37,11 @@ def is_handler_step(name: str) -> bool:
 def is_explicit_step(name: str) -> bool:
     """Like `is_handler_step`, but without the sleeps that stand for asyncio's timeouts."""
     return is_handler_step(name) and not name.startswith(TIMER_PREFIX)
+
+
+def base_of(name: str) -> str:
+    """The name of a step without its number."""
+    return name.rpartition("#")[0] or name
 
 
 def is_resumed(page: Object | None) -> bool:
@@ -51,7 +57,7 @@ class Saved:
 
     __slots__ = (
         "_is_packed", "_outcome", "added", "compensates", "failed_attempts", "inputs",
-        "is_backing_off", "kind", "position", "size", "starts_in", "status", "until",
+        "is_backing_off", "kind", "marks", "position", "size", "starts_in", "status", "until",
     )  # fmt: skip
 
     def __init__(self, step: Object) -> None:
@@ -59,7 +65,9 @@ class Saved:
         self.status: str = step["status"]
         self.added: int = step["added"]
         self.position: int | None = step["position"]
-        self.inputs: str | None = step.get("inputs")
+        digest, _, marks = (step.get("inputs") or "").partition(MARKS_SEPARATOR)
+        self.marks: str = marks
+        self.inputs: str | None = digest or None
         self.compensates: str | None = step.get("compensates")
         self.failed_attempts: int = step.get("failed_attempts", 0)
         self.until: str | None = step.get("until")
@@ -104,6 +112,7 @@ class Journal:
         self.restarts = 0
         self.discarded: Object = {}  # How often retries have discarded each step, by its name.
         self.resumable: dict[str, str] = {}  # The inputs of children whose steps were discarded.
+        self.marks: dict[str, str] = {}  # The marks of those children.
         self.size = 0  # Roughly the bytes of memory.
         self.warnings: set[str] = set()
 
@@ -119,9 +128,10 @@ class Journal:
             self.size, self.newest = 0, None
             self.warnings.update(page.get("warnings", ()))
             self.discarded = page.get("discarded") or {}
-            self.resumable = page.get("resumable") or {}
-            for name, inputs in self.resumable.items():
-                self._note_inputs(name, inputs)
+            self.resumable, self.marks = {}, {}
+            for name, text in (page.get("resumable") or {}).items():
+                self.resumable[name], _, self.marks[name] = text.partition(MARKS_SEPARATOR)
+                self._note_inputs(name, self.resumable[name])
         for step in page["steps"]:
             before = self.steps.get(step["name"])
             saved = self.steps[step["name"]] = Saved(step)

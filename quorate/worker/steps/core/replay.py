@@ -21,7 +21,7 @@ from quorate.conversion.scrubbing import NO_RUN
 from quorate.conversion.sorted_sets import with_sorted_sets
 from quorate.worker.context import GiveUp, NotStarted
 from quorate.worker.session.actions import Object
-from quorate.worker.steps.core.journal import Journal
+from quorate.worker.steps.core.journal import Journal, base_of
 from quorate.worker.steps.core.phases import Event, Phases
 from quorate.worker.steps.core.unsaved import Backlog, Unsaved
 from quorate.worker.steps.errors import SavedError
@@ -36,7 +36,7 @@ from quorate.worker.steps.kinds import (
     Until,
     Wait,
 )
-from quorate.worker.steps.matching.matching import Matching, base_of
+from quorate.worker.steps.matching.matching import Matching
 from quorate.worker.steps.step import Step
 from quorate.worker.steps.versions import rules_of
 
@@ -50,6 +50,7 @@ class Replay:
     # Defaults of the class, because most runs change few of them.
     failure: BaseException | None = None  # It fails the attempt once nothing runs.
     restart: Object | None = None  # Has the checkpoint, once the handler has asked to restart.
+    effect: GiveUp | None = None  # The error if a step follows: see `effects.py`.
     ends_at_errors = False  # Whether a function's error ends the run, and is not saved.
     has_shown_failure = False  # Whether the handler's further steps may be a reaction to one.
     has_changes = False  # Whether any wait may have ended since all waits were last checked.
@@ -232,6 +233,9 @@ class Replay:
     def start(self, wait: Wait) -> None:
         """Start the steps of a wait that `find_end` has left open, if they may start."""
         if not self._may_start or self.matching.conflict():
+            return
+        if self.effect is not None:
+            self.fail(self.effect)
             return
         if self.patches.guesses is not None:
             self.patches.save_guesses(self.backlog)

@@ -19,9 +19,10 @@ from uuid import UUID
 
 from quorate.worker.context import GiveUp
 from quorate.worker.renames import STEP_NAME_CHARACTERS_MAX
+from quorate.worker.steps.core.journal import base_of
 from quorate.worker.steps.kinds import Single
 from quorate.worker.steps.matching.inputs import values_of
-from quorate.worker.steps.matching.matching import REMEDIES, base_of
+from quorate.worker.steps.matching.matching import REMEDIES
 
 _SET_ITERATOR: type = type(iter({0}))
 _SECOND_USE = "#2"  # Ends the name of a step whose base name is used again, as in a loop.

@@ -44,9 +44,9 @@ _DEPTH_MAX = 8
 _SHORT = 100  # In the usual digest, a longer text is replaced by its length and a checksum.
 _USUAL_DIGEST_BYTES = 6
 _EXACT_DIGEST_BYTES = 10
-_LEFT_OUT = "?"
+LEFT_OUT = "?"
 _NAMED = (UUID, Decimal, PurePath, date)  # Their `str` identifies them.
-_CHANGING = (float, datetime, time, timedelta)  # Only the exact digest has these.
+CHANGING = (float, datetime, time, timedelta)  # Only the exact digest has these.
 
 Fields = frozenset[tuple[type, str]]  # Each is a class and the name of its field.
 NO_FIELDS: Fields = frozenset()
@@ -54,23 +54,23 @@ NO_FIELDS: Fields = frozenset()
 
 def digest(salt: str, call: Call, added: Fields = NO_FIELDS) -> str:
     """The usual digest, without the *added* fields. It includes the name of a function."""
-    serializer = _Serializer(is_exact=False, added=added) if added else _USUAL
+    serializer = Serializer(is_exact=False, added=added) if added else _USUAL
     texts = [  # Small integers take a shortcut to the same text.
         str(value) if type(value) is int and value.bit_length() < 64 else serializer.text(value)
         for value in values_of(call)
     ]
     work = call[0].func if type(call[0]) is partial else call[0]
     name = "" if isinstance(work, Handler) else getattr(work, "__name__", "")
-    return _hashed(f"{salt} {name}({','.join(texts)})", _USUAL_DIGEST_BYTES)
+    return hashed(f"{salt} {name}({','.join(texts)})", _USUAL_DIGEST_BYTES)
 
 
 def exact_digest(salt: str, call: Call, added: Fields = NO_FIELDS) -> tuple[str, bool]:
     """The exact digest without the *added* fields, and whether it has left out an object."""
-    serializer = _Serializer(is_exact=True, added=added)
+    serializer = Serializer(is_exact=True, added=added)
     texts = ",".join(map(serializer.text, values_of(call, is_exact=True)))
-    hidden = (value for value in _captured(call[0]) if not _is_unchangeable(value))
+    hidden = (value for value in captured(call[0]) if not is_unchangeable(value))
     has_hidden = any(value is not None and not issubclass(type(value), Context) for value in hidden)
-    return _hashed(f"{salt} {texts}", _EXACT_DIGEST_BYTES), serializer.has_left_out or has_hidden
+    return hashed(f"{salt} {texts}", _EXACT_DIGEST_BYTES), serializer.has_left_out or has_hidden
 
 
 def guess_added(call: Call, *, is_exact: bool) -> Iterator[Fields]:
@@ -103,7 +103,7 @@ def values_of(call: Call, *, is_exact: bool = False) -> list[Any]:
     elif type(work) is partial:
         values += values_of((work.func, work.args, work.keywords), is_exact=is_exact)
     elif type(work) is not FunctionType or "<" in work.__qualname__:  # `<lambda>` or `<locals>`.
-        values += filter(_is_unchangeable, _captured(work)) if is_exact else _captured(work)
+        values += filter(is_unchangeable, captured(work)) if is_exact else captured(work)
     return values
 
 
@@ -153,11 +153,11 @@ def _mask_arguments(step: Single) -> None:
             annotation.encrypted(signature_of(function).bind(*args, **kwargs).arguments[name])
 
 
-def _captured(function: Any) -> Iterator[Any]:
+def captured(function: Any) -> Iterator[Any]:
     """The object of a method, or the variables of a lambda or an inner function."""
     if type(function) is not FunctionType or "<" not in function.__qualname__:
         owner = getattr(function, "__self__", None)
-        if type(function) is MethodType or _is_unchangeable(owner):  # Not the list of `append`.
+        if type(function) is MethodType or is_unchangeable(owner):  # Not the list of `append`.
             yield owner
         return
     yield from function.__defaults__ or ()
@@ -166,17 +166,18 @@ def _captured(function: Any) -> Iterator[Any]:
             yield cell.cell_contents
 
 
-def _is_unchangeable(value: Any) -> bool:
+def is_unchangeable(value: Any) -> bool:
     """Whether its class has a hash of its own, as strings, tuples and frozen records have."""
     hashing: object = type(value).__hash__
     return value is not None and hashing not in (None, object.__hash__)
 
 
-def _hashed(text: str, size: int) -> str:
+def hashed(text: str, size: int) -> str:
+    """A digest of *size* bytes, in hexadecimal."""
     return blake2b(text.encode(errors="surrogatepass"), digest_size=size).hexdigest()
 
 
-class _Serializer:
+class Serializer:
     """Serializes values for a digest. It checks only classes, so no lazy object is evaluated."""
 
     has_left_out = False
@@ -200,12 +201,12 @@ class _Serializer:
             return f".{value.name}"
         if issubclass(kind, str | bytes):
             return self._of_text(value)
-        if issubclass(kind, _CHANGING):
-            return str(value) if self._is_exact else _LEFT_OUT
+        if issubclass(kind, CHANGING):
+            return str(value) if self._is_exact else LEFT_OUT
         if issubclass(kind, _NAMED):
             return str(value)
         if issubclass(kind, Context):
-            return _LEFT_OUT
+            return LEFT_OUT
         return self._of_parts(value, budget, depth - 1) if depth else self._leave_out()
 
     def _of_text(self, value: str | bytes) -> str:
@@ -236,7 +237,7 @@ class _Serializer:
         return f"{len(fields)}{{{','.join(sorted(map('{}:{}'.format, keys, items)))}}}"
 
     def _fields(self, value: Any) -> dict[str, Any] | None:
-        fields, kind = _fields_of(value), type(value)
+        fields, kind = fields_of(value), type(value)
         for owner, name in self._added:
             if owner is kind and fields is not None and _is_default(kind, name, fields[name]):
                 del fields[name]
@@ -247,10 +248,10 @@ class _Serializer:
 
     def _leave_out(self) -> str:
         self.has_left_out = True
-        return _LEFT_OUT
+        return LEFT_OUT
 
 
-class _DefaultFinder(_Serializer):
+class _DefaultFinder(Serializer):
     """Notes the fields that have their default."""
 
     def __init__(self, *, is_exact: bool) -> None:
@@ -258,7 +259,7 @@ class _DefaultFinder(_Serializer):
         self.optional: dict[tuple[type, str], None] = {}
 
     def _fields(self, value: Any) -> dict[str, Any] | None:
-        fields, kind = _fields_of(value), type(value)
+        fields, kind = fields_of(value), type(value)
         for name, item in (fields or {}).items():
             if (kind, name) not in self.optional and _is_default(kind, name, item):
                 self.optional[kind, name] = None
@@ -271,12 +272,13 @@ def _is_default(kind: Any, name: str, value: Any) -> bool:
     field = (kind.__dataclass_fields__ if is_dataclass else kind.model_fields)[name]
     if callable(field.default_factory):
         return True
-    serializer = _Serializer(is_exact=True)
+    serializer = Serializer(is_exact=True)
     has_same_type = type(value) is type(field.default)
     return has_same_type and serializer.text(value) == serializer.text(field.default)
 
 
-def _fields_of(value: Any) -> dict[str, Any] | None:
+def fields_of(value: Any) -> dict[str, Any] | None:
+    """The fields of a dataclass or a pydantic model. None for any other value."""
     kind = type(value)
     if dataclasses.is_dataclass(kind):
         names: Iterable[str] = [field.name for field in dataclasses.fields(kind) if field.compare]
@@ -287,4 +289,4 @@ def _fields_of(value: Any) -> dict[str, Any] | None:
     return {name: getattr(value, name, None) for name in names}
 
 
-_USUAL = _Serializer(is_exact=False)
+_USUAL = Serializer(is_exact=False)

@@ -24,9 +24,16 @@ from quorate.conversion.encryption.keys import Key, key_of
 from quorate.worker.context import GiveUp
 from quorate.worker.handler import Handler
 from quorate.worker.session.actions import Object
-from quorate.worker.steps.core.journal import Journal, is_explicit_step, is_handler_step
+from quorate.worker.steps.core.journal import (
+    MARKS_SEPARATOR,
+    Journal,
+    base_of,
+    is_explicit_step,
+    is_handler_step,
+)
 from quorate.worker.steps.kinds import Call, Single, StepsChanged
-from quorate.worker.steps.matching import inputs
+from quorate.worker.steps.matching import inputs, marks
+from quorate.worker.steps.matching.changes import Changes
 from quorate.worker.steps.matching.inputs import keyed
 from quorate.worker.steps.patches import PatchAnswers
 from quorate.worker.steps.versions import Rules
@@ -67,6 +74,9 @@ class Matching:
         self.mode: str | None = lease.get("match_steps") if rules.compares_inputs else "number"
         self.renamed: Mapping[str, str] = lease.get("renamed_steps") or {}  # From old names to new.
         self._journal = journal
+        self._has_marks = rules.marks_steps
+        self._checks_marks = self.mode != "number"  # Also if `load` changes the mode.
+        self._changes = Changes(journal, self.made_steps)
         self._saved = journal.steps
         self._salt = lease["id"]
         self._warn = warn
@@ -100,6 +110,8 @@ class Matching:
         """Note a step that the handler has made. This gives it the name under which it is saved."""
         if step.kind != "sleep" and (self.mode != "number" or self._journal.is_by_inputs):
             step.inputs = inputs.digest(self._salt, step.call)
+            if self._has_marks:
+                step.marked = marks.Marked(self._salt, step)
         if self._has_loaded:
             self._match(step)
         else:
@@ -129,7 +141,7 @@ class Matching:
             for objection in self.objections:
                 if reason := objection():
                     return StepsChanged(*reason)
-            return None
+            return self._changes.changed or self._changes.repetition()
         first, last = next(iter(self._unreached)), next(reversed(self._unreached))
         saved = self._saved.get(last)
         how = "completed" if saved is not None and saved.status == "completed" else "not completed"
@@ -178,6 +190,11 @@ class Matching:
             self._mismatches.pop()
         return None
 
+    @property
+    def changed(self) -> StepsChanged | None:
+        """The error for the first step that has other values than it was saved with."""
+        return self._changes.changed
+
     def first_unmade(self) -> str | None:
         """A saved step that this run has not made."""
         unmade = (name for name in self._saved if name not in self.made_steps)
@@ -225,6 +242,7 @@ class Matching:
         """Give *step* the digest and the name under which it is saved, and note any mismatch."""
         if step.inputs is not None:
             step.inputs = self._form(step, step.inputs)
+        digest = step.inputs
         if step.kind == "task" and step.inputs is not None:
             self._use_former_type(step)
         if step.inputs is not None and (self._journal.newest or self._journal.resumable):
@@ -235,6 +253,7 @@ class Matching:
             step.name = self._saved_name(step.name)
         self.made_steps[step.name] = step
         saved = self._saved.get(step.name)
+        self._match_marks(step, has_former_fields=step.inputs != digest)
         differs = False
         if self.mode != "number" and step.inputs is not None:
             differs = saved is not None and saved.inputs not in (None, step.inputs)
@@ -242,6 +261,7 @@ class Matching:
                 self._mismatches.append((step, differs))
         if differs:
             self._has_differences = True
+        if differs and not self.changed:
             self._warn(
                 f"a replay gave the step {base_of(step.name)!r} other inputs than it was saved"
                 f" with. {_OF_ALERT if step.is_alert else _OF_OTHER_INPUTS}. If only a fresh id or"
@@ -249,6 +269,21 @@ class Matching:
             )
         if step.compensates or step.is_awaited:
             self.reach(step)
+
+    def _match_marks(self, step: Single, *, has_former_fields: bool) -> None:
+        step.sent_inputs, marked = step.inputs, step.marked
+        if step.inputs is None or marked is None:
+            return
+        text = ".".join(marked.marks.beside(step.inputs))
+        # The cluster resumes a child whose text is equal, although its class may have new fields.
+        if self._journal.resumable.get(step.name) == step.inputs:
+            text = self._journal.marks[step.name]
+        step.sent_inputs = f"{step.inputs}{MARKS_SEPARATOR}{text}".rstrip()
+        if self._checks_marks and not step.is_of_agent:
+            # The text of an exception that is not saved may differ, and so may that of a retry.
+            has_error = step.is_alert or step.compensates == AFTER_EXCEPTION
+            may_differ = has_error or has_former_fields or step.follows_agent
+            self._changes.add(step, marked, may_differ=may_differ)
 
     def _former_names(self, name: str) -> list[str]:
         base, _, number = name.rpartition("#")
@@ -438,11 +473,6 @@ class Matching:
             if step.compensates not in (None, CLEANUP) and step.kind != "sleep"
             if step.compensates == AFTER_EXCEPTION or step.added > went_on
         }
-
-
-def base_of(name: str) -> str:
-    """The name of a step without its number."""
-    return name.rpartition("#")[0] or name
 
 
 def _family_of(name: str) -> str:

@@ -26,9 +26,9 @@ from quorate.worker.outcomes import (
 )
 from quorate.worker.retry import Retry
 from quorate.worker.session.actions import Object
+from quorate.worker.steps.core.journal import base_of
 from quorate.worker.steps.interpreter import blocks
 from quorate.worker.steps.kinds import Part, Single
-from quorate.worker.steps.matching.matching import base_of
 from quorate.worker.steps.running.functions import Ended, FunctionRun, call_on, failure_fields
 from quorate.worker.steps.running.waiters import Waiter
 

@@ -13,11 +13,11 @@ from types import FrameType
 from typing import cast
 
 from quorate.cluster.state_machine.step_values import CLEANUP
+from quorate.worker.steps.core.journal import base_of
 from quorate.worker.steps.core.replay import Replay
 from quorate.worker.steps.interpreter import blocks, compensation
 from quorate.worker.steps.interpreter.activity import Activity, Task
 from quorate.worker.steps.kinds import Part, Single, Wait
-from quorate.worker.steps.matching.matching import base_of
 from quorate.worker.steps.running.waiters import OrderedWaiter, Waiter
 
 

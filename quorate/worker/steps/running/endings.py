@@ -38,6 +38,8 @@ def of_handler(engine: Engine, error: BaseException | None) -> Suspended | BaseE
     is_final = replay.has_shown_failure and replay.rules.keeps_one_path
     if other is not None and (is_final or isinstance(other, OtherPath)):
         return other
+    if replay.matching.changed is not None:  # As for a mix-up, but another conflict may explain it.
+        return replay.matching.conflict()
     if error is not None and _has_undone_all(engine, error):
         engine.cancelled.set()
         return asyncio.CancelledError()

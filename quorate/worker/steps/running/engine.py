@@ -21,12 +21,11 @@ from quorate.worker.kept_values import kept, kept_checkpoint
 from quorate.worker.outcomes import Suspended
 from quorate.worker.session.actions import Object
 from quorate.worker.session.output import OfStep
-from quorate.worker.steps.core.journal import Journal, is_resumed
+from quorate.worker.steps.core.journal import Journal, base_of, is_resumed
 from quorate.worker.steps.core.replay import AT_ONCE
 from quorate.worker.steps.interpreter import blocks
 from quorate.worker.steps.kinds import Part, StepsChanged
 from quorate.worker.steps.matching.branches import Branches, Owner
-from quorate.worker.steps.matching.matching import base_of
 from quorate.worker.steps.running import endings
 from quorate.worker.steps.running.attempts import Attempts
 from quorate.worker.steps.running.cancels import Cancels
@@ -519,7 +518,7 @@ class Engine:
             self.link.tell("spare")
             self._show_cancel()
         else:
-            conflict = endings.conflict(self)
+            conflict = endings.conflict(self) or replay.effect
             until = AT_ONCE if conflict else replay.until()
             if self.timeouts is not None and not conflict:
                 until = until + self.timeouts.save_all(self.loop.time())

@@ -223,8 +223,8 @@ class Saver:
         for step, fields, *_ in batch:
             sent = {"name": step.name, **fields}
             steps.append(sent)
-            if step.inputs is not None:
-                sent["inputs"] = step.inputs
+            if step.sent_inputs is not None:
+                sent["inputs"] = step.sent_inputs
             if step.compensates is not None:
                 # The handler goes on after a restart, so these steps undo nothing.
                 sent["compensates"] = CLEANUP if self._replay.restart else step.compensates

@@ -16,13 +16,13 @@ from quorate.cluster.state_machine.step_values import CLEANUP
 from quorate.worker.context import GiveUp, NotStarted
 from quorate.worker.retry import Retry
 from quorate.worker.session.actions import Object
+from quorate.worker.steps.core.journal import base_of
 from quorate.worker.steps.core.wait_order import Order
 from quorate.worker.steps.errors import is_saved
 from quorate.worker.steps.interpreter import blocks, compensation
 from quorate.worker.steps.interpreter.activity import Activity, Task, Timer
 from quorate.worker.steps.interpreter.generators import Generators
 from quorate.worker.steps.kinds import Note, Part, Patch, Wait
-from quorate.worker.steps.matching.matching import base_of
 from quorate.worker.steps.running.cancels import Cancels
 from quorate.worker.steps.running.engine import Engine
 from quorate.worker.steps.running.timeouts import Timeout, Timeouts

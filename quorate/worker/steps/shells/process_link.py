@@ -123,6 +123,11 @@ class ProcessLink:
         """Whether the handler is running, and an earlier run has come to a step."""
         return self.has_called and is_resumed(self._lease.get("steps"))
 
+    @property
+    def stops_at_effects(self) -> bool:
+        """Whether the handler has been called, and must not submit between its steps."""
+        return self.has_called and rules_of(self._lease).stops_at_effects
+
     def warn(self, text: str) -> None:
         """Let the worker give the task a warning when the run ends. Only the first one counts."""
         self.tell("warning", text)

@@ -13,6 +13,7 @@ from quorate.worker.steps.core import replay
 from quorate.worker.steps.core.replay import Replay
 from quorate.worker.steps.core.wait_order import Order
 from quorate.worker.steps.interpreter.generators import Generators
+from quorate.worker.steps.matching import inputs
 from quorate.worker.steps.matching.matching import Matching
 from quorate.worker.steps.patches import Guesses, Patches
 from quorate.worker.steps.running import attempts
@@ -96,8 +97,8 @@ RULES = {
     "fixed sets in data": (
         (handler, "with_sorted_sets", leave_unsorted), "set sleep", "wrong result",
     ),
-    "proof of a mix-up": (
-        (Matching, "mix_up", returning(None)), "shuffle", "wrong result",
+    "comparing inputs": (
+        (inputs, "digest", returning(None)), "shuffle", "wrong result",
     ),
     "stop at a passed compensation": (
         (Matching, "_compensations", returning({})), "saga own_error", "passed",

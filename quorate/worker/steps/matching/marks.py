@@ -1,0 +1,196 @@
+"""A step's *marks*: the digests on which a replay relies to stop. They are saved after its inputs.
+
+A replay only warns of other inputs (`inputs.py`), so those may cover what differs between the runs
+of a correct handler. Marks must not: they cover only what may say which item a step is for.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+from collections.abc import Iterator, Sequence
+from functools import lru_cache, partial
+from types import (
+    BuiltinFunctionType,
+    CodeType,
+    FrameType,
+    FunctionType,
+    MethodDescriptorType,
+    MethodType,
+)
+from typing import Any, NamedTuple
+
+from quorate.client.submissions import Submission
+from quorate.conversion.encryption.keys import key_of
+from quorate.worker.context import Context
+from quorate.worker.handler import Handler
+from quorate.worker.steps.core.journal import KEY_SEPARATOR, base_of
+from quorate.worker.steps.kinds import Call, Single
+from quorate.worker.steps.matching import inputs
+
+_DIGEST_BYTES = 3
+_CODES_MAX = 1_024
+
+
+class Marks(NamedTuple):
+    """What is saved. A digest of no values is empty."""
+
+    number: str  # Of the values, in which each field of a record counts.
+    fixed: str  # Of the values that nothing can change.
+    changeable: str  # Of the lists, dicts, sets and records.
+    code: str  # Of the function. It serves only to find a step under another name.
+
+    @classmethod
+    def parse(cls, text: str) -> Marks | None:
+        """None if the step was saved without marks."""
+        parts = text.split(".")
+        return cls(*parts) if len(parts) == len(cls._fields) else None
+
+    def beside(self, digest: str) -> Marks:
+        """These marks as they are saved beside *digest*: with its key, if it has one."""
+        key_id, _, _ = digest.rpartition(KEY_SEPARATOR)
+        if not key_id:
+            return self
+        keyed = (key_of(key_id).digest(part)[: len(part)] for part in self[1:])
+        return Marks(self.number, *keyed)
+
+
+class Marked:
+    """The marks of a step. Create it while the code that makes the step is on the stack."""
+
+    __slots__ = ("changeable", "is_identified", "marks")
+
+    def __init__(self, salt: str, step: Single) -> None:
+        values, outer = _values_of(step.call)
+        resources = set(map(id, list(step.workflow.context.resources.values())))
+        serializer = _Serializer(is_exact=False)
+        fixed, changeable, number = [], [], len(values)
+        self.changeable: list[Any] = []
+        for value in values:
+            if id(value) in resources:  # A worker's settings or connections name no item.
+                fixed.append(inputs.LEFT_OUT)
+            elif _can_change(value):
+                changeable.append(serializer.text(value))
+                self.changeable.append(value)
+            else:
+                fixed.append(serializer.text(value))
+            if _is_record(value):
+                number += len(inputs.fields_of(value) or ())
+        code = [name for value in (step.call[0], *values, *outer) for name in _names(value)]
+        if step.kind == "function":  # Also a callable object, such as one of `sync_to_async`.
+            code.append(str(getattr(step.call[0], "__name__", type(step.call[0]).__name__)))
+        code += (serializer.text(value) for value in outer if not _can_change(value))
+        digests = (_hashed(salt, texts) for texts in (fixed, changeable, code))
+        self.marks = Marks(str(number), *digests)
+        # A name such as f"bill {customer.name}" may be all that tells two opaque objects apart.
+        is_whole = not (serializer.has_left_out or any(map(_can_change, outer)))
+        self.is_identified = is_whole or _is_literal(base_of(step.name))
+
+
+def _is_literal(name: str) -> bool:
+    """Whether the code that calls `context.step` has *name* as a constant."""
+    caller = next(frame for frame in _stack() if not _is_ours(frame))
+    return name in caller.f_code.co_consts
+
+
+def _values_of(call: Call) -> tuple[list[Any], list[Any]]:
+    """The values that the run gives to a call, and those of its function that outlive the run."""
+    work, args, kwargs = call
+    values, outer = [*args, *kwargs.values()], list[Any]()
+    if type(work) is Submission:
+        values += work.data.values() if type(work.data) is dict else (work.data,)
+    if type(work) is Submission or isinstance(work, Handler):
+        values += (work.options.get("tenant"), work.options.get("key"))
+    elif type(work) is partial:
+        inner, outer = _values_of((work.func, work.args, work.keywords))
+        values += inner
+    elif type(work) is not FunctionType:
+        for owner in inputs.captured(work):  # One that can change is a service, and not an item.
+            (outer if _can_change(owner) else values).append(owner)
+    elif "<" in work.__qualname__:  # `<lambda>` or `<locals>`.
+        own, outer = _variables_of(work)
+        values += own
+    return values, outer
+
+
+def _variables_of(function: FunctionType) -> tuple[list[Any], list[Any]]:
+    """What an inner function takes from the running function that defines it, and the rest."""
+    code = function.__code__
+    defaults = [*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()]
+    outer_name = code.co_qualname.rpartition(".")[0].removesuffix(".<locals>")
+    codes = (frame.f_code for frame in _stack())
+    definer = next((each for each in codes if each.co_qualname == outer_name), None)
+    own, outer = (defaults, []) if definer else ([], defaults)
+    for name, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):
+        with contextlib.suppress(ValueError):  # The variable has no value yet.
+            (own if definer and name in definer.co_cellvars else outer).append(cell.cell_contents)
+    return own, outer
+
+
+def _stack() -> Iterator[FrameType]:
+    frame: FrameType | None = sys._getframe()
+    while frame is not None:
+        yield frame
+        frame = frame.f_back
+
+
+def _is_ours(frame: FrameType) -> bool:
+    return str(frame.f_globals.get("__name__")).startswith("quorate.worker.")
+
+
+def _names(value: Any) -> Sequence[str]:
+    """What tells a function from others of its name, such as two lambdas. Nothing for a value."""
+    kind = type(value)
+    if kind is partial:
+        return _names(value.func)
+    if kind is MethodType:
+        return (type(value.__self__).__qualname__, *_names(value.__func__))
+    if kind is FunctionType and "<" in value.__qualname__:
+        return _names_in(value.__code__)
+    if kind in (FunctionType, BuiltinFunctionType, MethodDescriptorType) or issubclass(kind, type):
+        return (f"{getattr(value, '__module__', '')}.{value.__qualname__}",)
+    return ()
+
+
+@lru_cache(maxsize=_CODES_MAX)
+def _names_in(code: CodeType) -> Sequence[str]:
+    texts = (constant for constant in code.co_consts if type(constant) is str)
+    return (code.co_name, *code.co_names, *code.co_freevars, *texts)
+
+
+def _hashed(salt: str, texts: list[str]) -> str:
+    """Their order does not count, because new code may reorder or rename parameters."""
+    return inputs.hashed(f"{salt} {','.join(sorted(texts))}", _DIGEST_BYTES) if texts else ""
+
+
+def _can_change(value: Any) -> bool:
+    if issubclass(type(value), list | dict | set):
+        return True
+    return _is_record(value) and not inputs.is_unchangeable(value)
+
+
+def _is_record(value: Any) -> bool:
+    kind = type(value)
+    has_fields = hasattr(kind, "__dataclass_fields__") or hasattr(kind, "__pydantic_validator__")
+    return has_fields and not (issubclass(kind, Context) or hasattr(kind, "__mapper__"))
+
+
+class _Serializer(inputs.Serializer):
+    """Also knows the rows of databases, and ignores the order of a list, which a set may decide."""
+
+    def _text(self, value: Any, budget: float, depth: int) -> str:
+        self.has_left_out |= issubclass(type(value), inputs.CHANGING)
+        return super()._text(value, budget, depth)
+
+    def _of_parts(self, value: Any, budget: float, depth: int) -> str:
+        kind = type(value)
+        if issubclass(kind, list) and len(value) <= budget:
+            return f"[{','.join(sorted(self._texts(value, len(value), budget, depth)))}]"
+        # Steps change the columns of a model's row, so only its primary key counts.
+        if hasattr(kind, "__mapper__") and hasattr(kind, "_sa_class_manager"):
+            value = sys.modules["sqlalchemy"].inspect(value).identity
+        elif (django := sys.modules.get("django.db.models")) and issubclass(kind, django.Model):
+            value = None if value._state.adding else (value.pk,)
+        elif kind.__name__ == "Row" and issubclass(kind, Sequence):  # Of sqlite3 or SQLAlchemy.
+            value = tuple(value)
+        return super()._of_parts(value, budget, depth)
