@@ -6,6 +6,7 @@ It acts only through the API. Handlers may call the plain methods from any threa
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import random
 import threading
 from contextlib import contextmanager, suppress
@@ -177,7 +178,8 @@ class User:
         self._start(self._cancel(force=True))
 
     def _start(self, request):
-        future = asyncio.run_coroutine_threadsafe(request, self._loop)
+        # The user is no part of the run that asks for the request.
+        future = contextvars.Context().run(asyncio.run_coroutine_threadsafe, request, self._loop)
         self._requests.append(future)
         return future
 
