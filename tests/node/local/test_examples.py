@@ -88,13 +88,13 @@ from quorate import schedule, task
 
 @schedule("0 3 * * *")
 @task("clean_up")
-def clean_up(): ...
+def clean_up(): pass
 
 @task("purge")
-def purge(): ...
+def purge(): pass
 
 @task("greet")
-def greet(name: str): ...
+def greet(name: str): pass
 """
 
 
