@@ -116,7 +116,13 @@ def test_a_worker_takes_the_current_token(project, tmp_path):
 
 
 def test_both_clients_give_what_the_scenarios_expect(runtime, client, tmp_path):
+    compare_clients(runtime, client, tmp_path)
+
+
+def compare_clients(runtime, client, tmp_path, newer=()):
     ours, theirs = scenarios(tmp_path), scenarios(tmp_path)
+    for name in newer:
+        del ours[name], theirs[name]
     python = InPython(client)
 
     in_python = {name: [python.perform(*s) for s, _ in steps] for name, steps in ours.items()}
@@ -128,7 +134,7 @@ def test_both_clients_give_what_the_scenarios_expect(runtime, client, tmp_path):
 
 @pytest.mark.integration
 def test_a_released_client_gives_what_the_scenarios_expect(released, client, tmp_path):
-    test_both_clients_give_what_the_scenarios_expect(released, client, tmp_path)
+    compare_clients(released, client, tmp_path, ["added limits"])
 
 
 def test_a_released_worker_passes_generated_values_on(released, client, values):

@@ -144,10 +144,10 @@ export class Client<T extends TasksOf<T> = AnyTasks> {
 }
 
 /** Adds limits to the declared ones. 0 units remove a limit, and an empty list removes all. */
-function withLimits(declared: unknown, added: unknown): unknown {
+function withLimits(declared: unknown, added: Members[string]): Members[string] {
 	if (typeof added !== "object" || !Object.keys(added ?? {}).length) return added;
 	const units = Array.isArray(added) ? Object.fromEntries(added.map((name) => [name, 1])) : added;
-	const merged = Object.entries({ ...(declared as Members), ...units });
+	const merged = Object.entries({ ...(declared as Members), ...(units as Members) });
 	return Object.fromEntries(merged.filter(([, count]) => count !== 0));
 }
 
