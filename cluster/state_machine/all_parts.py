@@ -14,8 +14,7 @@ from quorate.cluster.state_machine.events_part import EVENTS
 from quorate.cluster.state_machine.flow_control.part import LIMITS, SAVINGS
 from quorate.cluster.state_machine.flow_control.pauses import PAUSES
 from quorate.cluster.state_machine.holding_back.part import HELD_BACK
-from quorate.cluster.state_machine.idempotency.deleted_tasks import DELETED_TASKS
-from quorate.cluster.state_machine.idempotency.part import IDEMPOTENCY_KEYS
+from quorate.cluster.state_machine.idempotency.part import DELETED_TASKS, IDEMPOTENCY_KEYS
 from quorate.cluster.state_machine.maintenance.part import MAINTENANCE
 from quorate.cluster.state_machine.memory.notification_space import NOTIFICATION_SPACE
 from quorate.cluster.state_machine.memory.protection import PROTECTION

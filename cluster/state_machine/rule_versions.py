@@ -322,5 +322,5 @@ OVERDUE_FROM: Final = 11
 # An interval of days can follow a time zone, and a schedule makes up the runs of a pause only if
 # it states a `catch_up` (`schedules/changes.py`).
 EXACT_SCHEDULES_FROM: Final = 11
-# The key of a task that was deleted before it completed is refused (`deleted_tasks.py`).
+# The key of a task that was deleted before it completed is refused (`idempotency_keys.py`).
 DELETED_KEYS_FROM: Final = 11

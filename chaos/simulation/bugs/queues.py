@@ -16,7 +16,7 @@ from quorate.chaos.simulation.bugs.patching import (
     wrap_command,
 )
 from quorate.cluster.replication.upkeep import Upkeep
-from quorate.cluster.state_machine.idempotency import deleted_tasks, idempotency_keys
+from quorate.cluster.state_machine.idempotency import idempotency_keys
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.operations import bulk_operations
@@ -117,7 +117,7 @@ def _keys_not_remembered(stack: ExitStack) -> None:
 
 @planted("deleted-keys-accepted", removes="a deleted task's key is refused", profile=PROFILE)
 def _deleted_keys_accepted(stack: ExitStack) -> None:
-    replace(stack, deleted_tasks, "note", constant(None))
+    replace(stack, idempotency_keys, "refuse_deleted", constant(None))
 
 
 @planted("keys-lost-in-snapshots", removes="a snapshot holds the idempotency keys", profile=PROFILE)

@@ -11,7 +11,13 @@ from __future__ import annotations
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Noted, Refusal, Refused
 from quorate.cluster.state_machine.descriptions import all_fields
-from quorate.cluster.state_machine.idempotency.records import KEYS_MAX, KeyRecord, Keys, slot_of
+from quorate.cluster.state_machine.idempotency.records import (
+    KEYS_MAX,
+    DeletedTasks,
+    KeyRecord,
+    Keys,
+    slot_of,
+)
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.new_task import Idempotency, NewTask, is_same_body
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
@@ -78,6 +84,22 @@ def refuse_more(state: State, count: int) -> Refused | None:
         Refusal.IDEMPOTENCY_FULL,
         f"{KEYS_MAX} idempotency keys are remembered, which is the limit: {advice}",
         ("keys_full", KEYS_MAX),
+    )
+
+
+def refuse_deleted(state: State, record: KeyRecord) -> Refused | None:
+    """A refusal if the task of this key was deleted. The task must have been looked up."""
+    deleted = state.of(DeletedTasks)
+    deleted_ms = deleted.by_id.get(record.task_id, deleted.forgotten_ms)
+    if deleted_ms < record.created_ms or lookups.known_task(state, record.task_id) is not None:
+        return None
+    how = "was deleted before it completed"
+    if record.task_id not in deleted.by_id:
+        how = "is gone, and may have been deleted before it completed"
+    return Refused(
+        Refusal.TASK_DELETED,
+        f"the idempotency key belongs to task {record.task_id}, which {how}: to run it again, use"
+        " another key",
     )
 
 

@@ -5,7 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from quorate.cluster.state_machine.idempotency import records
-from quorate.cluster.state_machine.idempotency.records import REMEMBERED_MS, KeyRecord, Keys
+from quorate.cluster.state_machine.idempotency.records import (
+    REMEMBERED_MS,
+    DeletedTasks,
+    KeyRecord,
+    Keys,
+)
 from quorate.cluster.state_machine.parts import (
     Clock,
     Contents,
@@ -67,6 +72,18 @@ def _forget_due(state: State) -> bool:
     return True
 
 
+def _dump_deleted(state: State) -> Contents:
+    deleted = state.of(DeletedTasks)
+    for rows in batches(deleted.by_id.items()):
+        yield deleted.forgotten_ms, *rows
+
+
+def _load_deleted(loading: Loading, forgotten_ms: int, *rows: Row) -> None:
+    deleted = loading.state.of(DeletedTasks)
+    deleted.forgotten_ms = forgotten_ms
+    deleted.by_id.update(rows)
+
+
 IDEMPOTENCY_KEYS = Part(
     records=Keys,
     sections=(
@@ -77,4 +94,11 @@ IDEMPOTENCY_KEYS = Part(
     check=_check_keys,
     bytes_used=lambda state: sizes.KEY_BYTES * len(state.of(Keys)),
     timers=(Timer(Clock.WALL, _next_ms, _forget_due),),
+)
+DELETED_TASKS = Part(
+    records=DeletedTasks,
+    sections=(Section("deleted_tasks", _dump_deleted, _load_deleted),),
+    free=None,
+    check=None,
+    bytes_used=lambda _state: 0,
 )

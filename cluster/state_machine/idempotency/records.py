@@ -10,7 +10,7 @@ records.
 
 from __future__ import annotations
 
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Iterator
 from hashlib import blake2b
 from typing import Any, NamedTuple
@@ -22,6 +22,7 @@ from quorate.cluster.state_machine.sharded_dict import Table
 # another time.
 REMEMBERED_MS = 86_400_000
 KEYS_MAX = 1_000_000  # The maximum number of keys in memory.
+DELETED_IDS_MAX = 10_000  # They take about 2 MB, which the quota does not count.
 _SLOT_BYTES = 16  # Long enough that no two keys get the same hash.
 
 
@@ -112,6 +113,27 @@ class Keys:
         if not later:
             del self._later[oldest.slot]
         return oldest
+
+
+class DeletedTasks:
+    """When tasks were deleted that had not completed, so that their keys can be refused.
+
+    A task does not know its keys, and those may be archived. So the ids of the newest deletions are
+    kept. For older ones only the time is: a key from before it is refused if its task is gone.
+    """
+
+    __slots__ = ("by_id", "forgotten_ms")
+
+    def __init__(self) -> None:
+        self.by_id: OrderedDict[str, int] = OrderedDict()  # Wall times, the oldest first.
+        self.forgotten_ms = -1  # The time of the newest deletion whose id is no longer kept.
+
+    def add(self, task_id: str, now_ms: int) -> None:
+        """Record a deletion."""
+        self.by_id[task_id] = now_ms
+        self.by_id.move_to_end(task_id)
+        if len(self.by_id) > DELETED_IDS_MAX:
+            _, self.forgotten_ms = self.by_id.popitem(last=False)
 
 
 def slot_of(key: str) -> str:

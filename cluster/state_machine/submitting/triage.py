@@ -13,7 +13,7 @@ from quorate.cluster.state_machine.archive.terms import KEY_PREFIX
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.debounce import debouncing
 from quorate.cluster.state_machine.debounce.records import DebounceKeys
-from quorate.cluster.state_machine.idempotency import deleted_tasks, idempotency_keys
+from quorate.cluster.state_machine.idempotency import idempotency_keys
 from quorate.cluster.state_machine.idempotency.records import slot_of
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.new_task import Extras, Idempotency, NewTask, is_same_body
@@ -142,7 +142,9 @@ class Triage:
         if not is_same_body(body, key.body):
             return same_id.key_conflict(self._state, new, key, self._visible)
         remembered = idempotency_keys.find_key(self._state, key, self._visible)
-        return None if remembered is None else deleted_tasks.refusal(self._state, remembered)
+        return (
+            None if remembered is None else idempotency_keys.refuse_deleted(self._state, remembered)
+        )
 
     def _refusal(self, new: NewTask, known: Task | NewTask | None) -> Refused | None:
         """Why *new* is refused. *known* is the earlier task with its id."""

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 
 from quorate.cluster.state_machine.archive.records import NEVER
 from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
-from quorate.cluster.state_machine.idempotency import deleted_tasks
+from quorate.cluster.state_machine.idempotency.records import DeletedTasks
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import (
     ARRIVAL_STEP,
@@ -40,7 +40,11 @@ from quorate.cluster.state_machine.records.tasks import (
     removal_ms,
     steps_of,
 )
-from quorate.cluster.state_machine.rule_versions import CHILDREN_KEPT_FROM, TREES_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    CHILDREN_KEPT_FROM,
+    DELETED_KEYS_FROM,
+    TREES_FROM,
+)
 from quorate.cluster.state_machine.sorted_records import Ordered
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics import counting, lapses
@@ -303,7 +307,8 @@ def delete(state: State, task: Task) -> None:
 
 def delete_without_release(state: State, task: Task) -> None:
     """Like `delete`, if the caller takes care of the task's children."""
-    deleted_tasks.note(state, task)
+    if task.status is not COMPLETED and state.machine_version >= DELETED_KEYS_FROM:
+        state.of(DeletedTasks).add(task.id, state.now.wall_ms)
     state.task_removed(task, is_deleted=True)
     _remove(state, task, None)
 

@@ -175,6 +175,16 @@ def test_an_archived_key_lasts_exactly_its_retention(driver):
     assert (driver.archive.keys, driver.archive.key_bytes, driver.archive.key_memory) == (0, 0, 0)
 
 
+def test_an_archived_key_of_a_deleted_task_is_refused(driver):
+    driver.submit("a", idempotency=Idempotency("a", b"1"), delay_ms=60_000)
+    end(driver, "b", idempotency=Idempotency("b", b"1"))
+    driver.after(2_999)
+    driver.do(DeleteTask("a"))
+
+    assert driver.archive.keys == 2
+    assert driver.submit("c", idempotency=Idempotency("a", b"1")).refusal == "task_deleted"
+
+
 def test_a_longer_retention_does_not_bring_an_expired_key_back(driver):
     driver.do(SetKeyRetention(5_000))
     for id_ in "ab":

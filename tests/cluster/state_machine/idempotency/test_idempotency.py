@@ -4,15 +4,17 @@ import pytest
 
 from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.commands import Refusal
-from quorate.cluster.state_machine.idempotency import deleted_tasks, idempotency_keys
+from quorate.cluster.state_machine.idempotency import idempotency_keys, records
 from quorate.cluster.state_machine.idempotency.records import REMEMBERED_MS, Keys
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Policy
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.cluster.state_machine.rule_versions import DELETED_KEYS_FROM
+from quorate.cluster.state_machine.snapshot.writer import dump
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Submit, SubmittedTask
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from tests.cluster.state_machine.conftest import Driver
+from tests.cluster.state_machine.copying import load
 
 PENDING = TaskStatus.PENDING
 
@@ -76,10 +78,12 @@ def test_under_older_rules_the_key_of_a_deleted_task_is_a_repeat():
 
 
 def test_a_deletion_is_not_overlooked_when_its_id_is_forgotten(driver, monkeypatch):
-    monkeypatch.setattr(deleted_tasks, "IDS_MAX", 1)
+    monkeypatch.setattr(records, "DELETED_IDS_MAX", 1)
     submit(driver, keyed("a"), keyed("b", key="l"), keyed("waits", key="m"))
     driver.entry(DeleteTask("a"), DeleteTask("b"))
+    driver.machine = load(dump(driver.machine))
 
+    assert "which was deleted" in submit(driver, keyed("c", key="l")).detail
     assert "may have been deleted" in submit(driver, keyed("c")).detail
     assert submitted(driver, keyed("d", key="m")) == [SubmittedTask("waits", PENDING, True)]
 
