@@ -25,7 +25,9 @@ from quorate.gateway.pages import docs
 from quorate.gateway.pages.catalogue import STREAMS
 from quorate.gateway.pages.dashboard import add_dashboard
 from quorate.gateway.pages.reports import add_reports
+from quorate.gateway.pages.values import with_large_result
 from quorate.gateway.resources.catalogue import ROUTES
+from quorate.gateway.resources.tasks import get_task
 from quorate.gateway.resources.work_problems import observe_progress
 from quorate.gateway.routing.calls import accept_header, exchange, weight
 from quorate.gateway.routing.resource import Route, StreamHandler
@@ -189,6 +191,8 @@ def _path_pattern(path: str) -> str:
 
 
 def _route_handler(route: Route) -> HttpHandler:
+    streaming = with_large_result if route is get_task else None
+
     async def handle(request: web.Request) -> web.StreamResponse:
         state = request.app[_STATE]
         service = state.service
@@ -196,10 +200,10 @@ def _route_handler(route: Route) -> HttpHandler:
             return _respond_while_closed(request, service)
         permit = await service.authenticator.admit(request, route.roles)
         if permit is None:
-            response = await exchange(request, route.handler, service)
+            response = await exchange(request, route.handler, service, streaming)
         else:
             with acting_with(permit):
-                response = await exchange(request, route.handler, service)
+                response = await exchange(request, route.handler, service, streaming)
         if route is GROUPED_ROUTE and state.submissions is not None:
             state.submissions.invite(request, permit)  # Later ones may bypass this handler.
         return response

@@ -84,6 +84,7 @@ export async function readWhole(path) {
 
 async function request(method, path, { query = {}, body, timeoutMs = TIMEOUT_MS }) {
 	const headers = { Accept: "application/json", ...(await authorization()) };
+	if (method === "GET") headers.Prefer = "return=minimal"; // A large result is only offered as a file.
 	const options = { method, signal: AbortSignal.timeout(timeoutMs), headers };
 	if (body !== undefined) {
 		options.body = typeof body === "string" ? body : JSON.stringify(body);

@@ -1,4 +1,4 @@
-"""`GET /tasks/{id}/data` and `/result`: one value of any size, as a stream."""
+"""Streams values of any size: `GET /tasks/{id}/data` and `/result`, and the result in a task."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import logging
 from contextlib import nullcontext
 from dataclasses import replace
 from functools import partial
+from typing import Any
 
 from aiohttp import web
 
@@ -18,11 +19,14 @@ from quorate.gateway.routing.resource import OWN_QUEUES, stream
 from quorate.gateway.schema import problems, queries
 from quorate.gateway.schema.outcomes import read_headers
 from quorate.gateway.schema.problems import Problem
+from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server import streams
 from quorate.gateway.server.service import Service
 from quorate.protocol.validation.fields import Shape
 from quorate.protocol.wire.copiers import MsgpackToJson
-from quorate.protocol.wire.encoding import Format, Undecodable
+from quorate.protocol.wire.encoding import Format, Undecodable, encode, serialize
+from quorate.protocol.wire.headers import listed
+from quorate.protocol.wire.preferences import MINIMAL
 
 _DATA_QUERY = queries.query_shape(*queries.FRESHNESS)
 _RESULT_QUERY = queries.query_shape(STEP, *queries.FRESHNESS)
@@ -59,6 +63,27 @@ async def task_result(request: web.Request, service: Service) -> web.StreamRespo
     return await _respond(request, service, _RESULT_QUERY)
 
 
+async def with_large_result(
+    request: web.Request, service: Service, reply: Reply[Any], accepted: Format
+) -> web.StreamResponse | None:
+    """Send the task in *reply* with the result that it leaves out. None if there is no need."""
+    task = reply.value
+    if "result_bytes" not in task or "content_hidden" in task or request.method == "HEAD":
+        return None
+    if MINIMAL in listed(request.headers, "prefer"):
+        return None
+    query = GetChunk(task["id"], 0, True, None)
+    with service.transfers.responses.taken():
+        first = (await read_large(service, query, is_stream=True)).value
+        media = accepted if first.content_type == Format.MSGPACK else Format.JSON
+        fields = {name: value for name, value in task.items() if name != "result_bytes"}
+        whole = await serialize({**fields, "result": None}, media)
+        head, _, tail = whole.rpartition(encode(None, media))  # The result is the last field.
+        response = web.StreamResponse(headers=reply.headers)
+        response.content_type = media.value
+        return await _stream(request, response, service, query, first, around=(head, tail))
+
+
 async def _respond(request: web.Request, service: Service, shape: Shape) -> web.StreamResponse:
     fields = problems.parse(shape, HttpCall(service, request).query)
     task_id = TASK_ID.read(request.match_info["id"])
@@ -73,15 +98,29 @@ async def _respond(request: web.Request, service: Service, shape: Shape) -> web.
             result = await read_large(service, query, is_stream=True)
         response = web.StreamResponse(headers=read_headers(result, reading))
         response.content_type = _media_for(request, result.value)
-        await response.prepare(request)
-        try:
-            if request.method != "HEAD":
-                with service.authenticator.downloading(request):
-                    await _send(request, response, service, query, result.value)
-        except (Problem, QuorateError, Undecodable, ConnectionError) as error:
-            _log.info("a value of task %s was not sent completely: %s", task_id, error)
-            if request.transport is not None:
-                request.transport.abort()  # A partial response must not look complete.
+        return await _stream(request, response, service, query, result.value)
+
+
+async def _stream(
+    request: web.Request,
+    response: web.StreamResponse,
+    service: Service,
+    query: GetChunk,
+    first: Chunk,
+    around: tuple[bytes, bytes] = (b"", b""),
+) -> web.StreamResponse:
+    """Send the value that begins with the chunk *first*, between the two pieces *around* it."""
+    await response.prepare(request)
+    try:
+        if request.method != "HEAD":
+            with service.authenticator.downloading(request):
+                await streams.send(request, response, around[0])
+                await _send(request, response, service, query, first)
+                await streams.send(request, response, around[1])
+    except (Problem, QuorateError, Undecodable, ConnectionError) as error:
+        _log.info("a value of task %s was not sent completely: %s", query.task_id, error)
+        if request.transport is not None:
+            request.transport.abort()  # A partial response must not look complete.
     return response
 
 

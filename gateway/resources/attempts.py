@@ -31,7 +31,7 @@ from quorate.gateway.routing.calls import Body, BodyParser, Call
 from quorate.gateway.routing.resource import CALL, OWN_QUEUES, Resource, fields_of
 from quorate.gateway.schema import problems
 from quorate.gateway.schema.outcomes import write_headers
-from quorate.gateway.schema.responses import Reply, stored
+from quorate.gateway.schema.responses import Reply, leave_out, stored
 from quorate.gateway.server.service import Service
 from quorate.gateway.server.uploads import owner
 from quorate.gateway.submitting.submissions import bounded, check_null
@@ -258,11 +258,9 @@ async def complete(call: Call, task_id: str, completion: _Completion) -> Reply[t
     reply = settled_reply(committed)
     if committed.reply.is_duplicate:  # The first result stays, so tell the worker what that is.
         view = await call.service.task_after(committed.index, task_id)
-        reply.value["result"] = view and stored(
-            view.result, view.result_content_type, view.result_bytes
-        )
+        reply.value["result"] = view and stored(view.result, view.result_content_type)
         if view and view.result_bytes:
-            reply.value["result_bytes"] = view.result_bytes
+            leave_out(reply.value, "result", view.result_bytes)
     return reply
 
 

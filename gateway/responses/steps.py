@@ -8,7 +8,7 @@ from typing import cast
 from quorate.cluster.state_machine.step_values import StepCursor, StepPage, StepView
 from quorate.gateway.responses.tasks import described_exception
 from quorate.gateway.schema.response_sizes import stored_bytes, text_bytes_max
-from quorate.gateway.schema.responses import stored
+from quorate.gateway.schema.responses import leave_out, stored
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import Check
@@ -86,7 +86,7 @@ def _serialize_step(step: StepView) -> types.Step:
         "status": step.status.value,
         "added": step.added,
         "position": step.position,
-        "result": stored(step.result, step.content_type, step.result_bytes),
+        "result": stored(step.result, step.content_type),
         "error": step.error,
         "exception": None if step.exception is None else described_exception(step.exception),
         "task_id": step.task_id,
@@ -96,7 +96,7 @@ def _serialize_step(step: StepView) -> types.Step:
         "code_version": step.code_version,
     }
     if step.result_bytes:
-        response["result_bytes"] = step.result_bytes
+        leave_out(response, "result", step.result_bytes)
     if step.inputs:
         response["inputs"] = step.inputs
     if step.compensates:

@@ -15,7 +15,7 @@ from quorate.cluster.state_machine.searches.queries import TaskView
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.responses.options import returned_options
 from quorate.gateway.schema.response_sizes import OVERHEAD_BYTES_MAX, fitting_count, stored_bytes
-from quorate.gateway.schema.responses import stored
+from quorate.gateway.schema.responses import leave_out, stored
 from quorate.protocol import types
 from quorate.protocol.wire import timestamps, trace_context
 from quorate.protocol.wire.encoding import Format, Stored, decode_stored, pack
@@ -42,10 +42,10 @@ def serialize_task(view: TaskView) -> types.Task:
     progress = stored(view.progress, view.progress_content_type)
     last_progress, checkpoint = (None, None) if progress is None else split_progress(progress)
     counts = None if view.warnings and not _has_steps(view) else view.step_counts
-    return {
+    task: types.Task = {
         "id": view.id,
         "type": view.type,
-        "data": stored(view.payload, view.content_type, view.payload_bytes),
+        "data": stored(view.payload, view.content_type),
         "status": view.status.value,
         "attempts": view.attempts,
         "deliveries": view.deliveries,
@@ -64,7 +64,7 @@ def serialize_task(view: TaskView) -> types.Task:
         "progress": progress,
         "last_progress": last_progress,
         "checkpoint": checkpoint,
-        "result": stored(view.result, view.result_content_type, view.result_bytes),
+        "result": stored(view.result, view.result_content_type),
         "error": view.error,
         "exceptions": [_exception(*raised) for raised in view.exceptions],
         "cancel_requested": view.cancel_requested,
@@ -77,6 +77,11 @@ def serialize_task(view: TaskView) -> types.Task:
         "warnings": list(view.warnings),
         **_optional_fields(view),
     }
+    if view.payload_bytes:
+        leave_out(task, "data", view.payload_bytes)
+    if view.result_bytes:
+        leave_out(task, "result", view.result_bytes)
+    return task
 
 
 def serialize_like(new: NewTask, other: TaskView, other_task: types.Task) -> types.Task:
@@ -109,10 +114,6 @@ def _optional_fields(view: TaskView) -> types.OptionalTaskFields:
         fields["replay"] = view.spec.replay
     if view.next_task is not None:
         fields["next_task_id"] = view.next_task
-    if view.payload_bytes:
-        fields["data_bytes"] = view.payload_bytes
-    if view.result_bytes:
-        fields["result_bytes"] = view.result_bytes
     if view.blocked_until_ms is not None:
         fields["blocked_until"] = timestamps.format_ms(view.blocked_until_ms)
     if view.children:

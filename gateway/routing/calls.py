@@ -210,7 +210,15 @@ class HttpCall(Call):
         return Body(value, _BODY_FORMATS[media], self)
 
 
-async def exchange(request: web.Request, handler: Handler, service: Service) -> web.Response:
+# Sends a reply itself, in the accepted format if it can. It returns None if it has not.
+Streaming = Callable[
+    [web.Request, "Service", Reply[Any], Format], Awaitable[web.StreamResponse | None]
+]
+
+
+async def exchange(
+    request: web.Request, handler: Handler, service: Service, streaming: Streaming | None
+) -> web.StreamResponse:
     """Run *handler* for *request*, after checking that the client accepts one of our formats."""
     accepted = _accepted(accept_header(request))
     call = HttpCall(service, request)
@@ -219,6 +227,8 @@ async def exchange(request: web.Request, handler: Handler, service: Service) -> 
     finally:
         if call.upload is not None:
             call.upload.close()
+    if streaming and (sent := await streaming(request, service, reply, accepted)) is not None:
+        return sent
     return web.Response(
         status=reply.status,
         body=await serialize(reply.value, accepted),

@@ -24,7 +24,7 @@ from typing import (
 
 from msgspec import Struct
 
-from quorate.protocol.types.values import Keywords, Named
+from quorate.protocol.types.values import Keywords, MaybeLarge, Named
 from quorate.protocol.validation.field_types import Schema
 from quorate.protocol.wire.encoding import Stored
 
@@ -39,13 +39,15 @@ class Reply(Struct, Generic[T_co], frozen=True):
     headers: Mapping[str, str] = {}
 
 
-def stored(
-    payload: bytes | None, content_type: str | None, large_size: int | None = None
-) -> Stored | None:
-    """A result or a progress report, if the task has one. None if it is large."""
-    if payload is None or content_type is None or large_size:
-        return None
-    return Stored(payload, content_type)
+def stored(payload: bytes | None, content_type: str | None) -> Stored | None:
+    """A result or a progress report, if the task has one."""
+    return None if payload is None or content_type is None else Stored(payload, content_type)
+
+
+def leave_out(response: Any, name: str, size: int) -> None:
+    """Replace a large value by its *size*. As null, it would pass for the value itself."""
+    del response[name]
+    response[f"{name}_bytes"] = size
 
 
 def name_of(response: Any) -> str:
@@ -108,7 +110,7 @@ def _object(forms: Sequence[Any], named: Collection[Any]) -> Schema:
         for name, type_ in get_type_hints(form, include_extras=True).items():
             is_optional = get_origin(type_) is NotRequired
             properties[name] = _inner(get_args(type_)[0] if is_optional else type_, named)
-            if not is_optional:
+            if not (is_optional or type_ == MaybeLarge):
                 required.append(name)
     in_all = [name for name in properties if required.count(name) == len(forms)]
     return {"type": "object", "properties": properties} | ({"required": in_all} if in_all else {})

@@ -56,7 +56,7 @@ async def _not_resumed(client: Client, task_id: str) -> set[str]:
 
 async def _judge(client: Client, step: Object, run: LocalRun) -> Finding | None:
     try:
-        child: Object = await client.task(step["task_id"])
+        child: Object = await client.call("task", {"id": step["task_id"]})
     except TaskUnknown:
         return None
     made = run.made.get(step["name"])

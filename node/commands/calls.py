@@ -9,7 +9,7 @@ import asyncio
 import sys
 from collections.abc import Awaitable, Callable
 from functools import partial, wraps
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 import click
 from click.core import ParameterSource
@@ -52,9 +52,9 @@ def client_command(command: Callable[..., Awaitable[int]]) -> Callable[..., int]
 
 
 async def task_if_known(client: Client, task_id: str) -> types.Task | None:
-    """The task, or None if it does not exist or the token may not see it."""
+    """The task without a large result, or None if there is none that the token may see."""
     try:
-        return await client.task(task_id)
+        return cast("types.Task", await client.call("task", {"id": task_id}))
     except TaskUnknown:
         return None
 

@@ -264,7 +264,7 @@ async def list_unfinished(client: Client, ids: list[str]) -> None:
     for start in range(0, len(ids), LOOKUPS_MAX):
         found = filter(None, (await _look_up(client, ids[start : start + LOOKUPS_MAX])).values())
         lines += [
-            f"  {task['id']}  {task['type']}  {task['queue']}  {_brief(task['data'])}"
+            f"  {task['id']}  {task['type']}  {task['queue']}  {_data_of(task)}"
             for task in found
             if task["status"] not in FINAL
         ]
@@ -282,13 +282,17 @@ def describe(
             payload = state.answer(read_whole, task.payload, {})
             value = decode_stored(payload, spec.plain.content_type)
             data = _brief(value)
-            if here is not None and here["data"] != value:
-                data += f", but OTHER DATA here: {_brief(here['data'])}"
+            if here is not None and here.get("data", ...) != value:
+                data += f", but OTHER DATA here: {_data_of(here)}"
     except StorageDamaged:
         data = "(damaged)"
     created = format_ms(calendar.date_ms(state, task.created.wall_ms))
     line = f"  {twin or task.id}  {spec.type}  {spec.queue}  {task.status}  {created}  {data}"
     return f"{line}  (as in the source, where it is {task.id})" if twin else line
+
+
+def _data_of(task: types.Task) -> str:
+    return "(large)" if "data_bytes" in task else _brief(task["data"])
 
 
 def _brief(value: object) -> str:

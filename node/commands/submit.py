@@ -186,8 +186,6 @@ def _submit_one(
             echo(as_json(task) if wants_json else task["id"])
             return 0
         task = await wait_for_end(client, task["id"], timeout=timeout)
-        if "result_bytes" in task:
-            task["result"] = await client.result(task["id"])
         return _print_outcome(task, wants_json=wants_json)
 
     return with_client(url, patience, work)

@@ -86,7 +86,7 @@ def show_task(
         if waits or wait_timeout is not None:
             task = await wait_for_end(client, task_id, timeout=wait_timeout)
         else:
-            task = await client.task(task_id)
+            task = await client.call("task", {"id": task_id})  # Without a large result.
         if export_file is None:
             await _show(client, task, wants_json=wants_json, **views)
         else:

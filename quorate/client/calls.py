@@ -255,7 +255,14 @@ class Pages(Calls):
         Raises:
             TaskUnknown: there is no task with this id, or it is no longer kept.
         """
-        return await self.call("task", {"id": task_id}, wait=wait)
+        return await self._with_result(await self.call("task", {"id": task_id}, wait=wait))
+
+    async def _with_result(self, task: types.Task) -> types.Task:
+        """Fetch a large result, for which the frames of a WebSocket have no room."""
+        if "result_bytes" in task and "content_hidden" not in task:
+            task["result"] = await download(self._caller, task["id"], "result")
+            del task["result_bytes"]
+        return task
 
     async def data(self, task_id: str) -> Any:
         """Return the data of a task. `task` shows data over 1 MiB only as `data_bytes`.

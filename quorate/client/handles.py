@@ -107,7 +107,8 @@ class Handle(Generic[R]):
 
     async def status(self) -> types.TaskStatus:
         """Return the task's current status."""
-        return (await self._client.task(self.id))["status"]
+        task: types.Task = await self._client.call("task", {"id": self.id})
+        return task["status"]
 
     async def result(self, timeout: Duration | None = None) -> R:  # noqa: ASYNC109 - Part of the API.
         """Wait until the task has ended and return its result.
@@ -178,7 +179,7 @@ class Handle(Generic[R]):
             TimeoutError: the task has not ended yet, or no node could be reached.
             TaskUnknown: there is no task with this id, or it is no longer kept.
         """
-        return self._with_types(await self._wait(timeout))
+        return self._with_types(await self._client._with_result(await self._wait(timeout)))
 
     async def _wait(self, timeout: Duration | None) -> types.Task:  # noqa: ASYNC109 - As in `result`.
         seconds = None if timeout is None else seconds_to_wait("timeout", timeout)
@@ -292,7 +293,7 @@ class Handle(Generic[R]):
 
     async def _output_pages(self, *, rewinds: bool) -> AsyncGenerator[Page, None]:
         if self._known_index is None:  # The id may be an alias, and pages of output have no id.
-            self._pin_id(await self._client.task(self.id))
+            self._pin_id(await self._client.call("task", {"id": self.id}))
         with waits.get()(self.id):
             async with aclosing(output_pages(self._poll, self.id, rewinds=rewinds)) as pages:
                 async for page in pages:
@@ -311,7 +312,7 @@ class Handle(Generic[R]):
         with waits.get()(self.id):
             async with aclosing(changes(self._poll)) as tasks:
                 async for task in tasks:
-                    yield self._with_types(self._pin_id(task))
+                    yield self._with_types(await self._client._with_result(self._pin_id(task)))
 
     async def _poll(self, name: str, parameters: Object, wait: float) -> Any:
         return await self._client.call(name, {"id": self.id, **parameters}, wait=wait)

@@ -149,6 +149,8 @@ class QuorateBackend(BaseTaskBackend):
             # ours, because another submission could replace its data during the download.
             has_own_data = stored["id"] == body["id"] or "debounce" in body
             stored["data"] = submission.data if has_own_data else self.client.data(stored["id"])
+        if "result_bytes" in stored:  # It is a duplicate, and has completed.
+            stored["result"] = self.client.result(stored["id"])
         result = result_of(stored, task, self._runs(stored))
         task_enqueued.send_robust(type(self), task_result=result)
         return result
@@ -195,8 +197,6 @@ class QuorateBackend(BaseTaskBackend):
             stored = self.client.task(result_id)
             if "data_bytes" in stored or "content_hidden" in stored:
                 stored["data"] = self.client.data(stored["id"])
-            if "result_bytes" in stored:
-                stored["result"] = self.client.result(stored["id"])
             runs = self._runs(stored)
         except TaskUnknown as error:
             raise TaskResultDoesNotExist(error.detail) from None

@@ -159,7 +159,7 @@ def result_of(stored: Stored, task: Task[..., Any], runs: Runs) -> TaskResult[An
         errors=_errors(stored),
         worker_ids=runs.worker_ids,
     )
-    change(result, _return_value=opened(stored["result"]))
+    change(result, _return_value=opened(stored.get("result")))
     return result
 
 

@@ -59,9 +59,30 @@ async def test_plain_requests_carry_large_data_and_results(http, url, queue, wri
         assert await client.handle(task["id"]) == await get(http, f"{path}/result") == [LARGE]
 
     (listed,) = (await get(http, f"/tasks?queue={queue}"))["tasks"]
-    assert listed["data"] is listed["result"] is None
+    assert not {"data", "result"} & {*listed, *answers[1][1]}
     assert listed["data_bytes"] == len(encode(LARGE, written_in))
     assert listed["result_bytes"] == answers[1][1]["result_bytes"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("written_in", Format)
+async def test_a_response_for_one_task_has_its_large_result(http, url, queue, written_in):
+    _, task = await post(http, "/tasks", {"type": "t", "queue": queue})
+    path = f"/tasks/{task['id']}"
+    async with Client(url) as client:
+        (lease,) = await client.lease((await client.register(queues=[queue]))["worker_id"])
+        outcome = {"result": [LARGE], "lease_token": lease["lease_token"]}
+        await post(http, f"{path}/complete", outcome, written_in)
+        handle = client.handle(task["id"])
+        tasks = [await client.task(handle.id), await handle.ended(), await anext(handle.watch())]
+
+    tasks += [await get(http, f"{path}?wait=1", each.value) for each in Format]
+    async with http.get(path, headers={"Prefer": "return=minimal"}) as answer:
+        brief = await answer.json()
+
+    assert brief.pop("result_bytes") > 2**20
+    assert all(each == brief | {"result": [LARGE]} for each in tasks)
+    assert "result" not in brief
 
 
 @pytest.mark.slow

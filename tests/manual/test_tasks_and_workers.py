@@ -376,6 +376,6 @@ def test_a_large_photo_is_shown_by_its_size_and_read_on_request(run, tmp_path, m
 
     page = run("docs/reference/large-values.md", shrink=lambda photo: photo[:9])
 
-    assert (page.small, page.shown["data"]) == (photo[:9], None)
+    assert (page.small, "data" in page.shown) == (photo[:9], False)
     assert page.shown["data_bytes"] == pytest.approx(len(photo), abs=100)
     assert page.data == photo

@@ -7,6 +7,7 @@ import re
 import sys
 import threading
 import time
+from decimal import Decimal
 from pathlib import Path
 from subprocess import PIPE, STDOUT
 from typing import Any
@@ -109,6 +110,21 @@ async def test_a_task_with_a_warning_completes_on_a_released_node(
 
     assert (ended["status"], ended["deliveries"]) == ("completed", 1)
     assert ended["warnings"]
+
+
+@task("bill")
+async def bill(context: Context) -> list[Any]:
+    price = Decimal("9.90")
+    steps = [context.step("price", lambda: price), context.step("path", lambda: Path("a"))]
+    return [repr(each) for each in await context.all([*steps, context.step("echo", echo, price)])]
+
+
+async def test_a_workflow_under_the_released_rules_still_gets_its_values_as_json(
+    start_cluster: StartCluster, released_root: Path
+) -> None:
+    cluster = await start_cluster(nodes=1, workers=0, node_program=program(released_root))
+    async with working(cluster.urls[0], bill, echo), Client(cluster.urls) as client:
+        assert await (await client.submit(bill)).result(timeout=60) == ["'9.90'", "'a'", "'9.90'"]
 
 
 @task("doze", process=True, queue="money")

@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 import pytest
 
+from quorate import BlockingClient, task
 from tests.upgrade import signature_calls
 from tests.upgrade.released import REPOSITORY, program
 from tests.upgrade.signature_calls import NotStarted, called, function_with, handler_with, run, sent
@@ -152,7 +153,8 @@ def test_a_task_of_the_last_release_runs_unchanged_or_once_the_remedy_is_applied
 ):
     seen = Counter()
     for each, skipped in product(signatures, (0, 0, 1, 1)):
-        text = released(sent, each.text, call := each.call(skipped))
+        # That release let a call leave out a first parameter for data, and passed the context.
+        text = released(sent, each.text, call := each.call(skipped and each.role == "data"))
         if text is None or (expected := released(run, each.text, text)) is None:
             continue
         if skipped and expected.get("a") != "context":  # The call has left out an argument.
@@ -169,3 +171,25 @@ def test_a_task_of_the_last_release_runs_unchanged_or_once_the_remedy_is_applied
             assert run(each.text, text, True) in (expected, None), case
             seen["remedied"] += run(each.text, text, True) == expected
     assert min(seen[True], seen[False], seen["remedied"]) > 20
+
+
+def test_a_waiting_task_of_the_last_release_is_rejected_until_the_remedy_is_applied(
+    quorate_cluster, released
+):
+    def fetch(job, url):
+        return [job.attempt, url]
+
+    data, argument = json.loads(released(sent, "job, url", "'a'"))
+    with BlockingClient(quorate_cluster.url) as client:
+        body = {"type": "generated", "data": data, "argument": argument}
+        handle = client.handle(client.call("submit", body)["id"])
+        quorate_cluster.serve(task("generated")(fetch))
+        quorate_cluster.advance(10)
+        rejected = handle.task()
+        quorate_cluster.stop_workers()
+        quorate_cluster.serve(task("generated", context=True)(fetch))
+        quorate_cluster.advance(120)
+
+        assert (rejected["status"], rejected["attempts"]) == ("retrying", 0)
+        assert "If 'job' is for the context, write @task(context=True)" in rejected["error"]
+        assert handle.result(timeout=60) == [1, "a"]

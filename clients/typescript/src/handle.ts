@@ -99,13 +99,13 @@ export class Handle<T extends TaskTypes = AnyTask> {
 
 	async task(options: Abortable = {}): Promise<Task<T["progress"]>> {
 		const { signal } = only(options, "signal");
-		return this.#withProgress(await this.#task({ signal }));
+		return this.#withProgress(await this.#withResult(await this.#task({ signal }), signal));
 	}
 
 	/** Wait until the task has ended, successfully or not. */
 	async ended(options: Abortable = {}): Promise<Task<T["progress"]>> {
 		const { signal } = only(options, "signal");
-		return this.#withProgress(await this.#ended(signal));
+		return this.#withProgress(await this.#withResult(await this.#ended(signal), signal));
 	}
 
 	/** Wait for the result. Throws `TaskFailed`, `TaskCancelled` or `TaskExpired` if there is none. */
@@ -157,7 +157,9 @@ export class Handle<T extends TaskTypes = AnyTask> {
 		const { signal } = only(options, "signal");
 		for (let cursor: string | null = null; ; ) {
 			const { task, next }: Change = await this.#call("watch_task", { cursor }, poll(signal));
-			if (next !== cursor) yield this.#withProgress(this.#checked(task));
+			if (next !== cursor) {
+				yield this.#withProgress(await this.#withResult(this.#checked(task), signal));
+			}
 			if (hasEnded(task.status)) return;
 			cursor = next;
 		}
@@ -226,6 +228,13 @@ export class Handle<T extends TaskTypes = AnyTask> {
 
 	async #task(request: Partial<Request>): Promise<Task> {
 		return this.#checked(await this.#call("task", {}, request));
+	}
+
+	/** Fetch a large result, if the response has only its size. */
+	async #withResult(task: Task, signal: AbortSignal | undefined): Promise<Task> {
+		if (!("result_bytes" in task) || "content_hidden" in task) return task;
+		const { result_bytes: _, ...rest } = task;
+		return { ...rest, result: await this.#call("task_value", { of: "result" }, { signal }) };
 	}
 
 	async #confirmType(signal: AbortSignal | undefined): Promise<void> {

@@ -126,6 +126,7 @@ export interface Task<Progress = unknown> {
 	type: string;
 	status: Status;
 	queue: string;
+	/** Missing if it has more than 1 MiB. */
 	data: unknown;
 	result: unknown;
 	error: string | null;

@@ -321,7 +321,7 @@ const outcome = ({ kind, until, error, result, result_bytes: size, compensates, 
 	size && bytes(size),
 	isModelCall({ result })
 		? usage([{ result }])
-		: result !== null && h("code.data", brief(result, 120)),
+		: !size && result !== null && h("code.data", brief(result, 120)),
 ];
 
 function deadlineLabel(kind, limits) {
@@ -395,7 +395,7 @@ function bars(spans, { start, end }) {
 
 /** `subtree` is the tree of the step's task: null if that is gone, undefined until it is loaded. */
 function details(step, subtree, { tree }) {
-	const { name, error, result } = step;
+	const { name, error, result = null } = step; // A large result is left out.
 	const task = subtree?.task;
 	const text = error ?? (result === null ? "" : json(result));
 	return [

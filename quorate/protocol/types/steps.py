@@ -3,7 +3,7 @@
 from typing import Annotated, Any, Literal, NotRequired, TypedDict
 
 from quorate.protocol.types.tasks import DescribedException
-from quorate.protocol.types.values import Count, Id, LargeSize, TaskStatus, Time
+from quorate.protocol.types.values import Count, Id, LargeSize, MaybeLarge, TaskStatus, Time
 
 StepKind = Literal["function", "task", "sleep", "signal", "cancel"]
 StepStatus = Literal["open", "completed", "failed", "cancelled"]
@@ -15,7 +15,7 @@ class Step(TypedDict):
     status: StepStatus
     added: Annotated[Count, "Sorts the steps in the order in which they were added."]
     position: Annotated[Count | None, "The order in which the steps ended."]
-    result: Any
+    result: MaybeLarge
     result_bytes: NotRequired[LargeSize]
     error: str | None
     exception: DescribedException | None

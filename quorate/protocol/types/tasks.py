@@ -9,6 +9,7 @@ from quorate.protocol.types.values import (
     Keywords,
     LargeSize,
     LeaseToken,
+    MaybeLarge,
     Named,
     Seconds,
     TaskStatus,
@@ -81,7 +82,7 @@ class ReturnedOptions(TypedDict):
 class _TaskIdentity(TypedDict):
     id: Id
     type: str
-    data: Any
+    data: MaybeLarge
 
 
 class OptionalTaskFields(TypedDict):
@@ -133,7 +134,7 @@ class Task(_TaskIdentity, ReturnedOptions, OptionalTaskFields):
     progress: Annotated[Any, "What the task's worker reported last."]
     last_progress: Annotated[Any, "The handler's progress, without its checkpoint."]
     checkpoint: Annotated[Any, "The handler's checkpoint, which its next run gets."]
-    result: Any
+    result: MaybeLarge
     error: str | None
     exceptions: Annotated[
         list[AttemptException],

@@ -1,6 +1,6 @@
 """The types of single values, and the annotations that describe them in `/openapi.json`."""
 
-from typing import Annotated, Literal, NamedTuple, TypedDict
+from typing import Annotated, Any, Literal, NamedTuple, TypedDict
 
 
 class Keywords:
@@ -24,9 +24,10 @@ LeaseToken = Annotated[int, Keywords(minimum=1)]
 ClusterTime = Annotated[int, "Cluster time, in milliseconds."]
 Cursor = Annotated[str | None, "Cursor of the next page; null on the last page."]
 LargeSize = Annotated[
-    Count,
-    "Only for a value over 1 MiB, which is shown as null: see `/tasks/{id}/data` and `/result`.",
+    Count, "In place of a value over 1 MiB: see `/tasks/{id}/data` and `/result`."
 ]
+# It is not `NotRequired`, or type checkers would object to each `task["result"]`.
+MaybeLarge = Annotated[Any, "Missing if the response has only its size."]
 TaskStatus = Literal[
     "scheduled", "blocked", "pending", "processing", "retrying",
     "completed", "failed", "cancelled", "expired",
