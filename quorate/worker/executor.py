@@ -48,10 +48,12 @@ from quorate.worker.runs.handler_threads import HandlerThread, HandlerThreads, J
 from quorate.worker.runs.kept_logs import keep_logs
 from quorate.worker.runs.large_values import LargeValues
 from quorate.worker.runs.run_variables import restored
+from quorate.worker.runs.thread_pools import unfinished_job
 from quorate.worker.session.output import RunOutput
 from quorate.worker.steps.core.journal import is_resumed
 from quorate.worker.steps.interpreter.activity import Activity
 from quorate.worker.steps.running.engine import Engine
+from quorate.worker.steps.running.functions import call_on
 from quorate.worker.steps.running.link import RunLink, WorkerSteps
 from quorate.worker.steps.shells.event_loop import AsyncioShell
 from quorate.worker.steps.shells.threads import ThreadShell
@@ -477,6 +479,11 @@ class HandlerRun:
 
     def _report(self, outcome: Outcome) -> None:
         """Report the outcome. Large garbage is freed first, as the slot's next run follows."""
+        # A cancelled `await` leaves its job running in a pool, and no retry may overlap that.
+        if outcome is TIMED_OUT and (job := unfinished_job(self.context)) is not None:
+            self._timed_out_at = self._timed_out_at or time.monotonic()
+            job.add_done_callback(lambda _job: call_on(self._loop, self._report, outcome))
+            return
         # Wait for a warning that is being sent: it needs the lease, which the outcome ends.
         if self._warning is not None and not self._warning.done():
             asyncio.wrap_future(self._warning).add_done_callback(lambda _: self._report(outcome))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial
 
@@ -58,6 +59,7 @@ class Worker(Client):
     takes_large = False
     replay = FIRST_REPLAY
     code = "v"  # The start of its `code_version`.
+    beat: Callable[[], Awaitable[Attempt]]  # Sends a heartbeat while tasks run.
     _sessions = 0
     # The runs that continue while the worker does other work, with the times at which they end.
     _running_until: dict[Lease, float]
@@ -100,6 +102,7 @@ class Worker(Client):
                 return
             await self._pause()
             leases = await self._leases(worker_id)
+            self.beat = partial(self._heartbeat, worker_id, leases, home)
             if not await self._work(leases):
                 return  # A task has killed the worker, which abandons all its tasks and restarts.
             heartbeat = await self._heartbeat(worker_id, leases, home)

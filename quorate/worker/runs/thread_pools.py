@@ -1,4 +1,4 @@
-"""Passes a run's origin to the tasks that its handler submits from a `ThreadPoolExecutor`.
+"""Follows the jobs that runs give to a `ThreadPoolExecutor`, and passes their origin on to them.
 
 Python passes no context variables to a pool, so this module wraps its method `submit`. It passes on
 only the origin. Plain threads get none: one that a run starts may go on to serve other tenants.
@@ -11,11 +11,18 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any
 
-from quorate.client.current_run import origin_fields, pooled_origin
+from quorate.client.current_run import current_run, origin_fields, pooled_origin
 from quorate.worker.runs.wrapped_methods import Method, WrappedMethod
 
 # These clean up on the thread of a pool, after each job that a run has given to it.
 after_each_job: set[Callable[[], None]] = set()
+_runs_by_job: dict[Future[Any], object] = {}  # For each unfinished job, the `Context` of its run.
+
+
+def unfinished_job(context: object) -> Future[Any] | None:
+    """A job of the run of *context*, such as a call of `asyncio.to_thread`, that has not ended."""
+    jobs = _runs_by_job.copy().items()  # Other threads change the table.
+    return next((job for job, run in jobs if run is context and not job.done()), None)
 
 
 def _wrap(original: Callable[..., Future[Any]]) -> Method:
@@ -26,7 +33,11 @@ def _wrap(original: Callable[..., Future[Any]]) -> Method:
         origin = origin_fields()
         if origin and not _has_interpreters(pool):
             work = functools.partial(_call, origin, work)
-        return original(pool, work, *args, **kwargs)
+        job = original(pool, work, *args, **kwargs)
+        if (run := current_run.get()) is not None:
+            _runs_by_job[job] = run
+            job.add_done_callback(_runs_by_job.pop)
+        return job
 
     return submit
 

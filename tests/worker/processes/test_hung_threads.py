@@ -44,6 +44,7 @@ def host(host):
 )
 def test_the_retry_runs_after_the_restart(host, type_, options):
     worker = host.start(*options)
+    host.workers(2 if "--workers=2" in options else 1)  # The task gets the options of its type.
 
     threads = host.run(type_)
 

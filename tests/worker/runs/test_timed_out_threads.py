@@ -82,6 +82,26 @@ def test_an_async_handler_that_swallows_its_cancellation_has_timed_out(quorate_c
     assert ended(quorate_cluster, send) == ("failed", "timeout")
 
 
+def test_the_retry_of_an_async_handler_waits_for_its_job_in_a_pool(quorate_cluster):
+    runs, may_end = [], threading.Event()
+
+    def work():
+        runs.append("began")
+        may_end.wait(END_SECONDS)
+        runs.append("ended")
+
+    @task("send", **QUICK)
+    async def send():
+        try:
+            await asyncio.to_thread(work)
+        finally:
+            # A retry that did not wait would begin long before this.
+            asyncio.get_running_loop().call_later(0.5, may_end.set)
+
+    assert ended(quorate_cluster, send)[0] == "completed"
+    assert runs == ["began", "ended"] * 2
+
+
 def saga(charge, calls, *, is_async, timeout_of):
     def steps(context):
         step = context.step("charge", charge, context)

@@ -132,7 +132,7 @@ class MaintenancePromises:
         since_ms = event.time_ms - self._ended_ms
         if event.kind == "worker_lost" and since_ms < state.lease_ms:
             yield SESSIONS_KEPT, f"{event.worker_id} was lost after {since_ms} ms"
-        is_timeout = event.error == "timeout" and event.worker_id is not None
+        is_timeout = (event.kind == "overdue" or event.error == "timeout") and event.worker_id
         if task is not None and is_timeout and since_ms < (task.spec.policy.timeout_ms or 0):
             yield RUNS_KEPT, f"{task.id} timed out after {since_ms} ms"
 

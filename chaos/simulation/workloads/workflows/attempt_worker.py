@@ -133,6 +133,7 @@ class _AttemptRun(WorkflowRun):
             await self._end(partial(Fail, *self._run, has_crashed=True))
         if end == "hangs":
             await self._worker.rest(2 * (self._lease.timeout_ms or 1) / 1_000)
+            await self._worker.beat()  # It confirms the timeout, if that has passed.
         if end in ("returns", "hangs"):
             return NewStep(name, self._worker.body(outcome))
         if end == "snoozes":
