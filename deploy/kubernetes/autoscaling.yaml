@@ -32,6 +32,10 @@ apiVersion: keda.sh/v1alpha1
 kind: TriggerAuthentication
 metadata:
   name: quorate-autoscaler
+  labels:
+    app.kubernetes.io/name: quorate
+    app.kubernetes.io/instance: quorate
+    app.kubernetes.io/component: worker
 spec:
   secretTargetRef:
     - {parameter: token, name: quorate-tokens, key: autoscaler}

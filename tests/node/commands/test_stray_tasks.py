@@ -90,6 +90,19 @@ async def test_the_application_may_submit_again_before_or_after(sides, resubmit,
     assert (await new.client.task(dependant))["depends_on"] == twins
 
 
+async def test_a_unique_key_of_another_type_or_tenant_makes_no_twin(sides, resubmit, tmp_path):
+    old, new = sides
+    await new.open()
+    key = {"unique": "unfinished", "unique_key": "7"}
+    lost = await old.add("a", origin_tenant="north", **key)
+    await old.client.backup(tmp_path / "b")
+    await new.add("a", origin_tenant="south", **key)
+    await new.client.submit("erase", queue="a", origin_tenant="north", **key)
+
+    assert (await resubmit(new)).stdout.split() == [lost]
+    assert await new.add("a", origin_tenant="north", **key) == lost
+
+
 async def test_a_purge_is_undone_while_the_keys_are_remembered(sides, resubmit, tmp_path):
     old, _ = sides
     ids = [await old.add("a", **key("a")) for key in KEYS]

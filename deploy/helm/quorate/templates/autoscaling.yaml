@@ -69,6 +69,7 @@ apiVersion: keda.sh/v1alpha1
 kind: TriggerAuthentication
 metadata:
   name: {{ $name }}-autoscaler
+  labels: {{- include "quorate.labels" (list $ "worker") | nindent 4 }}
 spec:
   secretTargetRef:
     - {parameter: token, name: {{ . }}, key: autoscaler}
