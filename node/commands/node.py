@@ -203,7 +203,9 @@ _SINGLE_RAFT = "127.0.0.1:0"  # Nobody connects to it, so any free port will do.
 @disk_option("this node")
 @allowed_hosts_option
 @log_level_option
-def node(*, node_id: str | None, members: str | None, log_level: str, **options: Any) -> int:
+def node(
+    *, node_id: str | None, members: str | None, log_level: str, is_ephemeral: bool, **options: Any
+) -> int:
     """Run one node of a cluster, or a single node, until SIGTERM or Ctrl-C."""
     if (node_id is None) != (members is None):
         missing, given = ("--id", "--cluster") if node_id is None else ("--cluster", "--id")
@@ -213,7 +215,10 @@ def node(*, node_id: str | None, members: str | None, log_level: str, **options:
     prepare_log_output()
     configure_logging(node_id, level=log_level)
     arm_from_environment(os.environ)
-    status = run(run_node(_settings(node_id, members=members, **options)))
+    settings = _settings(node_id, members=members, **options)
+    if members is None and not is_ephemeral:
+        _refuse_transient(settings.replica.data)
+    status = run(run_node(settings))
     gc.freeze()  # Otherwise Python frees all objects one by one before it exits.
     return status
 
@@ -236,7 +241,6 @@ def _settings(
     members: str | None,
     http: str,
     data: Path,
-    is_ephemeral: bool,
     raft_bind: str | None,
     tls_cert: str | None,
     tls_key: str | None,
@@ -256,8 +260,6 @@ def _settings(
     tls = parse_tls(tls_cert, tls_key, tls_ca)
     authenticator, https = node_security(node_id, secret, http_address, second, **others)
     refuse_open_bind(bind, is_proved=bool(secret or tls))
-    if members is None and not is_ephemeral:
-        _refuse_transient(data)
     return NodeSettings(
         replica=ReplicaSettings(
             node_id=node_id,
