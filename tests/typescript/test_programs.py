@@ -59,6 +59,7 @@ def test_a_task_keeps_the_reason_of_whatever_is_thrown(runtime):
         ),
         "{ status: 402, cents: 1n }": 'Error: {"status":402,"cents":"1"}',
         "{ message: 'declined', code: 'E42', key: 'secret' }": "Error: declined (E42)",
+        "{ status: 401, headers: { key: 'secret' } }": 'Error: {"status":401,"headers":"…"}',
         "Object.create(null)": "Error: {}",
         "((error) => (error.cause = error))(new Error('again'))": "Error: again",
         "new Proxy({}, { get() { throw 1; } })": "Error: a value that cannot be shown",

@@ -1,7 +1,7 @@
 // What `quorate codegen` declares about task types, and how their values travel. It does no I/O.
 
 import { hasEncrypted, isEnvelope, type Keys, type Method, type Places } from "./encryption.js";
-import { InvalidValue } from "./errors.js";
+import { EncryptionError, InvalidValue } from "./errors.js";
 import { isMembers, type Members, type Plain } from "./msgpack.js";
 import { converted, type Schema, type Setting } from "./values.js";
 
@@ -77,6 +77,7 @@ const ALL_ARGUMENTS = "*";
 const MARK = "$encrypted_argument";
 const DROPPED = "so Python would drop it. Declare it, or leave it out";
 const OTHER_CODE = "so other code has submitted the task. Generate the file again";
+const UNTYPED = "$untyped";
 const ANYTHING: Declared = { schema: {} };
 
 /** Converts the values of one task type. */
@@ -124,6 +125,7 @@ export class TaskType {
 
 	/** What a handler gets for a task's `data` and `argument`. */
 	async received(data: Plain, argument: string | null): Promise<unknown> {
+		if (isSealed(data)) return this.received(...(await this.#unsealed(data)));
 		const isMarked = isMembers(data) && Object.hasOwn(data, MARK);
 		if (isMarked && !this.#declaration?.arguments.encrypted) {
 			throw new InvalidValue(`${this.name}: the data is encrypted, but not declared Encrypted`);
@@ -145,6 +147,19 @@ export class TaskType {
 		}
 	}
 
+	/** The data of a child whose parent has encrypted what has no type, and its `argument`. */
+	async #unsealed(sealed: Members): Promise<[Plain, string | null]> {
+		const { [UNTYPED]: envelope = null, [MARK]: _, ...kept } = sealed;
+		const content = isEnvelope(envelope) ? await this.#keys.decrypt(envelope) : null;
+		if (!isMembers(content) || content.type !== this.name || content.data === undefined) {
+			throw new EncryptionError("the data was not encrypted for a task of this type");
+		}
+		const data = Object.keys(kept).length
+			? { ...kept, ...(content.data as Members) }
+			: content.data;
+		return [data, content.argument as string | null];
+	}
+
 	/** Warn, once for each parameter, if what a handler gets lacks a default that Python has. */
 	warnOfHiddenDefaults(received: unknown, warn: (message: string) => void): void {
 		const names = this.#declaration?.hiddenDefaults?.filter(
@@ -159,9 +174,12 @@ export class TaskType {
 	}
 
 	/** The plain form of what a handler reports, still in clear, and the places to encrypt. */
-	reported(kind: Report, value: unknown): { value: Plain; encrypted: Places } {
+	reported(kind: Report, given: unknown, hasSecrets = false): { value: Plain; encrypted: Places } {
 		const declared = this.#declaration?.[kind] ?? ANYTHING;
-		return { value: this.#sent(value, declared, kind), encrypted: declared.encrypted ?? false };
+		const value = this.#sent(given, declared, kind);
+		const isUntyped = Object.keys(declared.schema).length === 0;
+		const hides = hasSecrets && isUntyped && (value !== null || kind === "output");
+		return { value, encrypted: declared.encrypted ?? hides };
 	}
 
 	read(kind: Report, value: unknown): Promise<unknown> {
@@ -209,8 +227,9 @@ export class TaskType {
 		what: string,
 		undeclaredReason?: string,
 	): Promise<unknown> {
-		// A workflow's output may have the encrypted values of its children.
-		const decrypts = declared.encrypted || (what === "output" && this.#declaration);
+		// A run with a secret encrypts what has no type, and a workflow's output has its children's.
+		const mayBeEncrypted = what === "output" || (what !== "arguments" && isEnvelope(value));
+		const decrypts = declared.encrypted || (mayBeEncrypted && this.#declaration);
 		const clear = decrypts ? await this.#keys.decrypt(value) : value;
 		return this.#converted(clear, declared, what, { isSent: false, undeclaredReason });
 	}
@@ -230,6 +249,11 @@ export class TaskType {
 		};
 		return converted(value, declared.schema, `${this.name}: ${what}`, setting);
 	}
+}
+
+/** Whether a parent has encrypted the part of this data that has no type. */
+export function isSealed(data: Plain): data is Members {
+	return isMembers(data) && Object.hasOwn(data, MARK) && Object.hasOwn(data, UNTYPED);
 }
 
 /** Whether the data's only member has the name of the only parameter, and is no object itself. */

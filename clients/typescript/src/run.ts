@@ -1,11 +1,19 @@
 // One run of a handler: its context and its outcome. It does no I/O; the session sends its reports.
 
 import type { Client, SubmitArguments } from "./client.js";
-import type { AnyTasks, Sendable, TasksOf, TaskType } from "./declarations.js";
+import {
+	type AnyTasks,
+	isSealed,
+	type Report,
+	type Sendable,
+	type TasksOf,
+	type TaskType,
+} from "./declarations.js";
 import { GiveUp, InvalidValue } from "./errors.js";
 import type { Handle } from "./handle.js";
 import type { Lease, Outcome, Reported, ToSession } from "./messages.js";
 import { pack } from "./msgpack.js";
+import type { OwnSecrets } from "./own-secrets.js";
 import { messageOf, nameOf, stackOf } from "./thrown.js";
 import { WatchedSignal } from "./watched-signal.js";
 
@@ -42,6 +50,7 @@ const UNSENT_BYTES_MAX = 4 * VALUE_BYTES_MAX;
 const TEXT_CHARACTERS_MAX = 7_000;
 
 export class Run {
+	readonly hasSecrets: boolean;
 	#stopping: WatchedSignal | undefined; // Made when the handler asks for its signal.
 	#stopReason: DOMException | undefined;
 	#isHandedBack = false;
@@ -53,7 +62,9 @@ export class Run {
 		readonly type: TaskType,
 		readonly tell: (message: ToSession) => void,
 		readonly warn: (message: string) => void,
+		readonly own: OwnSecrets,
 	) {
+		this.hasSecrets = type.hasSecrets || isSealed(lease.data);
 		if (lease.cancel_requested) this.abort("the task is cancelled");
 	}
 
@@ -68,7 +79,7 @@ export class Run {
 			data = await this.type.received(this.lease.data, this.lease.argument);
 		} catch (error) {
 			onError(error, false);
-			return { failure: { error: storable(messageOf(error)), started: false } };
+			return { failure: { error: this.#storable(messageOf(error)), started: false } };
 		}
 		this.type.warnOfHiddenDefaults(data, this.warn);
 		let result: unknown;
@@ -83,11 +94,11 @@ export class Run {
 			return this.#failed(error);
 		}
 		try {
-			return { result: this.type.reported("result", result) };
+			return { result: this.#reported("result", result) };
 		} catch (error) {
 			onError(error, true);
 			const reason = `the result cannot be reported: ${messageOf(error)}`;
-			return { failure: { error: storable(reason), retry: false } };
+			return { failure: { error: this.#storable(reason), retry: false } };
 		}
 	}
 
@@ -154,8 +165,17 @@ export class Run {
 		};
 	}
 
+	#reported(kind: Report, given: unknown): Reported {
+		const { value, encrypted } = this.type.reported(kind, given, this.hasSecrets);
+		return { value: this.own.maskedValue(value, encrypted), encrypted };
+	}
+
+	#storable(text: string): string {
+		return this.own.masked(text).slice(0, TEXT_CHARACTERS_MAX);
+	}
+
 	#small(kind: "output" | "progress", value: unknown): [Reported, number] {
-		const reported = this.type.reported(kind, value);
+		const reported = this.#reported(kind, value);
 		const bytes = pack(reported.value).length;
 		if (bytes <= VALUE_BYTES_MAX) return [reported, bytes];
 		throw new InvalidValue(`the ${kind} has ${bytes} bytes, the limit is ${VALUE_BYTES_MAX}`);
@@ -164,16 +184,12 @@ export class Run {
 	#failed(error: unknown): Outcome {
 		const type = nameOf(error).slice(0, 255);
 		const retry = !(error instanceof GiveUp);
-		if (this.type.hasSecrets) {
+		if (this.hasSecrets) {
 			const hidden = `${type} (the task has encrypted values, so its message is hidden)`;
 			return { failure: { error: hidden, exception: { type }, retry } };
 		}
-		const exception = { type, traceback: storable(stackOf(error)) };
+		const exception = { type, traceback: this.#storable(stackOf(error)) };
 		const text = retry ? `${type}: ${messageOf(error)}` : messageOf(error);
-		return { failure: { error: storable(text), exception, retry } };
+		return { failure: { error: this.#storable(text), exception, retry } };
 	}
-}
-
-function storable(text: string): string {
-	return text.slice(0, TEXT_CHARACTERS_MAX);
 }

@@ -32,3 +32,16 @@ declare module "node:process" {
 declare module "node:events" {
 	export function getEventListeners(target: EventTarget, name: string): unknown[];
 }
+
+declare module "node:buffer" {
+	export const Buffer: {
+		from(content: Uint8Array | string, encoding?: "latin1"): Uint8Array & Latin1;
+	};
+	interface Latin1 {
+		toString(encoding: "latin1"): string;
+	}
+}
+
+declare module "node:util" {
+	export function inspect(value: unknown, options: Record<string, unknown>): string;
+}

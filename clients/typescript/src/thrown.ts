@@ -61,13 +61,12 @@ function shown(value: unknown): string {
 	if (value instanceof Response) return `a response with the status ${value.status}`;
 	const text = Array.isArray(value) ? undefined : tried(() => String(value));
 	if (text !== undefined && text !== "[object Object]") return text;
-	const seen = new Set<unknown>();
+	// Inner objects are left out, for the same reason as an error's properties.
+	let count = 0;
 	return JSON.stringify(value, (_key, part) => {
 		if (typeof part === "bigint") return String(part);
-		if (typeof part !== "object" || part === null) return part;
-		if (seen.has(part)) return "…";
-		seen.add(part);
-		return part instanceof Error ? summary(part) : part;
+		if (typeof part !== "object" || part === null || count++ === 0) return part;
+		return part instanceof Error ? summary(part) : "…";
 	});
 }
 

@@ -2,6 +2,7 @@
 
 import process from "node:process";
 import { setTimeout as delay, setImmediate } from "node:timers/promises";
+import { inspect } from "node:util";
 import { Worker as Thread } from "node:worker_threads";
 import { Client } from "./client.js";
 import { type AnyTasks, type Sendable, type TasksOf, TaskType } from "./declarations.js";
@@ -10,11 +11,12 @@ import { QuorateError, RequestRefused } from "./errors.js";
 import { knownCluster } from "./known-cluster.js";
 import { claim, type FromSession, type Start, type ToRun, type ToSession } from "./messages.js";
 import type { Members } from "./msgpack.js";
+import { OwnSecrets } from "./own-secrets.js";
 import { type AnyHandler, type Context, Run } from "./run.js";
 import { source } from "./session-source.js";
 import { currentToken, type Settings, withDefaults } from "./settings.js";
 import { Stalls } from "./stalls.js";
-import { masked, messageOf, nameOf, summary } from "./thrown.js";
+import { masked, messageOf, nameOf, stackOf, summary } from "./thrown.js";
 import { plain } from "./values.js";
 import { nowSeconds, sleep } from "./waiting.js";
 
@@ -74,6 +76,7 @@ export class Worker<T extends TasksOf<T> = AnyTasks> {
 	#graceSeconds: number;
 	#log: Log;
 	#hasOwnLog: boolean;
+	#own: OwnSecrets;
 	#runs = new Map<number, Run>();
 	#thread: Thread | undefined;
 	#running: Promise<void> | undefined;
@@ -93,6 +96,7 @@ export class Worker<T extends TasksOf<T> = AnyTasks> {
 		this.#graceSeconds = Math.min(graceSeconds, TIMER_SECONDS_MAX);
 		this.#log = guarded(settings.log ?? ((...parts) => console.error("quorate:", ...parts)));
 		this.#hasOwnLog = Boolean(settings.log);
+		this.#own = new OwnSecrets(this.#settings.encryptionKeys);
 		const keys = new Keys(this.#settings.encryptionKeys);
 		for (const [name, handler] of Object.entries(settings.handlers)) {
 			if (typeof handler !== "function")
@@ -166,7 +170,7 @@ export class Worker<T extends TasksOf<T> = AnyTasks> {
 			Atomics.wait(hasLeft, 0, 0, LEAVE_SECONDS * 1000);
 		};
 		try {
-			const token = await currentToken(this.#settings.token);
+			const token = await this.#currentToken();
 			if (this.#stopping) return;
 			process.on("exit", leaveAtExit);
 			if (typeof this.#settings.token === "function") this.#keepTokenFresh();
@@ -223,7 +227,7 @@ export class Worker<T extends TasksOf<T> = AnyTasks> {
 	async #startAll({ leases, claims, stalls }: ToRun): Promise<void> {
 		const runs = leases.map((lease) => {
 			const [type, handler] = this.#handlers.get(lease.type) as [TaskType, AnyHandler];
-			const run = new Run(lease, type, (message) => this.#tell(message), this.#log);
+			const run = new Run(lease, type, (message) => this.#tell(message), this.#log, this.#own);
 			this.#runs.set(lease.lease_token, run);
 			if (this.#grace.signal.aborted) run.handBack();
 			return [run, handler] as const;
@@ -256,11 +260,21 @@ export class Worker<T extends TasksOf<T> = AnyTasks> {
 		this.#tell({ kind: "outcome", lease: lease.lease_token, outcome });
 	}
 
-	#logFailure({ lease, type }: Run, error: unknown, isFinal: boolean): void {
+	#logFailure({ lease, hasSecrets }: Run, error: unknown, isFinal: boolean): void {
 		const outlook = isFinal ? "" : ", and has attempts left";
 		const message = `task ${lease.id} of type '${lease.type}' failed${outlook}`;
-		if (isFinal || this.#hasOwnLog) this.#log(message, type.hasSecrets ? masked(error) : error);
-		else console.warn(`quorate: ${message}: ${type.hasSecrets ? nameOf(error) : summary(error)}`);
+		if (isFinal || this.#hasOwnLog) {
+			this.#log(message, hasSecrets ? masked(error) : withoutOwn(error, this.#own));
+			return;
+		}
+		const text = hasSecrets ? nameOf(error) : this.#own.masked(summary(error));
+		console.warn(`quorate: ${message}: ${text}`);
+	}
+
+	async #currentToken(): Promise<string | undefined> {
+		const token = await currentToken(this.#settings.token);
+		this.#own.addToken(token);
+		return token;
 	}
 
 	async #keepTokenFresh(): Promise<void> {
@@ -268,7 +282,7 @@ export class Worker<T extends TasksOf<T> = AnyTasks> {
 		while (!signal.aborted) {
 			try {
 				await delay(TOKEN_SECONDS * 1000, null, { signal, ref: false });
-				this.#tell({ kind: "token", token: await currentToken(this.#settings.token) });
+				this.#tell({ kind: "token", token: await this.#currentToken() });
 			} catch (error) {
 				if (!signal.aborted) this.#log(`the token was not renewed: ${messageOf(error)}`);
 			}
@@ -278,6 +292,18 @@ export class Worker<T extends TasksOf<T> = AnyTasks> {
 	#tell(message: ToSession): void {
 		this.#thread?.postMessage(message);
 	}
+}
+
+/** What was thrown or, if logging it would show one of the worker's own secrets, a masked text. */
+function withoutOwn(error: unknown, own: OwnSecrets): unknown {
+	let text: string;
+	try {
+		text = inspect(error, { depth: 6, maxStringLength: null });
+	} catch {
+		text = stackOf(error);
+	}
+	const clean = own.masked(text);
+	return clean === text ? error : clean;
 }
 
 /** A logger may fail on what a handler has thrown, which must not end the worker. */
