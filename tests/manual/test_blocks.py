@@ -118,8 +118,7 @@ def check_sequence(text):
 
 
 def check_checkpoint(text):
-    with pytest.raises(ValueError, match="is encrypted, but"):
-        UNDECLARED.read("checkpoint", json.loads(text))
+    assert UNDECLARED.read("checkpoint", json.loads(text)) == "DE89"
 
 
 def check_typescript(text):

@@ -24,7 +24,7 @@ ARGUMENT = "$encrypted_argument"
 def decrypt(value: Any) -> Any:
     """Return a copy of a JSON value, with all encrypted values in it decrypted.
 
-    Use it where no annotation applies, as in `decrypt(await context.dependencies[0])`.
+    Use it where no annotation applies, as in `decrypt(task["result"])`.
 
     Args:
         value: JSON data, such as the `data` or the `result` of a task.
