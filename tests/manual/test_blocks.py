@@ -15,6 +15,7 @@ from quorate.gateway.access import claims, tokens
 from quorate.gateway.resources.catalogue import CALLS
 from quorate.gateway.schema import problems
 from quorate.gateway.schema.problems import Problem
+from tests.encryption.judge import KEY, VARIABLE
 from tests.manual.fragments import check_python
 from tests.manual.pages import PAGES, ROOT, blocks, prose, session, spans
 from tests.manual.shell import check_command, check_script, find_route, variables
@@ -118,7 +119,9 @@ def check_sequence(text):
 
 
 def check_checkpoint(text):
-    assert UNDECLARED.read("checkpoint", json.loads(text)) == "DE89"
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv(VARIABLE, KEY)
+        assert UNDECLARED.read("checkpoint", json.loads(text)) == "DE89"
 
 
 def check_typescript(text):
