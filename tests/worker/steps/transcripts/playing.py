@@ -123,7 +123,8 @@ class _Play:
         return "\n".join([self._program.source, *self._lines, ""])
 
     def _note(self, text, *values):
-        shown = (_TRACEBACK.sub("", json.dumps(as_sent(each), sort_keys=True)) for each in values)
+        sent = (_without_objects(as_sent(each)) for each in values)
+        shown = (_TRACEBACK.sub("", json.dumps(each, sort_keys=True)) for each in sent)
         shown = (_RESUMABLE.sub("", each).replace(_TESTS, _RECORDED_TESTS) for each in shown)
         shown = (_PROPOSED_ID.sub("", each) for each in shown)
         for pattern, recorded in _RECORDED_ADVICE.items():
@@ -267,6 +268,16 @@ class _Play:
         fields = {name: getattr(outcome, name, None) for name in _OF_OUTCOMES}
         self._note(f"{token} ends", {name: each for name, each in fields.items() if each})
         self._later(self._cluster.report, self._runs.pop(token).context.task_id, token, outcome)
+
+
+def _without_objects(value, name=None):
+    """The releases also stored those attributes of exceptions that are no scalars."""
+    if isinstance(value, list):
+        return list(map(_without_objects, value))
+    if not isinstance(value, dict):
+        return value
+    dropped = ("attributes", "exceptions") if name == "attributes" else ()
+    return {key: _without_objects(each, key) for key, each in value.items() if key not in dropped}
 
 
 def _outline(page):
