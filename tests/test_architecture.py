@@ -64,7 +64,7 @@ WORKER_LAYERS = {
     "what handlers import": (
         "steps.errors", "steps.interpreter.blocks", "steps.interpreter.compensation", "steps.step",
         "resources", "retry",
-        "batch_item", "context", "signatures", "progress", "renames", "kept_values", "inbox",
+        "batch_item", "kept_values", "context", "signatures", "progress", "renames", "inbox",
         "readings", "other_verbs", "outcome_options", "many_items", "handler",
         "tasks", "schedules", "middleware",
         "webhook_pace", "webhook_requests", "webhooks", "builtin_tasks",

@@ -147,8 +147,8 @@ class Handle(Generic[R]):
         """Convert *result* to the annotated type, or return it unchanged if it does not fit."""
         if self._returns is None:
             return result
-        if not self._returns.is_encrypted:  # A run with a secret encrypts a result without a type.
-            result = opened(result)
+        if type(result) is dict and not self._returns.is_encrypted:
+            result = opened(result)  # A run with a secret encrypts a result without a type.
         try:
             return self._returns.read(result)
         except Misfit as error:
