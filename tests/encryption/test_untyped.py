@@ -1,5 +1,6 @@
 """A run that has an encrypted value encrypts whatever has no declared type, and nothing else."""
 
+from decimal import Decimal
 from typing import Any
 
 import pytest
@@ -81,7 +82,7 @@ def test_steps_and_children_are_encrypted_in_every_replay(quorate_cluster, clien
         await context.step("before", lambda: "plain")
         iban = await context.signal(bank.approval)
         return [
-            await context.step("lambda", lambda: iban),
+            await context.step("lambda", lambda: [iban, Decimal(1)]) == [iban, Decimal(1)],
             await context.step("typed", length, iban),
             await context.step("child", pair, "label", iban),
             await context.step("by name", Submission("pair", {"label": iban, "text": iban})),
@@ -92,7 +93,7 @@ def test_steps_and_children_are_encrypted_in_every_replay(quorate_cluster, clien
     handle = flow.submit()
     handle.signal(bank.approval, MARKER)
 
-    results = [MARKER, len(MARKER), ["label", MARKER], [MARKER, MARKER], MARKER]
+    results = [True, len(MARKER), ["label", MARKER], [MARKER, MARKER], MARKER]
     assert handle.result(timeout=60) == results
     steps = {each["name"]: each.get("result") for each in handle.steps()}
     assert (steps["before#1"], steps["typed#1"]) == ("plain", len(MARKER))
