@@ -43,7 +43,7 @@ LAYERS = {
         "parts", "state", "layouts", "registry", "calendar", "event_dates", "memory", "archive",
         "statistics",
     ),
-    "a task's life": ("flow_control", "tasks", "scheduling"),
+    "a task's life": ("flow_control", "holding_back", "tasks", "scheduling"),
     "submissions": ("type_options", "idempotency", "unique", "debounce", "submitting"),
     "features": (
         "events_part", "event_queries", "operations", "searches", "schedules", "archiving",
