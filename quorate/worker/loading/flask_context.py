@@ -1,13 +1,14 @@
-"""Gives each run its own Flask application context, if the program has pushed one at import.
+"""Gives each run and each step on another thread a Flask application context of its own.
 
-All runs would otherwise inherit that context, and so share its `g` and its database session. This
-module never imports Flask.
+They would otherwise inherit one, and so share its `g` and its database session. This module never
+imports Flask.
 """
 
 from __future__ import annotations
 
 import sys
-from contextlib import AbstractContextManager
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
 from typing import Any
 
@@ -30,6 +31,21 @@ def in_own_context(_subject: object) -> AbstractContextManager[object] | None:
     context = sys.modules["flask"].current_app.app_context()
     vars(context.g).update(vars(inherited))
     return context  # type: ignore[no-any-return]
+
+
+@contextmanager
+def of_step() -> Iterator[None]:
+    """Like `in_own_context`, but its teardown leaves what the run has put into `g` to the run."""
+    inherited = dict(vars(active()))
+    with sys.modules["flask"].current_app.app_context() as context:
+        values = vars(context.g)
+        values.update(inherited)
+        try:
+            yield
+        finally:
+            for name, value in inherited.items():
+                if values.get(name) is value:
+                    values.pop(name, None)
 
 
 def note_import(module: str) -> None:

@@ -75,6 +75,9 @@ _SHIELD_WARNING = (
 # What the innermost `scope` puts before names. A child that a test calls inline has other steps.
 _scope: ContextVar[tuple[Workflow | None, str]] = ContextVar("quorate.scope", default=(None, ""))
 
+# Each returns why the caller may not begin a step now, as the rest of a sentence about that step.
+step_checks: set[Callable[[], str | None]] = set()
+
 
 class Shell(Protocol):
     """How one kind of handler waits for its steps: see `shells/`."""
@@ -138,6 +141,9 @@ class Workflow:
     def step(self, name: str, work: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Part:
         """Create the step of a function or a child."""
         name = self.scoped(name)
+        for check in step_checks:
+            if self.engine is not None and not self.is_in_step and (mistake := check()):
+                self.reject(GiveUp(f"the step {name!r} {mistake}"))
         # Check the class, because a mock has every attribute.
         if type(work) is not FunctionType and (
             type(work) is Submission or hasattr(type(work), "submission")

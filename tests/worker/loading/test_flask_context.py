@@ -84,6 +84,22 @@ def place(number: int) -> None:
     if number % 2:
         raise ValueError("declined")
     db.session.commit()
+
+both_added = threading.Barrier(2)
+has_rolled_back = threading.Event()
+
+def add(number: int) -> None:
+    db.session.add(Order(id=number))
+    both_added.wait(60)
+    if number == 1:
+        db.session.rollback()
+        has_rolled_back.set()
+    has_rolled_back.wait(60)
+    db.session.commit()
+
+@task
+def place_two(context) -> None:
+    context.all([context.step("add", add, number) for number in (1, 2)]).result()
 """
 
 
@@ -116,6 +132,16 @@ def test_four_tasks_at_once_commit_only_their_own_rows(serve):
     with closing(sqlite3.connect(f"{orders.__file__}.db")) as database:
         assert database.execute('SELECT id FROM "order"').fetchall() == [(0,), (2,), (20,)]
     assert statuses == ["completed", "failed", "completed", "failed"]
+
+
+def test_parallel_steps_have_their_own_sessions(serve):
+    pytest.importorskip("flask_sqlalchemy")
+    orders = serve(flask_orders=ORDERS)
+
+    orders.place_two.submit().result()
+
+    with closing(sqlite3.connect(f"{orders.__file__}.db")) as database:
+        assert database.execute('SELECT id FROM "order"').fetchall() == [(2,)]
 
 
 @pytest.mark.parametrize("is_one_module", [True, False], ids=["one module", "two modules"])

@@ -7,7 +7,7 @@ import contextlib
 import contextvars
 import inspect
 import threading
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from functools import partial
 from typing import Any, Protocol
@@ -17,6 +17,7 @@ from quorate.conversion import step_results
 from quorate.conversion.encryption.envelopes import is_envelope
 from quorate.worker.context import Cancellation, Context, GiveUp, StopReason
 from quorate.worker.kept_values import kept_encrypted, kept_result, kept_with_size
+from quorate.worker.loading import flask_context
 from quorate.worker.outcomes import Completed, UnreportableError, exited, failure
 from quorate.worker.session.actions import Object
 from quorate.worker.steps.core.replay import Replay
@@ -31,6 +32,7 @@ on_nested_step: ContextVar[Callable[[], None]] = ContextVar("quorate.nested", de
 on_step_key: ContextVar[tuple[Callable[[str], None], ...]] = ContextVar("quorate.key", default=())
 
 Ended = Completed | BaseException
+_NOTHING = contextlib.nullcontext()
 
 
 class Around(Protocol):
@@ -128,10 +130,7 @@ class FunctionRun:
 
     def run(self, *, is_moved: bool = False) -> None:
         """Call a plain function on this thread."""
-        if (around := self.step.workflow.context._around_step) is None:
-            ended = self.variables.run(call_function, self.step)
-        else:
-            ended = self.variables.run(_call_inside, around(is_moved=is_moved), self.step)
+        ended = self.variables.run(_call_inside, self.step, is_moved=is_moved)
         self.has_returned = True
         if isinstance(ended, Completed | BaseException):
             self._on_end(self, ended)
@@ -209,10 +208,15 @@ async def await_function(step: Single, work: Awaitable[Any] | None) -> Ended:
     return _completed(step, result)
 
 
-def await_in_task(step: Single, work: Awaitable[Any] | None) -> Coroutine[Any, Any, Ended]:
+async def await_in_task(step: Single, work: Awaitable[Any] | None) -> Ended:
     """Like `await_function`, for a function that gets an asyncio task of its own."""
-    around = step.workflow.context._around_step
-    return await_function(step, work) if around is None else _await_inside(around, step, work)
+    ended: Ended | None = None
+    try:
+        with _around(step, is_moved=True):
+            ended = await await_function(step, work)
+    except Exception as error:  # noqa: BLE001 - Otherwise the step would never end.
+        return ended if isinstance(ended, BaseException) else error
+    return ended
 
 
 def failure_fields(error: BaseException) -> Object:
@@ -222,22 +226,22 @@ def failure_fields(error: BaseException) -> Object:
     return fields if failed.exception is None else {**fields, "exception": failed.exception}
 
 
-def _call_inside(
-    around: contextlib.AbstractContextManager[object], step: Single
-) -> Ended | Awaitable[Any]:
+def _call_inside(step: Single, *, is_moved: bool) -> Ended | Awaitable[Any]:
+    ended: Ended | Awaitable[Any] | None = None
     try:
-        with around:
-            return call_function(step)
+        with _around(step, is_moved=is_moved):
+            ended = call_function(step)
     except Exception as error:  # noqa: BLE001 - Otherwise the step would never end.
-        return error
+        return ended if isinstance(ended, BaseException) else error
+    return ended
 
 
-async def _await_inside(around: Around, step: Single, work: Awaitable[Any] | None) -> Ended:
-    try:
-        with around(is_moved=True):
-            return await await_function(step, work)
-    except Exception as error:  # noqa: BLE001 - Otherwise the step would never end.
-        return error
+def _around(step: Single, *, is_moved: bool) -> contextlib.AbstractContextManager[object]:
+    """What Django or Flask needs around the function of *step*."""
+    around: Around | None = step.workflow.context._around_step
+    if around is not None:
+        return around(is_moved=is_moved)
+    return flask_context.of_step() if is_moved and flask_context.active() else _NOTHING
 
 
 def _completed(step: Single, result: Any) -> Ended:
