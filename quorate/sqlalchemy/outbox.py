@@ -112,7 +112,7 @@ class Outbox:
 
         Raises:
             TypeError: the data cannot be sent.
-            ValueError: an option is invalid or is `unique`, or the data is too large.
+            ValueError: an option is invalid, or the data is too large.
         """
         if hasattr(session, "registry"):  # A scoped session.
             session = session()

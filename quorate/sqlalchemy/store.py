@@ -38,6 +38,9 @@ def table_in(metadata: sa.MetaData, name: str) -> sa.Table:
 class TableStore:
     """The `Store` for a table and an engine, which may be the `sync_engine` of an async one."""
 
+    has_one_writer = False  # No commit waits for the relay, so it could not help.
+    stays_connected = True
+
     def __init__(self, engine: sa.Engine, table: sa.Table, options: Mapping[str, Any]) -> None:
         """*options* are the execution options of all statements."""
         self.connections = Connections(engine)
@@ -51,9 +54,12 @@ class TableStore:
         self._delete = table.delete().where(are_named)
         self._update = table.update().where(are_named)
 
-    def waiting(self, *, after: str, limit: int) -> list[str]:
-        row_id = self._table.c.id
+    def waiting(self, *, after: str, limit: int, containing: Sequence[str] = ()) -> list[str]:
+        row_id, submission = self._table.c.id, self._table.c.submission
         query = sa.select(row_id).where(row_id > after, self._waits).order_by(row_id).limit(limit)
+        if containing:
+            found = (submission.contains(text, autoescape=True) for text in containing)
+            query = query.where(sa.or_(*found))
         return [row.id for row in self.execute(query).rows]
 
     def read(self, ids: Sequence[str]) -> list[Row]:

@@ -138,13 +138,12 @@ def test_a_task_gets_what_a_direct_submission_would_get(engine, client):
 @pytest.mark.parametrize(
     ("submission", "error", "message"),
     [
-        (Submission("a", unique="waiting"), ValueError, "does not take `unique`"),
         (Submission("a", max_attempts=0), ValueError, "max_attempts must be .* 1000, not 0"),
         (Submission("a", "x" * (1 << 20)), ValueError, "data has 1,048,581 bytes, the limit is"),
         (Submission("a", object()), TypeError, "cannot be converted"),
         (confirm, TypeError, r"pass `handler.submission\(…\)`"),
     ],
-    ids=["unique", "option", "size", "data", "handler"],
+    ids=["option", "size", "data", "handler"],
 )
 def test_a_mistake_is_refused_before_the_commit(sqlite, submission, error, message):
     engine = sa.create_engine(sqlite, poolclass=sa.NullPool)
@@ -189,6 +188,52 @@ def test_a_full_queue_delays_only_its_own_rows(outbox, engine, client):
 
     assert outbox.flush()
     assert (orders(client), outbox.refused()) == ([1, 2, 3], [])
+
+
+@pytest.mark.slow
+def test_a_row_that_has_to_wait_holds_its_key(outbox, engine, client):
+    client.refuse_type("held")
+    commit(outbox, engine, Submission("held", 1, key="a"), Submission("free", 2, key="a"))
+    commit(outbox, engine, Submission("free", 3, key="a"), Submission("free", 4, key="b"))
+    until(lambda: 4 in orders(client))
+    before = orders(client)
+
+    client.accept_type("held")
+
+    assert outbox.flush()
+    assert (before, [each["data"] for each in client.tasks(sort="oldest")]) == ([4], [4, 1, 2, 3])
+
+
+@pytest.mark.slow
+def test_a_sweep_keeps_the_order_of_a_key_across_batches_and_traces(outbox, engine, client):
+    rows = leave_behind(outbox, engine, *(Submission("a", n, key="a") for n in range(600)))
+    with engine.begin() as connection:
+        traced = outbox.table.update().values(trace='{"baggage": "plan=gold"}')
+        connection.execute(traced.where(outbox.table.c.id.in_([row.id for row in rows[::100]])))
+
+    with outbox.__quorate_resource__().manager():
+        until(lambda: not rows_in(outbox, engine))
+
+    worker_id = client.register()["worker_id"]
+    started = []
+    for _ in range(3):
+        (lease,) = client.lease(worker_id, wait=30)
+        started.append(lease["data"])
+        client.complete(lease["task_id"], lease["lease_token"])
+    assert started == [0, 1, 2]
+
+
+@pytest.mark.slow
+def test_the_cluster_of_a_test_gets_no_row_that_the_test_has_not_added(outbox, engine, client):
+    real = {"id": new_id(), "submission": Submission("confirm", 1, key="a").to_json()}
+    with engine.begin() as connection:
+        connection.execute(outbox.table.insert(), real)
+    leave_behind(outbox, engine, confirm.using(key="a").submission(2))
+
+    with outbox.__quorate_resource__().manager():
+        until(lambda: len(rows_in(outbox, engine)) == 1)
+
+    assert (orders(client), rows_in(outbox, engine)[0].id) == ([2], real["id"])
 
 
 @pytest.mark.slow
@@ -262,7 +307,7 @@ def test_a_worker_delivers_what_a_crash_left_behind(outbox, engine, client):
     leave_behind(outbox, engine, *(confirm.submission(order) for order in range(300)))
     with engine.begin() as connection:
         connection.execute(outbox.table.insert(), {"id": new_id(), "submission": "{"})
-    other = Outbox(engine, sa.MetaData())
+    other = Outbox(engine, sa.MetaData(), client=client)
 
     with outbox.__quorate_resource__().manager(), other.__quorate_resource__().manager():
         leave_behind(outbox, engine, confirm.submission(300))
@@ -464,7 +509,7 @@ def test_a_waiting_row_has_an_age(outbox, engine):
 @pytest.mark.parametrize("release", since("0.3.0"))
 def test_a_worker_submits_the_rows_that_a_release_left_in_its_table(release, engine, client):
     ids = load_outbox(release, "sqlalchemy", engine.url.database)
-    outbox = Outbox(engine, sa.MetaData())
+    outbox = Outbox(engine, sa.MetaData(), client=client)
 
     with outbox.__quorate_resource__().manager():
         until(lambda: not rows_in(outbox, engine))
@@ -481,7 +526,7 @@ def test_a_worker_submits_the_rows_that_a_release_left_in_its_table(release, eng
 @pytest.mark.parametrize("release", since("0.4.0"))
 def test_the_debounced_rows_that_a_release_left_become_one_task(release, engine, client):
     ids = load_outbox(release, "sqlalchemy", engine.url.database)
-    outbox = Outbox(engine, sa.MetaData())
+    outbox = Outbox(engine, sa.MetaData(), client=client)
 
     with outbox.__quorate_resource__().manager():
         until(lambda: not rows_in(outbox, engine))
@@ -495,7 +540,7 @@ def test_the_debounced_rows_that_a_release_left_become_one_task(release, engine,
 def test_a_row_that_a_release_left_keeps_its_baggage(release, engine, client):
     load_outbox(release, "sqlalchemy", engine.url.database)
 
-    with Outbox(engine, sa.MetaData()).__quorate_resource__().manager():
+    with Outbox(engine, sa.MetaData(), client=client).__quorate_resource__().manager():
         (lease,) = client.lease(client.register(queues=["traced"])["worker_id"], wait=30)
 
     assert lease["baggage"] == "plan=gold"

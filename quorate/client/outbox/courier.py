@@ -4,7 +4,8 @@ It locks no row. Several couriers may submit the same row, because a repetition 
 courier that hangs or dies holds up nobody. `relays.py` decides when a courier works.
 
 A *delay* is a temporary error, after which the row waits for another attempt. A row is *early* if
-the cluster may not know its dependencies yet. Row ids sort by age.
+the cluster may not know its dependencies yet. Row ids sort by age. A row with an ordering key is
+submitted only after the older rows with that key, so a delay of one *holds* the key.
 """
 
 from __future__ import annotations
@@ -14,10 +15,13 @@ import contextlib
 import json
 import logging
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import groupby
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from quorate.client.callers import DefaultCallers
+from quorate.client.defaults import sources
 from quorate.client.errors import RequestRefused
-from quorate.client.outbox.rows import Row, Store, key_of
+from quorate.client.outbox.rows import Row, Store, key_of, rows_of_tests, text_of
 from quorate.client.portal import Portal
 from quorate.client.submissions import Submission
 from quorate.cluster.errors import QuorateError
@@ -29,6 +33,7 @@ ROWS_MAX = 250  # In one statement of the database.
 REQUEST_CHARACTERS = 1 << 20  # A request ends with the row that reaches this size.
 PATIENCE_SECONDS = 2.0  # Short, because the rows are safe and are tried again.
 OLDER_ROWS_MAX = 1_000  # How many rows are submitted in search of a dependency with a chosen id.
+IDS_MAX = 10_000  # How many ids one query of the table returns.
 _DELAYS_MAX = 100_000  # For how many rows a courier remembers the kind of their last error.
 
 # These refusals say that the row itself is wrong. Others may be temporary: 401 and 403 concern this
@@ -44,6 +49,8 @@ log = logging.getLogger("quorate.outbox")
 # The event loop for clients, and for async database drivers. Its thread starts on first use.
 portal = Portal("quorate-outbox")
 
+Held = dict[str, RequestRefused]  # For each ordering key that is held: why its row waits.
+
 
 class Courier:
     """Delivers rows of one store. Its methods block, and several threads may call them."""
@@ -56,23 +63,50 @@ class Courier:
         self._delays: dict[str, QuorateError] = {}  # Why rows wait, until that is stored.
         self._stored_delays: dict[str, str] = {}  # The kind of error that each row has.
 
-    def deliver(self, ids: Sequence[str]) -> RequestRefused | None:
+    def deliver(self, ids: Sequence[str], held: Held | None = None) -> RequestRefused | None:
         """Submit the waiting rows among *ids*. Returns a temporary refusal, if there was one.
+
+        Older rows with their ordering keys go first. A caller that goes through the whole table in
+        order saves the search for those, by giving the same *held* to each call.
 
         Raises:
             QuorateError: the cluster takes no tasks now.
             Exception: the database failed.
         """
-        delay = None
-        for batch in batches([id_ for id_ in ids if id_ not in self._delivered]):
+        delay, is_whole_table, held = None, held is not None, {} if held is None else held
+        for batch in batches(self._unsent(sorted(ids))):
             rows = self._store.read(batch)
-            if not rows:
-                continue
-            sending = self._send(sorted(rows))  # Dependencies are older than their dependants.
-            delay = delay or sending.delay
-            for task, error in sorted(sending.early, key=lambda early: early[0].row.id):
-                dependant_delay = self._send_dependant(task, error)
-                delay = delay or dependant_delay
+            if not is_whole_table and (older := self._older_with_keys_of(rows)):
+                batch_delay = self.deliver([*older, *batch], held)
+            else:
+                batch_delay = self._deliver_rows(rows, held) if rows else None
+            delay = delay or batch_delay
+        return delay
+
+    def _unsent(self, ids: Iterable[str]) -> list[str]:
+        """Leave out delivered rows. If a test has replaced the cluster, also real ones."""
+        if sources.tests and isinstance(self._client._callers, DefaultCallers):
+            ids = filter(rows_of_tests.__contains__, ids)
+        return [id_ for id_ in ids if id_ not in self._delivered]
+
+    def _older_with_keys_of(self, rows: Sequence[Row]) -> list[str]:
+        """The other waiting rows that may have to be submitted before one of *rows*."""
+        keys = {row.id: key for row in rows if (key := _field_of(row, "key")) is not None}
+        texts, found = [text_of("key", key) for key in set(keys.values())], [""]
+        while texts and found[-1] < max(keys):
+            page = self._store.waiting(after=found[-1], limit=IDS_MAX, containing=texts)
+            found += page
+            if len(page) < IDS_MAX:
+                break
+        newest, own = max(keys, default=""), {row.id for row in rows}
+        return self._unsent(id_ for id_ in found[1:] if id_ < newest and id_ not in own)
+
+    def _deliver_rows(self, rows: Sequence[Row], held: Held) -> RequestRefused | None:
+        sending = self._send(sorted(rows), held)  # Dependencies are older than their dependants.
+        delay = sending.delay
+        for task, error in sorted(sending.early, key=lambda early: early[0].row.id):
+            dependant_delay = self._send_dependant(task, error)
+            delay = delay or dependant_delay
         return delay
 
     def deliver_with_dependencies(self, row_id: str) -> RequestRefused | None:
@@ -98,16 +132,16 @@ class Courier:
     def _deliver_graph(self, ids: list[str]) -> RequestRefused | None:
         """Repeat `deliver` while that helps. Rows of different traces may overtake each other."""
         while (delay := self.deliver(ids)) is not None:
-            unsent = [id_ for id_ in ids if id_ not in self._delivered]
+            unsent = self._unsent(ids)
             left = sorted(row.id for batch in batches(unsent) for row in self._store.read(batch))
             if len(left) == len(ids):  # This round has delivered nothing.
                 break
             ids = left
         return delay
 
-    def _send(self, rows: Sequence[Row]) -> _Sending:
+    def _send(self, rows: Sequence[Row], held: Held) -> _Sending:
         """Submit the rows once, and record the outcomes. The caller must handle the early ones."""
-        sending = _Sending(self._client)
+        sending = _Sending(self._client, held)
         portal.run(sending.send(rows))
         self._delivered.update(sending.delivered)
         for row_id, reason in sending.refused.items():
@@ -127,7 +161,7 @@ class Courier:
         if older or any(map(self._store.read, batches(task.body["depends_on"]))):
             self._delays[task.row.id] = error
             return error
-        sending = self._send([task.row])
+        sending = self._send([task.row], {})
         for _, refusal in sending.early:
             self._refuse(task.row.id, _reason(refusal))
         return sending.delay
@@ -172,17 +206,23 @@ def batches(ids: Sequence[str]) -> list[Sequence[str]]:
 class _Task(NamedTuple):
     row: Row
     body: dict[str, Any]
+    headers: dict[str, str]  # The trace context.
 
     @property
     def queue(self) -> tuple[str, str]:
         """Equal for tasks that go to the same queue. A type may have a queue of its own."""
         return self.body["type"], str(self.body.get("queue"))
 
+    @property
+    def key(self) -> str:
+        """The ordering key. It is empty if there is none."""
+        return str(self.body.get("key", ""))
+
 
 class _Sending:
     """One attempt to submit some rows, and what became of each."""
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: Client, held: Held) -> None:
         self.delivered: list[str] = []
         self.refused: dict[str, str] = {}  # The reason for each row.
         self.early: list[tuple[_Task, RequestRefused]] = []  # A dependency may not exist yet.
@@ -190,27 +230,28 @@ class _Sending:
         self.failure: QuorateError | None = None  # Why all further rows have to wait.
         self.delays: dict[str, QuorateError] = {}  # The error for each row that has to wait.
         self._client = client
+        self._held = held
         self._closed_queues: dict[tuple[str, str], RequestRefused] = {}
 
     async def send(self, rows: Iterable[Row]) -> None:
         """Submit the rows. A request has one trace context, so each trace has its own."""
-        by_trace: dict[str | None, tuple[dict[str, str], list[_Task]]] = {}
+        tasks = []
         for row in rows:
             try:
-                task = _Task(row, _body_of(row))
-                if row.trace not in by_trace:
-                    by_trace[row.trace] = (dict(json.loads(row.trace or "{}")), [])
+                tasks.append(_Task(row, _body_of(row), dict(json.loads(row.trace or "{}"))))
             except (TypeError, ValueError) as error:
                 self.refused[row.id] = f"the row cannot be read: {error}"
-            else:
-                by_trace[row.trace][1].append(task)
+        if any("key" in task.body for task in tasks):
+            for _, of_trace in groupby(tasks, _trace_of):
+                await self._send_trace(list(of_trace))
+            return
         async with asyncio.TaskGroup() as group:
-            for headers, tasks in by_trace.values():
-                group.create_task(self._send_trace(tasks, headers))
+            for _, of_trace in groupby(sorted(tasks, key=_trace_of), _trace_of):
+                group.create_task(self._send_trace(list(of_trace)))
 
-    async def _send_trace(self, tasks: list[_Task], headers: dict[str, str]) -> None:
+    async def _send_trace(self, tasks: list[_Task]) -> None:
         for request in _requests(tasks):
-            await self._submit(request, headers)
+            await self._submit(request, tasks[0].headers)
 
     async def _submit(self, tasks: list[_Task], headers: dict[str, str]) -> None:
         """Submit the tasks together. If that is refused, find the cause by halving them."""
@@ -230,10 +271,13 @@ class _Sending:
             self._record_refusal(tasks[0], error)
 
     def _without_delayed(self, tasks: list[_Task]) -> list[_Task]:
-        """Record a delay for each task whose queue or cluster takes none now. Return the rest."""
+        """Record a delay for each task that has to wait with an earlier one. Return the rest."""
         for task in tasks:
-            if (error := self._closed_queues.get(task.queue, self.failure)) is not None:
-                self.delays[task.row.id] = error
+            error = self._closed_queues.get(task.queue) or self._held.get(task.key)
+            if error is not None:
+                self._delay(task, error)
+            elif self.failure is not None:
+                self.delays[task.row.id] = self.failure
         return [task for task in tasks if task.row.id not in self.delays]
 
     async def _refusal_of(self, tasks: list[_Task], headers: dict[str, str]) -> Exception | None:
@@ -259,12 +303,25 @@ class _Sending:
             self.delivered.append(row_id)
         elif _is_early(error) and task.body.get("depends_on"):
             self.early.append((task, error))
+            self._hold(task, error)
         elif error.status in _FINAL_STATUSES and error.code != _UPGRADE_PENDING:
             self.refused[row_id] = _reason(error)
         else:
-            self.delay = self.delays[row_id] = error
+            self._delay(task, error)
             if error.code in _QUEUE_WIDE:
                 self._closed_queues[task.queue] = error
+
+    def _delay(self, task: _Task, error: RequestRefused) -> None:
+        self.delay = self.delays[task.row.id] = error
+        self._hold(task, error)
+
+    def _hold(self, task: _Task, error: RequestRefused) -> None:
+        if task.key:
+            self._held.setdefault(task.key, error)
+
+
+def _trace_of(task: _Task) -> str:
+    return task.row.trace or ""
 
 
 def _is_early(error: RequestRefused | None) -> bool:
@@ -283,11 +340,15 @@ def _body_of(row: Row) -> dict[str, Any]:
     return submission.body() | {"data": data}
 
 
+def _field_of(row: Row, name: str) -> Any:
+    if f'"{name}"' in row.submission:
+        with contextlib.suppress(TypeError, ValueError):  # The row is refused when it is sent.
+            return _body_of(row).get(name)
+    return None
+
+
 def _dependencies_of(row: Row) -> list[str]:
-    with contextlib.suppress(TypeError, ValueError):  # The row is refused when it is sent.
-        ids = _body_of(row).get("depends_on") or ()
-        return [str(task_id).lower() for task_id in ids]
-    return []
+    return [str(task_id).lower() for task_id in _field_of(row, "depends_on") or ()]
 
 
 def _reason(error: QuorateError) -> str:

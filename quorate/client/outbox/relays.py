@@ -13,10 +13,9 @@ import threading
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from quorate.client.outbox.courier import Courier, batches
-from quorate.client.outbox.rows import Store
+from quorate.client.outbox.courier import IDS_MAX, Courier, Held, batches
+from quorate.client.outbox.rows import Store, text_of
 from quorate.cluster.errors import QuorateError
-from quorate.protocol.wire.ids import random_bits
 from quorate.runtime import forks
 
 if TYPE_CHECKING:
@@ -31,7 +30,8 @@ DELETION_SECONDS = 0.5  # About how long a busy process waits before it deletes 
 LINGER_SECONDS = 0.02  # If no row is added for this long, the delivered rows are deleted at once.
 IDLE_SECONDS = 2.0  # If no row is added for this long, the thread ends and frees its connection.
 SWEEP_SECONDS = 1.0  # The pause between two sweeps of the table.
-SWEEP_IDS_MAX = 10_000  # How many ids a sweep holds in memory.
+EMPTY_SECONDS = 2.0  # A further pause after a sweep that has found no row.
+COMMIT_SECONDS = 1.0  # How long a commit waits for the submission of its rows.
 FLUSH_SECONDS = 30.0
 STOP_SECONDS = 2.0  # How long a process that ends waits for a step. Workers deliver the rest.
 
@@ -54,6 +54,8 @@ class Relay:
         # For each row that this process has added: whether its transaction is still open.
         self._expected: dict[str, Callable[[], bool]] = {}
         self._rounds_begun = self._rounds_ended = 0  # Counters, for `flush`.
+        self._is_awaited = False  # Whether a commit waits for the next round.
+        self._is_down = False  # Whether the cluster has lately taken no tasks, or not in time.
         self._workers = 0  # How many workers want sweeps.
         self._has_leftovers = False  # Whether a sweep of all rows, even the newest, is due.
         self._problem: str | None = None  # The last kind of failure, until a sweep succeeds.
@@ -71,20 +73,45 @@ class Relay:
             self._expected[row_id] = is_open
             self._follower = self._follower or self._start(self._follow)
 
-    def deliver(self, row_id: str) -> None:
-        """Submit one row now, on the calling thread, if it is committed and still waits.
+    def submit_committed(self, ids: Sequence[str]) -> None:
+        """Deliver the rows of a transaction that has ended, so that what follows finds the tasks.
+
+        It waits only briefly, and not at all while the cluster is known to be down. It never fails.
+        """
+        with self._changed:  # One round must get all of them.
+            for row_id in ids:
+                self.expect(row_id)
+            if self._follower is not None and not self._is_down:
+                self._is_awaited, last_round = True, self._rounds_begun + 1
+                self._changed.notify_all()
+                if not self._changed.wait_for(
+                    lambda: self._rounds_ended >= last_round, COMMIT_SECONDS
+                ):
+                    self._is_down = True
+        if self.store.is_private:
+            self.flush()
+
+    def deliver(self, task_id: str) -> None:
+        """Submit a task now, on the calling thread, if its row is committed and still waits.
 
         Raises:
             QuorateError: the cluster does not take the task now.
         """
         try:
-            if (delay := self._courier.deliver_with_dependencies(row_id)) is not None:
-                raise delay
+            for row_id in self._rows_of(task_id):
+                if (delay := self._courier.deliver_with_dependencies(row_id)) is not None:
+                    raise delay
         finally:
             if self._courier.has_delivered:
-                self.expect(row_id)  # So that the rows are deleted.
+                self.expect(task_id)  # So that the rows are deleted.
             with self._changed:  # When that thread ends, it frees the store's connection.
                 self._follower = self._follower or self._start(self._follow)
+
+    def _rows_of(self, task_id: str) -> Sequence[str]:
+        """The ids of the task's rows. They differ from a task's id that the application chose."""
+        if self.store.read([task_id]):
+            return [task_id]
+        return self.store.waiting(after="", limit=IDS_MAX, containing=[text_of("id", task_id)])
 
     def flush(self, timeout: float = FLUSH_SECONDS, *, with_retries: bool = False) -> bool:
         """Wait until the rows of ended transactions have been tried once, or *with_retries*.
@@ -164,11 +191,15 @@ class Relay:
             paused = 0.0
             while paused < DELETION_SECONDS:
                 pause = _pause_after(self._round())
-                self._stopped.wait(pause)
+                with self._changed:
+                    self._changed.wait_for(self._is_round_due, pause)
                 paused += max(pause, ROUND_SECONDS)
                 if not self._wait_for_rows(LINGER_SECONDS):
                     break
             self._attempt(self._courier.delete_delivered)
+
+    def _is_round_due(self) -> bool:
+        return self._is_awaited or self._stopped.is_set()
 
     def _wait_for_rows(self, seconds: float, *, or_end: bool = False) -> bool:
         """Wait up to *seconds* for an expected row, and return whether there is one.
@@ -188,11 +219,14 @@ class Relay:
         """Deliver the rows of the transactions that have ended. Returns their number."""
         with self._changed:
             self._rounds_begun += 1
+            is_awaited, self._is_awaited = self._is_awaited, False
             ended = [row_id for row_id, is_open in self._expected.items() if not is_open()]
             for row_id in ended:
                 del self._expected[row_id]
         if ended:
-            self._attempt(lambda: self._courier.deliver(ended))
+            self._submit(lambda: self._courier.deliver(ended))
+            if is_awaited and self.store.has_one_writer:
+                self._attempt(self._courier.delete_delivered)
         with self._changed:
             self._rounds_ended += 1
             self._changed.notify_all()
@@ -203,6 +237,7 @@ class Relay:
     def _start_sweeps(self) -> None:
         """Ask for a sweep of all rows. The caller must hold `_changed`."""
         self._has_leftovers = True
+        self._changed.notify_all()
         self._sweeper = self._sweeper or self._start(self._sweep)
 
     def _sweep(self) -> None:
@@ -212,18 +247,40 @@ class Relay:
                     self._sweeper = None
                     return
             self._sweep_once()
+            if rests := self._sweeps.has_found_none and not self.store.stays_connected:
+                self._attempt(self.store.release)
             self._stopped.wait(SWEEP_SECONDS)
+            if rests:
+                with self._changed:
+                    self._changed.wait_for(self._is_sweep_due, EMPTY_SECONDS)
+
+    def _is_sweep_due(self) -> bool:
+        return self._has_leftovers or self._stopped.is_set()
 
     def _sweep_once(self) -> None:
         with self._changed:
             takes_all, self._has_leftovers = self._has_leftovers, False
-        self._attempt(lambda: self._sweeps.run(takes_all=takes_all))
+        self._submit(lambda: self._sweeps.run(takes_all=takes_all))
         self._attempt(self._courier.store_delays)
         with self._changed:  # A failed attempt above has set `_has_leftovers` again.
             if self._problem is not None and not self._has_leftovers and not self._stopped.is_set():
                 self._problem = None
                 self._changed.notify_all()
                 log.info("the outbox has submitted the rows that had to wait")
+
+    def _submit(self, step: Callable[[], Exception | None]) -> None:
+        """Like `_attempt`, and notes whether the cluster takes tasks."""
+
+        def noting() -> Exception | None:
+            try:
+                delay = step()
+            except QuorateError:
+                self._is_down = True
+                raise
+            self._is_down = False
+            return delay
+
+        self._attempt(noting)
 
     def _attempt(self, step: Callable[[], Exception | None]) -> None:
         """Run *step*. If it raises or returns an exception, sweeps try again."""
@@ -262,6 +319,11 @@ class _Sweeps:
         self._courier = courier
         self._stopped = stopped
 
+    @property
+    def has_found_none(self) -> bool:
+        """Whether the last sweep saw no waiting row."""
+        return not self._newest
+
     def run(self, *, takes_all: bool) -> Exception | None:
         """Go through the table once. Returns why some rows have to wait longer, if they do.
 
@@ -269,26 +331,20 @@ class _Sweeps:
         """
         delay, after = None, ""
         newest = self._newest
+        held: Held = {}
         while True:
             try:
-                ids = self._store.waiting(after=after, limit=SWEEP_IDS_MAX)
+                ids = self._store.waiting(after=after, limit=IDS_MAX)
             finally:
                 self.has_connected.set()
             after = self._newest = max(ids, default=after)
-            delay = self._deliver([id_ for id_ in ids if takes_all or id_ <= newest]) or delay
-            if len(ids) < SWEEP_IDS_MAX or self._stopped.is_set():
+            for batch in batches([id_ for id_ in ids if takes_all or id_ <= newest]):
+                if not self._stopped.is_set():
+                    delay = self._courier.deliver(batch, held) or delay
+                    self._courier.delete_delivered()
+            if len(ids) < IDS_MAX or self._stopped.is_set():
                 self._courier.delete_delivered()
                 return delay
-
-    def _deliver(self, ids: Sequence[str]) -> Exception | None:
-        delay = None
-        # In random order, so that several workers share a backlog.
-        for batch in sorted(batches(ids), key=lambda _batch: random_bits(32)):
-            if self._stopped.is_set():
-                break
-            delay = self._courier.deliver(batch) or delay
-            self._courier.delete_delivered()
-        return delay
 
 
 _relays: dict[Hashable, Relay] = {}

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple, Protocol
 
 from quorate.client.client import Client, many_tasks
+from quorate.client.defaults import sources
 from quorate.client.read_only import check_call
 from quorate.client.submissions import Submission, check_data
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
@@ -21,6 +22,13 @@ from quorate.protocol.wire.ids import new_alias, new_id
 
 TABLE = "quorate_outbox"
 ID_CHARACTERS = 36
+
+# The rows that this process has added while it had a test's cluster. That cluster gets no others.
+rows_of_tests: set[str] = set()
+
+
+class TooLarge(ValueError):
+    """A task's data is too large for an outbox."""
 
 
 class Row(NamedTuple):
@@ -41,9 +49,15 @@ class Store(Protocol):
     # Whether only the application's own connection can see the table, as with SQLite in memory. A
     # relay then starts no thread, and works only in `flush`.
     is_private: bool
+    # Whether a deletion in the background could fail the application's next transaction.
+    has_one_writer: bool
+    stays_connected: bool  # Whether a worker keeps its connection while the table is empty.
 
-    def waiting(self, *, after: str, limit: int) -> Sequence[str]:
-        """Return the first ids of waiting rows that are greater than *after*, in order."""
+    def waiting(self, *, after: str, limit: int, containing: Sequence[str] = ()) -> Sequence[str]:
+        """Return the first ids of waiting rows that are greater than *after*, in order.
+
+        With *containing*, only of rows whose submission has one of these texts.
+        """
 
     def read(self, ids: Sequence[str]) -> Sequence[Row]:
         """Return those of the rows that are committed and wait."""
@@ -76,7 +90,8 @@ def new_row(submission: Submission[Any], client: Client) -> tuple[str, Row]:
 
     Raises:
         TypeError: *submission* is not a `Submission`, or its data cannot be sent.
-        ValueError: an option is invalid or is `unique`, or the data is too large.
+        ValueError: an option is invalid.
+        TooLarge: the data does not fit into a row.
     """
     if not isinstance(submission, Submission):
         raise TypeError(f"{submission!r} is not a submission: pass `handler.submission(…)`")
@@ -96,6 +111,8 @@ def new_row(submission: Submission[Any], client: Client) -> tuple[str, Row]:
             check_data([submission], error)
             raise
         _check(body, characters=len(text))
+    if sources.tests:
+        rows_of_tests.add(row_id)
     trace = json.dumps(outgoing.headers) if outgoing.headers else None
     return str(body["id"]).lower(), Row(row_id, text, trace)
 
@@ -105,17 +122,17 @@ def key_of(row_id: str) -> str:
     return f"outbox:{row_id}"
 
 
+def text_of(name: str, value: object) -> str:
+    """What the submission in each row contains whose field *name* has this *value*."""
+    return to_text({name: value})[1:-1]
+
+
 def _alias_of(body: dict[str, Any]) -> str:
     """An id by which the cluster finds the task even if the submission joins an earlier one."""
     return new_alias(ordering_key(body["type"], body, body["data"]))
 
 
 def _check(body: dict[str, Any], *, characters: int) -> None:
-    if "unique" in body:
-        raise ValueError(
-            f"{body['type']}: the outbox does not take `unique`, because the cluster could then"
-            " skip the task of a committed transaction; use `debounce`, or submit the task directly"
-        )
     if SUBMISSION.read(body).errors:
         # Check again as the node will see it, with lists for tuples and strings for UUIDs.
         errors = SUBMISSION.read(plain(body)).errors
@@ -126,6 +143,6 @@ def _check(body: dict[str, Any], *, characters: int) -> None:
     if characters * 3 > PAYLOAD_BYTES_MAX:
         size = len(pack(plain(body["data"])))
         if size > PAYLOAD_BYTES_MAX:
-            raise ValueError(
+            raise TooLarge(
                 f"{body['type']}: data has {size:,} bytes, the limit is {PAYLOAD_BYTES_MAX:,}"
             )
