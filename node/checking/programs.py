@@ -1,32 +1,46 @@
-"""Opens the resources of the code to try, if the user has asked for that."""
+"""Loads the code to try, and opens its resources if the user has asked for that."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable, Mapping
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
-from typing import Any
+from typing import Any, NamedTuple
 
 from quorate.node.checking.local_run import Program
 from quorate.worker.handler import Handler
-from quorate.worker.loading.handlers import surroundings_in
+from quorate.worker.loading.declared import Modules, load_objects
+from quorate.worker.loading.handlers import load_handlers, surroundings_in
+from quorate.worker.middleware import RunMiddleware
 from quorate.worker.runs.open_resources import WorkerResources
 
 
+class Code(NamedTuple):
+    """The code to try, as it was imported."""
+
+    handlers: Mapping[str, Handler[..., Any]]
+    modules: Modules
+    middleware: Sequence[RunMiddleware] = ()  # What every run needs, also without resources.
+
+
+def load_code(modules: Sequence[str]) -> Code:
+    """Import the modules, as `quorate worker` does."""
+    return Code(load_handlers(modules), load_objects(modules))
+
+
 @asynccontextmanager
-async def open_program(
-    modules: Iterable[str], handlers: Mapping[str, Handler[..., Any]], *, with_resources: bool
-) -> AsyncIterator[Program]:
-    """Yield the program of *modules*, with its resources and middleware if *with_resources*.
+async def open_program(code: Code, *, with_resources: bool) -> AsyncIterator[Program]:
+    """Yield the program of *code*, with its resources and middleware if *with_resources*.
 
     Raises:
         ResourceFailed: a resource could not be opened.
     """
     if not with_resources:
-        yield Program(handlers)
+        yield Program(code.handlers, middleware=code.middleware)
         return
-    surroundings = surroundings_in(modules, handlers.values())
+    surroundings = surroundings_in(code.modules, code.handlers.values())
+    middleware = list(dict.fromkeys([*code.middleware, *surroundings.middleware]))
     # An outbox would take its rows from the workers, and could not deliver them.
     to_open = [item for item in surroundings.resources if not item.__quorate_resource__().is_outbox]
     async with WorkerResources(to_open, on_failure=lambda: None) as resources:
         await resources.open()
-        yield Program(handlers, resources.values, surroundings.middleware)
+        yield Program(code.handlers, resources.values, middleware)

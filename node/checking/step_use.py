@@ -22,9 +22,11 @@ _AGENT_STEP = re.compile(r" \d+/model \d+#")  # The name of a step in which an a
 
 def may_use_steps(handler: Handler[..., Any], saved: SavedTask) -> bool:
     """Whether it takes a context, has run an agent, or has a way to `Context.current()`."""
-    if handler.has_context or any(_AGENT_STEP.search(step["name"]) for step in saved.steps):
+    if any(_AGENT_STEP.search(step["name"]) for step in saved.steps):
         return True
-    return _leads_to_current(handler.function)
+    if (function := getattr(handler, "task_function", None)) is not None:
+        return _leads_to_current(function)  # The handler of a Django task always takes a context.
+    return handler.has_context or _leads_to_current(handler.function)
 
 
 @cache

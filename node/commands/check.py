@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import logging
 import os
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import asdict
 from functools import partial
 from pathlib import Path
@@ -20,15 +20,12 @@ from quorate.client.read_only import read_only
 from quorate.client.urls import parse_urls
 from quorate.node.checking.findings import LEVELS, Group, is_accepted
 from quorate.node.checking.leftovers import Leftover
-from quorate.node.checking.programs import open_program
+from quorate.node.checking.programs import Code, load_code, open_program
 from quorate.node.checking.survey import Survey
 from quorate.node.commands.apply import application_option
-from quorate.node.commands.calls import with_client
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json
 from quorate.runtime.terminal import echo, echo_heading, echo_progress, echo_text
-from quorate.worker.loading.declared import load_objects
-from quorate.worker.loading.handlers import load_handlers
 
 EXIT_PROBLEMS = 1
 EXIT_INCOMPLETE = 3
@@ -78,35 +75,42 @@ def _acceptable(text: str) -> str:
 @resources_option
 @application_option
 @client_options
-def check(
-    *,
-    modules: tuple[str, ...],
-    accepted: tuple[str, ...],
-    with_resources: bool,
-    url: str,
-    patience: float,
-    wants_json: bool,
-    **scope: Any,
-) -> int:
+def check(*, modules: tuple[str, ...], **options: Any) -> int:
     """Try the code in MODULE against the unfinished tasks and the schedules of the cluster.
 
     It only reads. It runs the code between the steps of workflows, but no steps and no other tasks.
     The exit status is 1 if it finds a problem, and otherwise 3 if it could not check everything.
     """
+    return check_code(partial(load_code, modules), **options)
 
-    async def work(client: Client) -> int:
-        with _silence():
-            async with open_program(modules, handlers, with_resources=with_resources) as program:
-                survey = Survey(client, program, modules=load_objects(modules), **scope)
-                with _progress_bar(survey):
-                    await survey.run()
-        return _report(survey, accepted, wants_json=wants_json)
 
-    adopt_cluster(parse_urls(url), {})
-    with read_only("`quorate check` changes nothing"):
-        with _silence():
-            handlers = load_handlers(modules)
-        return with_client(url, patience, work)
+def check_code(
+    load: Callable[[], Code],
+    *,
+    accepted: tuple[str, ...],
+    with_resources: bool,
+    url: str,
+    token: str | None = None,
+    patience: float,
+    wants_json: bool,
+    **scope: Any,
+) -> int:
+    """Check the code that *load* imports, print the findings, and return the exit status."""
+
+    async def run(code: Code) -> Survey:
+        async with (
+            Client(url, patience_seconds=patience, token=token) as client,
+            open_program(code, with_resources=with_resources) as program,
+        ):
+            survey = Survey(client, program, modules=code.modules, **scope)
+            with _progress_bar(survey):
+                await survey.run()
+        return survey
+
+    adopt_cluster(parse_urls(url), {"token": token})
+    with read_only("`quorate check` changes nothing"), _silence():
+        survey = asyncio.run(run(load()))
+    return _report(survey, accepted, wants_json=wants_json)
 
 
 @contextlib.contextmanager

@@ -6,7 +6,8 @@ import asyncio
 import os
 import pdb  # noqa: T100 - The user asks for it.
 import re
-from collections.abc import Mapping
+from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import click
@@ -30,7 +31,7 @@ from quorate.node.checking.judging import (
     why_unchecked,
 )
 from quorate.node.checking.local_run import LocalRun, Program
-from quorate.node.checking.programs import open_program
+from quorate.node.checking.programs import Code, load_code, open_program
 from quorate.node.checking.saved_tasks import SavedTask, read_task
 from quorate.node.checking.step_use import may_use_steps
 from quorate.node.commands.calls import confirm, yes_option
@@ -39,8 +40,6 @@ from quorate.node.commands.options import patience_option, url_option
 from quorate.node.commands.output import as_json
 from quorate.runtime.terminal import echo
 from quorate.worker.exceptions import frames_of_handler
-from quorate.worker.handler import Handler
-from quorate.worker.loading.handlers import load_handlers
 from quorate.worker.outcomes import CANCELLED, Completed, Failed, Suspended
 from quorate.worker.steps.errors import StepFailed
 
@@ -60,33 +59,41 @@ _CONFIRMATION = "for real? The effects are real, and the task in the cluster may
 @resources_option
 @url_option
 @patience_option
-def replay(
-    *,
-    source: str,
-    modules: tuple[str, ...],
-    debugs: bool,
-    from_step: str | None,
-    url: str,
-    patience: float,
-    **options: bool,
-) -> int:
+def replay(*, modules: tuple[str, ...], **options: Any) -> int:
     """Run a task here, with the code in MODULE. Nothing changes in the cluster.
 
     FILE is from `quorate task ID --export FILE`. Saved steps return their results. Other steps, and
     tasks that are not workflows, have real side effects, so they run only after a confirmation. The
     exit status is 1 if the run fails, or if `quorate check` would report a problem.
     """
+    return replay_code(partial(load_code, modules), **options)
+
+
+def replay_code(
+    load: Callable[[], Code],
+    *,
+    source: str,
+    debugs: bool,
+    from_step: str | None,
+    url: str,
+    token: str | None = None,
+    patience: float,
+    **options: bool,
+) -> int:
+    """Replay a task with the code that *load* imports, and return the exit status."""
     if options["dry_run"] and options["yes"]:
         raise click.UsageError("--dry-run cannot be combined with --yes")
-    adopt_cluster(parse_urls(url), {})
+    adopt_cluster(parse_urls(url), {"token": token})
     configure_logging("replay", for_people=True)
     with read_only("`quorate replay` changes nothing in the cluster"):
-        is_file = os.path.lexists(source)
-        saved = read_export(source) if is_file else asyncio.run(_fetch(source, url, patience))
+        if os.path.lexists(source):
+            saved = read_export(source)
+        else:
+            saved = asyncio.run(_fetch(source, Client(url, patience_seconds=patience, token=token)))
         task = saved.task
         if from_step is not None:
             saved = saved.before(from_step)
-        session = _Session(modules, load_handlers(modules), saved)
+        session = _Session(load(), saved)
         steps = f", with {len(saved.steps):,} saved steps" if saved.steps else ""
         echo(f"Replaying the {task['status']} task {task['id']} of type {task['type']}{steps}.")
         status = session.run(**options)
@@ -95,11 +102,11 @@ def replay(
         return status
 
 
-async def _fetch(task_id: str, url: str, patience: float) -> SavedTask:
+async def _fetch(task_id: str, client: Client) -> SavedTask:
     neither = f"{task_id!r} is neither a file nor"
     if not _ID.fullmatch(task_id):
         raise ConfigurationError(f"{neither} the whole id of a task, which has 36 characters")
-    async with Client(url, patience_seconds=patience) as client:
+    async with client:
         try:
             return await read_task(client, task_id)
         except TaskUnknown:
@@ -109,22 +116,19 @@ async def _fetch(task_id: str, url: str, patience: float) -> SavedTask:
 class _Session:
     """A dry run, and then a real one if the user agrees."""
 
-    def __init__(
-        self, modules: tuple[str, ...], handlers: Mapping[str, Handler[..., Any]], saved: SavedTask
-    ) -> None:
-        if (type_ := saved.task["type"]) not in handlers:
-            known = format_names(sorted(handlers))
+    def __init__(self, code: Code, saved: SavedTask) -> None:
+        if (type_ := saved.task["type"]) not in code.handlers:
+            known = format_names(sorted(code.handlers))
             raise ConfigurationError(f"no handler has the type {type_!r}, only {known}")
         self.error: BaseException | None = None  # The exception of the last run.
-        self._modules = modules
-        self._handlers = handlers
+        self._code = code
         self._saved = saved
 
     def run(self, *, dry_run: bool, yes: bool, with_resources: bool) -> int:
         """Check and replay the task, and return the exit status."""
         task = self._saved.task
-        handler = self._handlers[task["type"]]
-        findings = judge_data(Program(self._handlers), task)
+        handler = self._code.handlers[task["type"]]
+        findings = judge_data(Program(self._code.handlers), task)
         status = _print_findings(findings)
         if not can_start(findings):
             return status
@@ -151,9 +155,7 @@ class _Session:
         return status | self._print_end(run)
 
     async def _run(self, *, with_resources: bool, runs_functions: bool) -> LocalRun:
-        async with open_program(
-            self._modules, self._handlers, with_resources=with_resources
-        ) as program:
+        async with open_program(self._code, with_resources=with_resources) as program:
             run = LocalRun(program, self._saved, runs_functions=runs_functions)
             await run.run()
         self.error = run.error

@@ -33,6 +33,11 @@ def read_only(reason: str) -> AbstractContextManager[None]:
     return checking(refuse_write)
 
 
+def is_on() -> bool:
+    """Whether the process is inside `read_only`."""
+    return any(check.__module__ == __name__ for check in checks)
+
+
 @contextmanager
 def checking(check: Check) -> Iterator[None]:
     """Within the block, pass each call to *check* before the call is sent."""

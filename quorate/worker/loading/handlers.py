@@ -16,7 +16,7 @@ from quorate.cluster.errors import ConfigurationError
 from quorate.worker.handler import Handler
 from quorate.worker.loading.deferred import Home, deferred_resources
 from quorate.worker.loading.imports import values_in, with_imported
-from quorate.worker.loading.modules import expanded, is_pattern, load_modules
+from quorate.worker.loading.modules import FOR_DJANGO, expanded, is_pattern, load_modules
 from quorate.worker.middleware import RunMiddleware
 from quorate.worker.resources import Deferred, Resource, offers_resource
 
@@ -148,6 +148,8 @@ def _no_handlers_message(name: str) -> str:
     module = next(iter(load_modules(name).values()))
     where = getattr(module, "__file__", None) or "no file"
     message = f"module {name!r}, found in {where}, has no @task handler"
+    if any(hasattr(type(value), "aenqueue") for value in vars(module).values()):
+        return f"{message}: for Django's tasks, {FOR_DJANGO}"
     if hasattr(module, "__path__") and not is_pattern(name) and name not in sys.stdlib_module_names:
         return f"{message}: for all modules of the package, write '{name}.*'"
     return message

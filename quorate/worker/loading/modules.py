@@ -23,6 +23,7 @@ from quorate.worker.loading import flask_context
 _ALL = ".*"
 # Importing these would start a program, or need what production does not have.
 _LEFT_OUT = re.compile(r"__\w+__|tests?|test_\w*|conftest|migrations|alembic|node_modules")
+FOR_DJANGO = "use `manage.py` with quorate_worker, quorate_apply, quorate_check or quorate_replay"
 
 
 def is_pattern(name: str) -> bool:
@@ -62,6 +63,10 @@ def load_modules(name: str) -> dict[str, ModuleType]:
                 error.add_note(advice)
             raise  # The module exists, but imports a missing module, which the traceback names.
         raise ConfigurationError(_not_found_message(root)) from None
+    except Exception as error:
+        if type(error).__name__ in ("AppRegistryNotReady", "ImproperlyConfigured"):
+            error.add_note(f"If the module has Django's tasks, {FOR_DJANGO}")
+        raise
     submodules = dict(_import_all(root, module, name)) if is_pattern(name) else {}
     return {root: module, **submodules}
 
