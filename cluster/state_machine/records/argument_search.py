@@ -20,6 +20,8 @@ import msgspec
 
 from quorate.cluster.state_machine.payloads import JSON, MSGPACK
 
+# The entry of a task's `meta` that names its positional `args`, separated by commas.
+PARAMETERS_ENTRY: Final = "django_parameters"
 _BY_NAME: Final = "*"  # The `TaskSpec.argument` of data that has the arguments by name.
 _ENCRYPTED: Final = "$encrypted"  # The prefix of the fields of an encrypted value (`envelopes.py`).
 _NUMBER: Final = re.compile(r"-?(?:0|[1-9]\d{0,19})(\.\d+)?([eE][-+]?\d+)?", re.ASCII)
@@ -91,6 +93,14 @@ def data_of(content: bytes, content_type: str) -> Any:
         args, kwargs, _ = json.loads(data["celery"]["body"])
         data = {"args": args, "kwargs": kwargs}
     return data
+
+
+def with_names(data: Any, meta: tuple[tuple[str, str], ...]) -> Any:
+    """*data*, in which the positional arguments of a Django task also stand under their names."""
+    names = dict(meta).get(PARAMETERS_ENTRY)
+    if names is None or type(data) is not dict or type(data.get("args")) is not list:
+        return data
+    return {"named": dict(zip(names.split(","), data["args"], strict=False)), "given": data}
 
 
 def _parsed_values(text: str) -> Iterator[object]:

@@ -8,8 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from quorate.cluster.state_machine import payloads
+from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.payloads import Payload
-from quorate.cluster.state_machine.records.argument_search import Argument, data_of
+from quorate.cluster.state_machine.records.argument_search import Argument, data_of, with_names
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.task_index import SearchStep
 from quorate.cluster.state_machine.records.tasks import Task
@@ -56,7 +57,7 @@ def _with_arguments(
     work = step.examined + WORK_MIN + payloads.read_size(task.payload) // BYTES_PER_CHECK
     is_found = all(argument.may_be_in(content) for argument in arguments)
     if is_found:
-        data = data_of(content, spec.content_type)
+        data = with_names(data_of(content, spec.content_type), (task.extras or NO_EXTRAS).meta)
         work += len(arguments) * len(content) // UNPACKED_BYTES_PER_CHECK
         is_found = all(
             argument.is_in(data, spec.argument, takes_unnamed=is_typed) for argument in arguments

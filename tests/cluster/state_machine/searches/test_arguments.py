@@ -37,6 +37,14 @@ def is_found(data, wanted, **options):
     return bool(in_memory)
 
 
+@pytest.mark.parametrize(("name", "matches"), [("order_id", True), ("args", True), ("note", False)])
+def test_a_positional_argument_of_django_has_its_name(name, matches):
+    wanted = {"arguments": ((name, "4711"),)}
+    meta = (("django_parameters", "order_id,note"),)
+
+    assert is_found({"args": [4711, "x"], "kwargs": {}}, wanted, meta=meta) == matches
+
+
 @pytest.mark.parametrize(
     ("data", "search", "matches"),
     [
