@@ -41,7 +41,7 @@ WORKLOADS = {
     "django": 3_000,
     "django_timeout": 3_000,
     "django_pool": 3_000,
-    "django_default": 400,
+    "django_default": 3_000,
     "sqlalchemy": 2_000,
     "http": 1_500,
 }
@@ -49,7 +49,8 @@ TARGETS = {
     ("django", "dramatiq"): 1.2,
     ("django_pool", "dramatiq"): 1.2,
     ("django_timeout", "celery"): 1.8,
-    ("django_default", "celery"): 1.0,
+    ("django_default", "celery"): 6.0,
+    ("django_default", "dramatiq"): 6.0,
     ("sqlalchemy", "dramatiq"): 1.0,
     ("http", "dramatiq"): 1.0,
 }
@@ -98,7 +99,7 @@ class Receivers:
         ).fetchone()
         is_fair = (
             connections == rows
-            if workload == "django_default"
+            if workload == "django_default" and system != "quorate"
             else connections <= REUSED_CONNECTIONS_MAX
         )
         if not is_fair:

@@ -39,7 +39,8 @@ def on_quorate(processes: Processes, workload: str, tasks: int) -> Backlog:
         command = ["django", "quorate_worker"]
         timeout = TIMEOUT_SECONDS if workload == "django_timeout" else None
         data = {"args": [TEXT], "kwargs": {}}
-        task = Submission("real_work.shop.tasks.run", data, timeout=timeout)
+        meta = {"django_parameters": "item"}  # As `enqueue` sends it.
+        task = Submission("real_work.shop.tasks.run", data, timeout=timeout, meta=meta)
     else:
         command, task = ["quorate", "worker", "real_work.on_quorate"], Submission("run", TEXT)
     with BlockingClient(environment["QUORATE_URL"]) as client:

@@ -6,15 +6,19 @@ methods return plain dicts, which `quorate.types` describes. `client.py` submits
 
 from __future__ import annotations
 
+import asyncio
 import logging
-from collections.abc import AsyncGenerator, Mapping
+from collections.abc import AsyncGenerator, Callable, Mapping
 from datetime import timedelta
+from functools import partial
 from typing import TYPE_CHECKING, Any, Literal, TypedDict, TypeVar, Unpack, overload
 
 from quorate.client.callers import Callers, DefaultCallers
 from quorate.client.current_run import begin_effect
+from quorate.client.errors import TaskUnknown
 from quorate.client.failover import REPLY_SECONDS, Caller
 from quorate.client.large_values import download
+from quorate.client.repeatable_calls import READS
 from quorate.client.signals import Signal, as_sent
 from quorate.client.submissions import without_none
 from quorate.conversion.values import plain
@@ -42,6 +46,10 @@ SignalChoice = Literal["keep", "discard"]
 _NOTHING: Mapping[str, object] = {}
 PAGE_LIMIT = 1_000  # The largest page that a node returns.
 SEARCH_SECONDS = 70.0  # Longer than the minute after which a node gives up a search of all tasks.
+_UNCOMMITTED = (
+    "A task that is enqueued inside a transaction exists only after the commit. If that is still to"
+    " come, make this call in `transaction.on_commit`."
+)
 
 
 class Calls:
@@ -49,6 +57,8 @@ class Calls:
 
     def __init__(self, callers: Callers | DefaultCallers) -> None:
         self._callers = callers
+        # Submits the task with this id if it still waits in an outbox. It blocks.
+        self._deliver: Callable[[str], None] | None = None
 
     @property
     def _caller(self) -> Caller:
@@ -83,7 +93,8 @@ class Calls:
         extras: Mapping[str, object] = _NOTHING
         if after_index is not None:
             extras = {"consistency": "stale", "min_index": after_index}
-        reply = await self._caller.call(
+        call = partial(
+            self._caller.call,
             name,
             body,
             extras=extras,
@@ -91,7 +102,17 @@ class Calls:
             patience_seconds=patience_seconds,
             answer_seconds=answer_seconds,
         )
-        return reply.value
+        try:
+            return (await call()).value
+        except TaskUnknown:
+            if self._deliver is None or name in READS:
+                raise
+        await asyncio.to_thread(self._deliver, str(body.get("task_id") or body.get("id")))
+        try:
+            return (await call()).value
+        except TaskUnknown as error:
+            error.add_note(_UNCOMMITTED)
+            raise
 
     async def _all(
         self, name: str, field: str, filters: Mapping[str, object]

@@ -6,10 +6,9 @@ Django creates a backend for each thread. All of them share one client.
 from __future__ import annotations
 
 import inspect
-import logging
-import sys
-from collections.abc import Callable, Iterable, Mapping
-from functools import cache, lru_cache
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from functools import cache
 from typing import TYPE_CHECKING, Any
 
 from django.apps import apps
@@ -21,10 +20,11 @@ from quorate.client.blocking import BlockingClient, keep_open_at_exit
 from quorate.client.current_run import begin_effect
 from quorate.client.defaults import default_settings
 from quorate.client.errors import Forbidden, TaskUnknown
+from quorate.client.outbox.rows import TooLarge
 from quorate.client.submissions import Submission
 from quorate.client.urls import parse_urls
-from quorate.cluster.errors import ConfigurationError
-from quorate.django.commits import is_in_transaction
+from quorate.django.checks import check_settings, check_table
+from quorate.django.commits import after_all_commits, awaited_databases, is_in_test_case
 from quorate.django.interface import (
     BaseTaskBackend,
     InvalidTask,
@@ -44,35 +44,18 @@ from quorate.django.results import (
     runs_from,
 )
 from quorate.django.task import (
-    BACKEND_OPTIONS,
     QuorateTask,
     as_stored,
     mistakes_in,
     options_of,
+    signature_of,
     submission_of,
 )
-from quorate.protocol.validation.task_options import SECONDS_MAX
-from quorate.runtime import once
 
 if TYPE_CHECKING:
     from quorate.django.outbox import Outbox
 
 PATIENCE_SECONDS = 10.0  # Well below the 30-second request timeout of servers such as gunicorn.
-
-_INSIDE_TRANSACTION = (
-    "%s was enqueued inside a transaction, so it may run before the commit and read old rows, or"
-    ' run although the transaction is rolled back. Set "outbox": True in the OPTIONS of TASKS[%r]'
-    ' and run `manage.py migrate`, or set "outbox": False to keep submitting at once'
-)
-_warned: set[str] = set()  # The aliases of the backends that have logged that warning.
-
-_UNEVALUATED: dict[str, Any] = {}  # An annotation may use a name that only type checkers import.
-if sys.version_info >= (3, 14):
-    from annotationlib import Format
-
-    _UNEVALUATED["annotation_format"] = Format.FORWARDREF
-
-log = logging.getLogger(__name__)
 
 
 class QuorateBackend(BaseTaskBackend):
@@ -94,16 +77,21 @@ class QuorateBackend(BaseTaskBackend):
         """The client that all threads share."""
         options = self.options
         urls = parse_urls(self.urls) if options.get("url") else None
-        return _client(urls, options.get("patience", PATIENCE_SECONDS), options.get("token"))
+        patience = options.get("patience", PATIENCE_SECONDS)
+        client = _client(self.alias, urls, patience, options.get("token"))
+        client._original._deliver = self._deliver
+        return client
 
     @property
     def outbox(self) -> Outbox | None:
-        """The outbox, if the option of this name is set."""
-        if not self.options.get("outbox"):
+        """The outbox, unless it is switched off, or the project cannot have its table."""
+        is_wanted = self.options.get("outbox")
+        if is_wanted is False or not (is_wanted or apps.is_installed("quorate.django")):
             return None
         from quorate.django.outbox import Outbox  # noqa: PLC0415 - It imports a model.
 
-        return Outbox(self.alias, self.client)
+        outbox = Outbox(self.alias, self.client)
+        return outbox if is_wanted or outbox.has_database else None
 
     def validate_task(self, task: Task[..., Any]) -> None:
         """Check the options of *task*, when it is defined and when it is enqueued.
@@ -124,25 +112,42 @@ class QuorateBackend(BaseTaskBackend):
     def enqueue(
         self, task: Task[..., Any], args: Iterable[Any], kwargs: Mapping[str, Any]
     ) -> TaskResult[Any]:
-        """Submit the task at once, and return when a majority of the nodes has stored it.
+        """Submit the task, and return when a majority of the nodes has stored it.
 
-        With the outbox, store it in the current transaction instead, without asking the cluster.
+        Inside a transaction, the commit submits it instead: from a row of the outbox if possible.
 
         Raises:
-            InvalidTask: an option is invalid, or the outbox does not take the task.
+            InvalidTask: an option is invalid.
             TypeError, ValueError: the arguments do not match the function, or are not JSON.
             NotCommitted: no node could accept the task, so it was not submitted.
             OutcomeUnknown: the task may have been submitted.
         """
         submission = self.submission_of(task, args, kwargs)
-        if (outbox := self.outbox) is not None:
-            return self._add(outbox, task, submission)
-        # An explicit `"outbox": False` silences the warning.
-        if "outbox" not in self.options and self.alias not in _warned and is_in_transaction():
-            once.mark(_warned, self.alias)
-            log.warning(_INSIDE_TRANSACTION, task.module_path, self.alias)
+        databases = [] if self.options.get("outbox") is False else awaited_databases()
+        outbox = self.outbox
+        if outbox is not None and self._needs_row(outbox, submission, databases):
+            with suppress(TooLarge):
+                return self._add(outbox, task, submission)
         begin_effect("task", submission.type)
         body = prepared(submission).body()
+        if not databases:
+            return self._submit(task, submission, body)
+        if outbox is not None:
+            outbox.end_request()
+        after_all_commits(lambda: self._submit(task, submission, body), databases)
+        return result_of(in_outbox(body["id"], submission), task, Runs([], started_at=None))
+
+    def _needs_row(self, outbox: Outbox, submission: Submission[Any], databases: list[str]) -> bool:
+        if databases:
+            return outbox.database in databases
+        if self.options.get("outbox"):
+            return True
+        # A task must not overtake the rows that an outage has left in the table.
+        return not is_in_test_case() and outbox.has_rows_before(submission)
+
+    def _submit(
+        self, task: Task[..., Any], submission: Submission[Any], body: dict[str, Any]
+    ) -> TaskResult[Any]:
         stored = {**UNREAD, "data": submission.data, **self.client.call("submit", body)}
         if "data_bytes" in stored:  # The response leaves out large data.
             # A duplicate has the earlier task's data, so download that. For a debounced task, use
@@ -184,7 +189,7 @@ class QuorateBackend(BaseTaskBackend):
         row = outbox.find(result_id)
         if row is None:  # The task may have moved to the cluster in the meantime.
             return self.read(result_id)
-        stored = in_outbox(row.id, Submission.from_json(row.submission), row.refusal)
+        stored = in_outbox(result_id, Submission.from_json(row.submission), row.refusal)
         task = as_submitted(_task_of(stored), stored, self.alias)
         return result_of(stored, task, Runs(worker_ids=[], started_at=None))
 
@@ -205,41 +210,24 @@ class QuorateBackend(BaseTaskBackend):
 
     def check(self, **_kwargs: Any) -> list[checks.CheckMessage]:
         """Check the settings, without a connection to the cluster."""
-        known = {"url", "token", "patience", "outbox", "reuse_connections", *BACKEND_OPTIONS}
-        mistakes = [
-            f"{name} is not an option; the options are: {', '.join(sorted(known))}"
-            for name in self.options.keys() - known
-        ]
-        mistakes += mistakes_in(
-            {name: self.options[name] for name in self.options.keys() & BACKEND_OPTIONS}
-        )
-        patience = self.options.get("patience", PATIENCE_SECONDS)
-        if not isinstance(patience, int | float) or not 0 <= patience <= SECONDS_MAX:
-            mistakes.append(f"patience must be 0 to {SECONDS_MAX} seconds, not {patience!r}")
-        for name in ("outbox", "reuse_connections"):
-            if not isinstance(value := self.options.get(name, False), bool):
-                mistakes.append(f"{name} must be True or False, not {value!r}")
-        if self.options.get("outbox") is True and not apps.is_installed("quorate.django"):
-            mistakes.append("outbox needs 'quorate.django' in INSTALLED_APPS")
-        try:
-            parse_urls(self.urls)
-        except ConfigurationError as error:
-            mistakes.append(f"url: {error}")
-        for name in self.queues:
-            mistakes += mistakes_in({"queue": name})
-        place = f"TASKS[{self.alias!r}]"
-        return [checks.Error(f"{place}: {text}", id="quorate.E001") for text in sorted(mistakes)]
+        return check_settings(self) or check_table(self)
 
     def _add(
         self, outbox: Outbox, task: Task[..., Any], submission: Submission[Any]
     ) -> TaskResult[Any]:
         try:
             task_id = outbox.add(submission)
+        except TooLarge:
+            raise
         except ValueError as error:
             raise InvalidTask(str(error)) from None
         result = result_of(in_outbox(task_id, submission), task, Runs([], started_at=None))
         outbox.on_commit(lambda: task_enqueued.send_robust(type(self), task_result=result))
         return result
+
+    def _deliver(self, task_id: str) -> None:
+        if (outbox := self.outbox) is not None:
+            outbox.deliver(task_id)
 
     def _runs(self, stored: Stored) -> Runs:
         if runs := only_run(stored):
@@ -256,7 +244,7 @@ def check_arguments(task: Task[..., Any], args: Iterable[Any], kwargs: Mapping[s
     Raises:
         TypeError: the function does not accept them.
     """
-    signature = _signature_of(task.func)
+    signature = signature_of(task.func)
     context = (None,) if task.takes_context else ()
     try:
         signature.bind(*context, *args, **kwargs)
@@ -264,16 +252,11 @@ def check_arguments(task: Task[..., Any], args: Iterable[Any], kwargs: Mapping[s
         raise TypeError(f"{task.module_path}: {error}") from None
 
 
-@lru_cache(maxsize=4_096)
-def _signature_of(function: Callable[..., Any]) -> inspect.Signature:
-    """The outermost signature: a decorator may take other arguments than the function inside."""
-    return inspect.signature(function, follow_wrapped=False, **_UNEVALUATED)
-
-
 @cache
 def _client(
-    urls: tuple[str, ...] | None, patience_seconds: float, token: str | None
+    _alias: str, urls: tuple[str, ...] | None, patience_seconds: float, token: str | None
 ) -> BlockingClient:
+    """Each backend has a client of its own, which delivers that backend's rows."""
     client = BlockingClient(urls, patience_seconds=patience_seconds, token=token)
     keep_open_at_exit(client)  # An outbox submits its last tasks at exit.
     return client

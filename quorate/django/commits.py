@@ -6,22 +6,44 @@ wraps the connection's `commit`, and calls the callbacks that were registered he
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
 from django.db import connections, transaction
 
 
-def is_in_transaction() -> bool:
-    """Whether this thread's writes wait for a commit. A `TestCase`'s own blocks do not count."""
-    for connection in connections.all(initialized_only=True):
-        if connection.in_atomic_block:
-            if not all(block._from_testcase for block in connection.atomic_blocks):
-                return True
-        elif connection.connection is not None and not connection.autocommit:
-            return True
-    return False
+def awaited_databases() -> list[str]:
+    """The databases in which this thread's writes wait for a commit.
+
+    Under a `TestCase` there are none, because no commit will come.
+    """
+    if is_in_test_case():
+        return []
+    return [
+        each.alias
+        for each in connections.all(initialized_only=True)
+        if each.in_atomic_block or (each.connection is not None and not each.autocommit)
+    ]
+
+
+def is_in_test_case() -> bool:
+    """Whether this thread is inside the transaction of a `TestCase`."""
+    opened = connections.all(initialized_only=True)
+    return any(block._from_testcase for each in opened for block in each.atomic_blocks)
+
+
+def after_all_commits(callback: Callable[[], object], databases: Sequence[str]) -> None:
+    """Call *callback* when the current transaction of each of the *databases* has committed."""
+    waiting = set(databases)
+
+    def count(database: str) -> None:
+        waiting.remove(database)
+        if not waiting:
+            callback()
+
+    for database in databases:
+        on_commit(partial(count, database), database)
 
 
 def on_commit(callback: Callable[[], object], database: str) -> None:

@@ -9,6 +9,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import fields, replace
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack, cast
 
+from django.conf import settings
+
 from quorate.client.submissions import without_none
 from quorate.django.backend import check_arguments
 from quorate.django.interface import Task
@@ -79,6 +81,8 @@ def schedule(
 ) -> Callable[[T], T]:
     """`quorate.schedule` for a Django task. `manage.py quorate_apply` creates the schedule.
 
+    A cron expression is in the project's `TIME_ZONE`, unless you give a `timezone`.
+
     Raises:
         ValueError: the expression or the time zone is invalid.
         TypeError: an option is missing or unknown, or the task does not accept the arguments.
@@ -86,6 +90,9 @@ def schedule(
     from quorate.worker import schedules  # noqa: PLC0415 - Few projects need it.
 
     kwargs = as_stored("@schedule", arguments or {})
+    is_unzoned = bool(cron or timing.get("cron")) and timing.get("timezone") is None
+    if is_unzoned and settings.TIME_ZONE not in (None, "UTC"):
+        timing["timezone"] = settings.TIME_ZONE
     add = schedules.schedule(cron, name=name, arguments={"args": [], "kwargs": kwargs}, **timing)
 
     def decorate(task: T) -> T:
@@ -93,7 +100,9 @@ def schedule(
         check_arguments(task, (), kwargs)
         handler: Handler[..., Any] = Handler(task.module_path, _handler_stub, {})
         handler.schedules = converted.schedules
-        return cast("T", replace(converted, schedules=add(handler).schedules))
+        entries = add(handler).schedules
+        unzoned = (*converted._unzoned, entries[-1].name) if is_unzoned else converted._unzoned
+        return cast("T", replace(converted, schedules=entries, _unzoned=unzoned))
 
     return decorate
 

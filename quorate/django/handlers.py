@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from inspect import iscoroutinefunction
 from typing import Any
 
@@ -18,16 +18,18 @@ from quorate.django.backend import QuorateBackend
 from quorate.django.encryption import of_arguments, of_result
 from quorate.django.interface import Task
 from quorate.django.leftovers import watch_connections
+from quorate.django.open_transactions import mistake_of_step
 from quorate.django.results import as_call
 from quorate.django.runs import DjangoTaskRun
 from quorate.django.task import options_of
-from quorate.django.tenants import forget_tenant_of_process
+from quorate.django.tenants import keep_tenant_in_context
 from quorate.django.threads import check_asgiref, moved_here
 from quorate.worker.context import Context
 from quorate.worker.handler import Handler
 from quorate.worker.loading.handlers import handlers_in
 from quorate.worker.loading.modules import refusing_waits
 from quorate.worker.middleware import middleware
+from quorate.worker.steps.workflow import step_checks
 from quorate.worker.webhooks import is_webhook
 
 PROCESSES = "quorate.django.processes"  # A subprocess imports its handler from this module.
@@ -35,6 +37,8 @@ PROCESSES = "quorate.django.processes"  # A subprocess imports its handler from 
 
 class _TaskHandler(Handler[..., Any]):
     """Also takes the data that `notify` submits, which becomes the task's only argument."""
+
+    task_function: Callable[..., Any]  # The project's own, which `function` calls.
 
     def bind(self, payload: Any, argument: str | None = None) -> dict[str, Any]:
         # Data that is not an object must not become `args`.
@@ -44,12 +48,8 @@ class _TaskHandler(Handler[..., Any]):
 @middleware  # A cluster in a test finds it here, in the module of the handlers' functions.
 def own_connections(_context: Context) -> Iterator[None]:
     """Give each run its own connections, and close them at its end, as for a request."""
-    try:
-        with moved_here():
-            yield
-    finally:
-        if PROCESSES in sys.modules:
-            forget_tenant_of_process()
+    with moved_here():
+        yield
 
 
 def project_tasks() -> list[Task[..., Any]]:
@@ -87,10 +87,20 @@ def project_modules() -> list[str]:
     return sorted(sys.modules.keys() & names)
 
 
+def project_objects(backend: QuorateBackend) -> dict[str, list[Any]]:
+    """Return the objects of each of the `project_modules`, with the handlers of its tasks."""
+    modules = {name: list(vars(sys.modules[name]).values()) for name in project_modules()}
+    for task in project_tasks():
+        modules[task.func.__module__].append(handler_of(task, backend))
+    return modules
+
+
 def handler_of(task: Task[..., Any], backend: QuorateBackend) -> Handler[..., Any]:
     """Return the handler of *task*. Async tasks run on the worker's loop, others on threads."""
     check_asgiref()
     watch_connections()
+    keep_tenant_in_context()
+    step_checks.add(mistake_of_step)
 
     def run(context: Context, args: Any = None, kwargs: Any = None) -> Any:
         return DjangoTaskRun(task, backend, context, args or [], kwargs or {}).call()
@@ -119,5 +129,6 @@ def handler_of(task: Task[..., Any], backend: QuorateBackend) -> Handler[..., An
         report_hints={kind: report.declared for kind, report in reports.annotations.items()},
         require_encryption=getattr(task, "require_encryption", None),
     )
+    handler.task_function = task.func
     handler.schedules = getattr(task, "schedules", ())
     return handler

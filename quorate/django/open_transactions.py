@@ -1,27 +1,41 @@
-"""Finds the transactions that a task has left open. Closing their connections rolls them back."""
+"""Finds the transactions that are open on this thread. Closing a connection rolls its own back."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any
 
-from quorate.worker.context import Context
+from django.db import connections
+from django.db.transaction import TransactionManagementError
+
+from quorate.django.leftovers import close_cursors
 
 _OPEN, _FAILED = 2, 3  # PQTRANS_INTRANS and PQTRANS_INERROR of libpq.
 
 
-def warn_of_open_transactions(opened: Iterable[Any]) -> None:
-    """Warn of uncommitted work. Call this when a task or step has returned, before closing."""
-    for conn in opened:
-        is_lost = conn.in_atomic_block or (is_in_transaction(conn) and not _has_only_read(conn))
-        if is_lost and (context := Context.current()) and context._source is not None:
-            text = (
-                "the task or a step has returned inside an open transaction of the database"
-                f" {conn.alias!r}, which is rolled back: commit it before returning"
-            )
-            context.log.warning(text)
-            context._source.warn(text)
+def check_committed() -> None:
+    """Fail a task or step that has just returned on this thread, if it has left writes open."""
+    if (conn := _uncommitted()) is None:
+        return
+    close_cursors(conn)
+    conn.close()
+    if conn.in_atomic_block:  # Django would never connect again.
+        del connections[conn.alias]
+    raise TransactionManagementError(
+        f"the task or a step has returned inside an open transaction of the database"
+        f" {conn.alias!r}, which is rolled back: commit it before returning"
+    )
+
+
+def mistake_of_step() -> str | None:
+    """Why this thread may not begin a step now, if it may not."""
+    if (conn := _uncommitted()) is None:
+        return None
+    return (
+        f"is inside a transaction of the database {conn.alias!r}. A wait or a crash would roll that"
+        " back, although the step is saved as completed: put `transaction.atomic` inside the"
+        " step's function"
+    )
 
 
 def is_in_transaction(connection: Any) -> bool:
@@ -39,6 +53,14 @@ def transaction_status(driver: Any) -> int:
     """libpq's status of a connection. In psycopg 3, `info` would take 15 times as long."""
     status: int = (getattr(driver, "pgconn", None) or driver.info).transaction_status
     return status
+
+
+def _uncommitted() -> Any:
+    """A connection that has an `atomic` block, or writes that wait for a commit, or None."""
+    for conn in connections.all(initialized_only=True):
+        if conn.in_atomic_block or (is_in_transaction(conn) and not _has_only_read(conn)):
+            return conn
+    return None
 
 
 def _has_only_read(connection: Any) -> bool:

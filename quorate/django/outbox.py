@@ -1,4 +1,4 @@
-"""The outbox of a backend with `"outbox": True`: stores tasks in the project's transactions.
+"""The outbox of a backend: stores tasks in the project's transactions.
 
 It imports a model, so only a project that has the app `quorate.django` can import it.
 """
@@ -6,50 +6,101 @@ It imports a model, so only a project that has the app `quorate.django` can impo
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from functools import reduce
+from operator import or_
 from typing import TYPE_CHECKING, Any
+from weakref import WeakKeyDictionary
 
-from django.db import connections, router, transaction
+from django.db import OperationalError, ProgrammingError, connections, router, transaction
+from django.db.models import Q
 
 from quorate.client.blocking import BlockingClient
 from quorate.client.outbox.mysql import ISOLATION_LEVEL_QUERY
 from quorate.client.outbox.relays import Relay, relay_of
-from quorate.client.outbox.rows import Row, groups_to_write, new_row
-from quorate.client.submissions import Submission
+from quorate.client.outbox.rows import TABLE, Row, groups_to_write, new_row, text_of
+from quorate.client.submissions import Submission, requested
+from quorate.conversion.values import from_text
 from quorate.django.commits import on_commit
 from quorate.django.models import OutboxRow
 
 if TYPE_CHECKING:
     from quorate.worker.resources import Resource
 
+# For each connection and backend, the rows that the next commit submits in one request.
+_uncommitted: WeakKeyDictionary[Any, dict[str, list[str]]] = WeakKeyDictionary()
+
 
 class Outbox:
     """The rows of one backend, in the database that the project's routers choose for writing."""
 
     def __init__(self, backend: str, client: BlockingClient) -> None:
+        self.database: str = router.db_for_write(OutboxRow)
         self._backend = backend
         self._client = client._original
-        self._database = router.db_for_write(OutboxRow)
+
+    @property
+    def has_database(self) -> bool:
+        """False in a project without `DATABASES`."""
+        engine: str = connections[self.database].settings_dict["ENGINE"]
+        return engine != "django.db.backends.dummy"
 
     def add(self, submission: Submission[Any]) -> str:
-        """Store a task in the current transaction, and return its id.
+        """Store a task in the current transaction, and return its id. The commit submits it.
 
         Raises:
-            ValueError: an option is invalid or is `unique`, or the data is too large.
+            ValueError: an option is invalid.
+            TooLarge: the data does not fit into a row.
         """
         task_id, row = new_row(submission, self._client)
-        OutboxRow.objects.using(self._database).create(backend=self._backend, **row._asdict())
-        self.on_commit(lambda: self._announce(row.id))
+        with _naming_migrate():
+            OutboxRow.objects.using(self.database).create(backend=self._backend, **row._asdict())
+        connection = connections[self.database]
+        if not connection.run_on_commit:  # Earlier rows were committed or rolled back.
+            self.end_request()
+        ids = _uncommitted.setdefault(connection, {}).setdefault(self._backend, [])
+        ids.append(row.id)
+        self.on_commit(lambda: self._submit(ids))
         return task_id
+
+    def end_request(self) -> None:
+        """Let the commit submit later rows only after the callbacks that it has by now."""
+        _uncommitted.pop(connections[self.database], None)
+
+    def has_rows_before(self, submission: Submission[Any]) -> bool:
+        """Whether a row has the ordering key of *submission*, or is one of its dependencies."""
+        options = requested(submission.options)
+        conditions = [Q(id__in=options["depends_on"])] if options.get("depends_on") else []
+        if "key" in options:
+            conditions.append(Q(submission__contains=text_of("key", options["key"])))
+        if not conditions:
+            return False
+        with _naming_migrate():
+            return bool(self._rows().filter(reduce(or_, conditions), refusal=None).exists())
 
     def on_commit(self, callback: Callable[[], object]) -> None:
         """Call *callback* after the commit in the outbox's database."""
-        on_commit(callback, self._database)
+        on_commit(callback, self.database)
 
     def find(self, task_id: str) -> OutboxRow | None:
         """Return the row of a task, if the current transaction can see one."""
-        rows = OutboxRow.objects.using(self._database).filter(backend=self._backend, id=task_id)
-        row: OutboxRow | None = rows.first()
-        return row
+        with _naming_migrate():
+            chosen = self._rows().filter(submission__contains=text_of("id", task_id))
+            rows: list[OutboxRow] = list(self._rows().filter(id=task_id)) or list(chosen)
+        return next((row for row in rows if from_text(row.submission)["id"] == task_id), None)
+
+    def deliver(self, task_id: str) -> None:
+        """Submit a task if its row is committed and still waits. The thread must not be Django's.
+
+        Raises:
+            QuorateError: the cluster does not take the task now.
+        """
+        relay = self._relay()
+        if not relay.store.is_private:
+            try:
+                relay.deliver(task_id)
+            finally:
+                relay.store.release()
 
     def __quorate_resource__(self) -> Resource[None]:
         from quorate.worker.resources import Resource  # noqa: PLC0415 - Only workers need it.
@@ -60,36 +111,57 @@ class Outbox:
 
         return Resource(sweeping, name=f"outbox of TASKS[{self._backend!r}]", is_outbox=True)
 
-    def _announce(self, row_id: str) -> None:
-        relay = self._relay()
-        relay.expect(row_id)
-        if relay.store.is_private:
-            relay.flush()
+    def _rows(self) -> Any:
+        return OutboxRow.objects.using(self.database).filter(backend=self._backend)
+
+    def _submit(self, ids: list[str]) -> None:
+        """The first callback of a commit submits all its rows. The relay skips rolled-back ones."""
+        if committed := ids.copy():
+            ids.clear()
+            self._relay().submit_committed(committed)
 
     def _relay(self) -> Relay:
         return relay_of(
-            (self._backend, self._database, self._client),
-            lambda: Relay(_ModelStore(self._backend, self._database), self._client),
+            (self._backend, self.database, self._client),
+            lambda: Relay(_ModelStore(self._backend, self.database), self._client),
         )
+
+
+@contextmanager
+def _naming_migrate() -> Iterator[None]:
+    """Add the remedy to an error about the table. Databases have no common code for it."""
+    try:
+        yield
+    except (OperationalError, ProgrammingError) as error:
+        reason = str(error).partition("\n")[0]
+        if TABLE not in reason:
+            raise
+        raise type(error)(f"{reason}. If the table is missing, run `manage.py migrate`") from error
 
 
 class _ModelStore:
     """The `Store` of a relay. Each of its threads gets a connection of its own from Django."""
 
+    stays_connected = False  # Every project has this outbox, also if it never uses it.
+
     def __init__(self, backend: str, database: str) -> None:
         connection = connections[database]
         # In Django's test database, a second connection would make the first fail at random.
         self.is_private = connection.vendor == "sqlite" and connection.is_in_memory_db()
+        self.has_one_writer = connection.vendor == "sqlite"
         self._database = database
         self._is_mysql = connection.vendor == "mysql"
         self._waiting = OutboxRow.objects.using(database).filter(backend=backend, refusal=None)
 
-    def waiting(self, *, after: str, limit: int) -> list[str]:
-        rows = self._rows().filter(id__gt=after).order_by("id")
-        return list(rows.values_list("id", flat=True)[:limit])
+    def waiting(self, *, after: str, limit: int, containing: Sequence[str] = ()) -> list[str]:
+        has_text = reduce(or_, (Q(submission__contains=text) for text in containing), Q())
+        rows = self._rows().filter(has_text, id__gt=after).order_by("id")
+        with _naming_migrate():
+            return list(rows.values_list("id", flat=True)[:limit])
 
     def read(self, ids: Sequence[str]) -> list[Row]:
-        return [Row(*row) for row in self._rows().filter(id__in=ids).values_list(*Row._fields)]
+        with _naming_migrate():
+            return [Row(*row) for row in self._rows().filter(id__in=ids).values_list(*Row._fields)]
 
     def delete(self, ids: Sequence[str]) -> None:
         # `delete` would load the rows first, if the project listens to the deletion of any model.

@@ -15,6 +15,7 @@ from quorate.django.backend import QuorateBackend
 from quorate.django.handlers import handler_of
 from quorate.django.interface import Task, task_backends
 from quorate.django.log_levels import follow_log_level
+from quorate.django.sessions import keep_sessions
 from quorate.worker.handler import Handler
 
 _worker_handlers = list(logging.root.handlers)
@@ -31,5 +32,7 @@ def __getattr__(name: str) -> Handler[..., Any]:
         raise AttributeError(name)  # noqa: TRY004 - Python expects this exception.
     backend = task_backends[alias]
     assert isinstance(backend, QuorateBackend)
+    if "reuse_connections" not in backend.options:
+        keep_sessions()
     handler = globals()[name] = handler_of(task, backend)
     return handler

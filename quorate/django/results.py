@@ -15,6 +15,7 @@ from quorate.conversion.encryption.envelopes import decrypt, opened
 from quorate.django.encryption import of_arguments
 from quorate.django.interface import Task, TaskError, TaskResult, TaskResultStatus
 from quorate.django.task import PRIORITY_ENTRY
+from quorate.exception_names import current_name
 from quorate.protocol.wire.ids import unix_ms_of
 from quorate.protocol.wire.timestamps import of_caller
 
@@ -218,8 +219,8 @@ def _time_of(task_id: str) -> str | None:
 
 
 def _exception_path(raised: Mapping[str, Any]) -> str:
-    """Return an exception's import path, restoring the `builtins.` prefix if it was omitted."""
+    """Return the path from which an exception can be imported today, also with `builtins.`."""
     exception_type: str | None = raised["attributes"].get(STANDS_FOR, raised["type"])
     if exception_type is None:  # The worker reported no exception type.
         return OTHER_ERROR
-    return exception_type if "." in exception_type else f"builtins.{exception_type}"
+    return current_name(exception_type) if "." in exception_type else f"builtins.{exception_type}"

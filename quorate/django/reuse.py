@@ -24,8 +24,7 @@ from quorate.django.leftovers import close_cursors
 from quorate.django.open_transactions import is_in_transaction, transaction_status
 from quorate.django.tenants import forget_tenant_of_connection
 from quorate.worker.context import Context
-from quorate.worker.middleware import RunMiddleware, middleware
-from quorate.worker.runs.thread_state import emptied_locals
+from quorate.worker.middleware import middleware
 
 # Without `CONN_HEALTH_CHECKS`, connections are still checked this often. After a restart of the
 # database, each attempt of a task could otherwise get another broken one.
@@ -35,12 +34,6 @@ _NO_TRANSACTION = 0  # PQTRANS_IDLE of libpq.
 is_reusing: ContextVar[bool] = ContextVar("quorate.django.is_reusing", default=False)
 _idle: deque[ConnectionSet] = deque()
 _inherited: list[object] = []  # If a fork freed these, a driver might end its parent's sessions.
-
-
-def begin_reuse() -> RunMiddleware:
-    """Prepare a worker's own process, and return the middleware that all its runs must have."""
-    emptied_locals.add(connections.close_all)
-    return reused_connections
 
 
 @middleware
@@ -98,7 +91,7 @@ def _make_reusable(connection: Any) -> bool:
     """Clean up as Django does after a request. Returns False if a transaction is open."""
     if connection.in_atomic_block or connection.run_on_commit or connection.errors_occurred:
         return False
-    if is_in_transaction(connection):  # It must stay open until the task has got its warning.
+    if is_in_transaction(connection):  # It must stay open until the task has failed.
         return False
     close_cursors(connection)
     if connection.health_check_done:

@@ -12,9 +12,9 @@ from types import TracebackType
 from typing import Any
 
 from asgiref.sync import sync_to_async
-from django.db import connections
 from django.utils import timezone
 
+from quorate.client import read_only
 from quorate.client.blocking import BlockingClient
 from quorate.client.current_run import around_handler
 from quorate.client.errors import Forbidden
@@ -32,9 +32,8 @@ from quorate.django.interface import (
     task_finished,
     task_started,
 )
-from quorate.django.open_transactions import warn_of_open_transactions
+from quorate.django.open_transactions import check_committed
 from quorate.django.threads import DatabaseThread
-from quorate.exception_names import released_name
 from quorate.runtime import once
 from quorate.worker.context import Context, GiveUp, NotStarted
 from quorate.worker.kept_values import kept
@@ -121,13 +120,16 @@ class DjangoTaskRun:
         self._send(task_started)
 
     def _send(self, signal: Any) -> None:
+        if read_only.is_on():  # The receivers must not record a run of `quorate_check`.
+            return
         with around_handler():  # A receiver may enqueue, also in each run of a workflow.
             signal.send_robust(type(self._backend), task_result=self._result)
 
     def _read(self) -> TaskResult[Any]:
         """The task's state. For a first attempt, the lease has all of it, which saves a request."""
         backend, context = self._backend, self._context
-        if context._first_attempt is None and backend.client not in _forbidden_clients:
+        is_needed = context._first_attempt is None and not read_only.is_on()
+        if is_needed and backend.client not in _forbidden_clients:
             try:
                 return backend.read(context.task_id, self._task)
             except Forbidden:
@@ -142,8 +144,7 @@ class DjangoTaskRun:
         return [*context, *self._result.args]
 
     def _complete_async_task(self, value: Any) -> Any:
-        # No middleware sees the connections of this thread.
-        warn_of_open_transactions(connections.all(initialized_only=True))
+        check_committed()  # No middleware sees the connections of this thread.
         return self._complete(value)
 
     def _complete(self, value: Any) -> Any:
@@ -206,7 +207,7 @@ class DjangoTaskRun:
 
 
 def _path_of(kind: type[BaseException]) -> str:
-    return released_name(f"{kind.__module__}.{kind.__qualname__}")
+    return f"{kind.__module__}.{kind.__qualname__}"
 
 
 def _frames_of_task(error: BaseException) -> TracebackType | None:

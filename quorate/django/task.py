@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import inspect
+import sys
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
+from functools import lru_cache
 from typing import Any, Literal, Self, cast, get_args
 
 from django.utils import timezone
@@ -22,6 +25,7 @@ from quorate.client.submissions import (
     without_none,
 )
 from quorate.cluster.state_machine.new_task import PRIORITY_NORMAL
+from quorate.cluster.state_machine.records.argument_search import PARAMETERS_ENTRY
 from quorate.conversion.annotations import Annotation
 from quorate.conversion.encryption.envelopes import ARGUMENT
 from quorate.conversion.reports import UNDECLARED, Report, ReportTypes
@@ -34,13 +38,19 @@ from quorate.protocol.wire.timestamps import Duration, PointInTime
 from quorate.runtime import once
 from quorate.runtime.mistakes import warn
 
-# Django has its own fields for these, and its backends choose the id and the origin.
-_NOT_OFFERED = {"queue", "priority", "delay", "run_at", "id", "origin"}
+# Django has its own fields for these, and its backends choose the origin.
+_NOT_OFFERED = {"queue", "priority", "delay", "run_at", "origin"}
 OPTIONS = {option.name for option in OF_USERS} - _NOT_OFFERED
 BACKEND_OPTIONS = {option.name for option in OF_TYPE} - _NOT_OFFERED  # Defaults for all tasks.
 # A task's definition may have an option that needs another, which only `using` adds.
 _DEFINITION = Shape("DjangoTask", *OF_USERS)
 PRIORITY_ENTRY = "django_priority"  # The `meta` key that stores the original Django priority.
+
+_UNEVALUATED: dict[str, Any] = {}  # An annotation may use a name that only type checkers import.
+if sys.version_info >= (3, 14):
+    from annotationlib import Format
+
+    _UNEVALUATED["annotation_format"] = Format.FORWARDREF
 
 _warned: set[str] = set()  # The tasks for which `_warn_of_keys` has warned.
 
@@ -50,6 +60,7 @@ _warned: set[str] = set()  # The tasks for which `_warn_of_keys` has warned.
 class QuorateTask(Task):  # type: ignore[type-arg]  # Django's own class has no parameters.
     """A Django task. An option that is None gets the backend's or the cluster's default."""
 
+    id: str | None = None
     max_attempts: int | None = None
     backoff: Backoff | None = field(default=None, hash=False)
     timeout: Duration | None = None
@@ -83,6 +94,7 @@ class QuorateTask(Task):  # type: ignore[type-arg]  # Django's own class has no 
     checkpoint: object = field(default=None, hash=False)
     require_encryption: bool | None = None
     schedules: tuple[Any, ...] = field(default=(), hash=False, repr=False)
+    _unzoned: tuple[str, ...] = field(default=(), repr=False)  # Schedules that got `TIME_ZONE`.
     _chosen: tuple[str, ...] = field(default=(), compare=False, repr=False)  # Set by `using`.
 
     def using(self, *, run_after: datetime | timedelta | None = None, **options: Any) -> Self:
@@ -185,6 +197,9 @@ def submission_of(
         options["meta"] = {**(options.get("meta") or {}), PRIORITY_ENTRY: str(int(task.priority))}
         if "priority" in implicit:
             implicit[f"meta.{PRIORITY_ENTRY}"] = str(int(task.priority))
+    if names := ",".join(_positional_names(task.func)[task.takes_context :][: len(data["args"])]):
+        options["meta"] = {**(options.get("meta") or {}), PARAMETERS_ENTRY: names}
+        implicit[f"meta.{PARAMETERS_ENTRY}"] = names
     if task.run_after is not None:
         is_aware = timezone.is_aware(task.run_after)
         options["run_at"] = task.run_after if is_aware else timezone.make_aware(task.run_after)
@@ -197,6 +212,20 @@ def submission_of(
     submission.returns, submission.reports = of_result(task), getattr(task, "reports", UNDECLARED)
     submission.argument = ALL_ARGUMENTS  # `enqueue` has already validated the arguments.
     return submission
+
+
+@lru_cache(maxsize=4_096)
+def signature_of(function: Callable[..., Any]) -> inspect.Signature:
+    """The outermost signature: a decorator may take other arguments than the function inside."""
+    return inspect.signature(function, follow_wrapped=False, **_UNEVALUATED)
+
+
+@lru_cache(maxsize=4_096)
+def _positional_names(function: Callable[..., Any]) -> tuple[str, ...]:
+    parameters = signature_of(function).parameters.values()
+    if all(each.kind in (each.VAR_POSITIONAL, each.VAR_KEYWORD) for each in parameters):
+        parameters = signature_of(inspect.unwrap(function)).parameters.values()
+    return tuple(each.name for each in parameters if each.kind < each.VAR_POSITIONAL)
 
 
 def as_quorate_priority(priority: int) -> int:

@@ -1,4 +1,4 @@
-"""Resets the current tenant of django-tenants and django-multitenant after a run.
+"""Ties the current tenant of django-tenants and django-multitenant to one run.
 
 In a request, each library's own middleware does this. This module imports neither library.
 """
@@ -6,7 +6,10 @@ In a request, each library's own middleware does this. This module imports neith
 from __future__ import annotations
 
 import sys
+import threading
 from typing import Any
+
+from asgiref.local import Local
 
 
 def forget_tenant_of_connection(connection: Any) -> None:
@@ -15,7 +18,14 @@ def forget_tenant_of_connection(connection: Any) -> None:
         connection.set_schema_to_public()
 
 
-def forget_tenant_of_process() -> None:
-    """Reset django-multitenant's thread-local tenant. A task's subprocess reuses one thread."""
-    if (library := sys.modules.get("django_multitenant.utils")) is not None:
-        library.unset_current_tenant()
+def keep_tenant_in_context() -> None:
+    """Do what django-multitenant's `TENANT_USE_ASGIREF` does, whatever that setting is.
+
+    A step on another thread would otherwise have no tenant, and so see the rows of all tenants.
+    """
+    library: Any = sys.modules.get("django_multitenant.utils")
+    if type(getattr(library, "_context", None)) is threading.local:
+        tenant = library.get_current_tenant()  # A test may have set one.
+        library._context = library._thread_locals = Local()
+        if tenant is not None:
+            library.set_current_tenant(tenant)

@@ -20,11 +20,12 @@ from django.core.cache import caches, close_caches
 from django.db import connections
 
 from quorate.cluster.errors import ConfigurationError
+from quorate.django import sessions
 from quorate.django.leftovers import close_broken, close_cursors
-from quorate.django.open_transactions import warn_of_open_transactions
+from quorate.django.open_transactions import check_committed, mistake_of_step
 from quorate.django.reuse import ConnectionSet, is_reusing
 from quorate.django.tenants import forget_tenant_of_connection
-from quorate.worker.context import Context
+from quorate.worker.context import Context, GiveUp
 
 
 def check_asgiref() -> None:
@@ -68,20 +69,23 @@ class DatabaseThread:
     async def around_async_task(self, context: Context) -> AsyncIterator[None]:
         """Wrap an async task."""
         self._enter()
-        reusable = None
+        is_sound = False
         try:
             yield
-            reusable = self._taken if context.cancelled.reason is None else None
+            is_sound = context.cancelled.reason is None
         finally:
-            if (closing := self._leave(reusable)) is not None:
+            if (closing := self._leave(is_sound=is_sound)) is not None:
                 await asyncio.shield(asyncio.wrap_future(closing))
 
     @contextmanager
     def around_step(self, *, is_moved: bool) -> Iterator[None]:
         """Wrap a step's function. *is_moved* is false if the step runs where its caller waits."""
         if not is_moved:
+            if mistake := mistake_of_step():  # It was made before the transaction began.
+                raise GiveUp(f"the step {mistake}")
             try:
                 yield
+                check_committed()
             finally:
                 close_broken()
             return
@@ -98,10 +102,11 @@ class DatabaseThread:
         with self._lock:
             self._users += 1
 
-    def _leave(self, reusable: ConnectionSet | None = None) -> Future[None] | None:
+    def _leave(self, *, is_sound: bool = False) -> Future[None] | None:
         """End one use of the thread. After the last one, close its connections and stop it.
 
-        Returns the future of that closing, if it happens. *reusable* is passed on before it.
+        Returns the future of that closing, if it happens. If the run *is_sound*, later runs may get
+        the connections.
         """
         with self._lock:
             self._users -= 1
@@ -112,9 +117,9 @@ class DatabaseThread:
                 thread.submit(close_broken)
                 return None
             del SyncToAsync.context_to_thread_executor[self._key]
-        if reusable is not None:
-            thread.submit(reusable.pass_on)
-        closing = thread.submit(_close_all)
+        if is_sound and self._taken is not None:
+            thread.submit(self._taken.pass_on)
+        closing = thread.submit(_close_all, is_sound=is_sound)
         thread.shutdown(wait=False)
         return closing
 
@@ -127,23 +132,25 @@ def moved_here() -> Iterator[None]:
         # Deleting alone would miss another thread's cache, which `sync_to_async` brings back.
         caches[alias] = None
         del caches[alias]
-    has_returned = False
+    has_connections = asyncio._get_running_loop() is None  # Async code has them on another thread.
+    is_sound = False
     try:
         yield
-        has_returned = True
+        if has_connections:
+            check_committed()
+        is_sound = True
     finally:
         close_caches()
-        if asyncio._get_running_loop() is None:  # Async code uses databases on another thread.
-            _close_all(has_returned=has_returned)
+        if has_connections:
+            _close_all(is_sound=is_sound)
 
 
-def _close_all(*, has_returned: bool = False) -> None:
-    """Close this thread's connections. The next run may have the same thread."""
-    opened = connections.all(initialized_only=True)
-    if opened and has_returned:
-        warn_of_open_transactions(opened)
-    for database in opened:
+def _close_all(*, is_sound: bool) -> None:
+    """Close this thread's connections, or pass them on. The next run may have the same thread."""
+    for database in connections.all(initialized_only=True):
         close_cursors(database)
+        if is_sound:
+            sessions.pass_on(database)
         database.close()
         forget_tenant_of_connection(database)
         # A task's process keeps what its apps have set up, unless Django would never reconnect.

@@ -1,4 +1,4 @@
-"""With `"outbox": True`, a task exists if and only if its transaction commits."""
+"""A task exists if and only if its transaction commits."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ import os
 import socket
 import subprocess
 import sys
-from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path
@@ -16,14 +15,14 @@ import pytest
 from django.conf import settings
 from django.core.management import call_command
 from django.db import connections, transaction
-from django.test import TestCase, override_settings
+from django.test import override_settings
 from shop import tasks
 
 from benchmarks.postgres import postgres, programs
 from quorate import BlockingClient
 from quorate.client.outbox.relays import flush_relays, stop_relays
-from quorate.django import QuorateBackend, options
-from quorate.django.interface import InvalidTask, task_enqueued
+from quorate.django import options
+from quorate.django.interface import task_enqueued
 from quorate.django.models import OutboxRow
 from tests.fixtures.outboxes import load_outbox
 from tests.mariadb import LOGGING_STATEMENTS, mariadb
@@ -164,12 +163,6 @@ def test_a_refused_row_does_not_get_the_result_of_a_later_one(client):
     assert debounced.get_result(refused.id).status == "FAILED"
 
 
-@pytest.mark.usefixtures("client")
-def test_unique_is_refused():
-    with pytest.raises(InvalidTask, match="the outbox does not take `unique`"):
-        tasks.pack.using(unique="waiting").enqueue("tea")
-
-
 @pytest.mark.usefixtures("database")
 def test_the_migration_makes_the_table_of_the_model(capsys):
     call_command("makemigrations", "quorate", check=True, dry_run=True)
@@ -259,7 +252,6 @@ def other_database(request, tmp_path):
 def run(program, database, cluster):
     variables = {
         "SHOP_CLUSTER": cluster.url,
-        "SHOP_OUTBOX": "yes",
         "DJANGO_SETTINGS_MODULE": "shop.settings",
         "PYTHONPATH": str(Path(__file__).parents[2]),
     }
@@ -312,43 +304,3 @@ def test_the_rows_that_a_release_left_are_run_after_a_migration(
     assert [finish(each).status for each in (tea, milk)] == ["SUCCESSFUL"] * 2
     assert (tea.args, milk.kwargs) == (["tea"], {"item": "milk"})
     assert [client.task(each)["queue"] for each in ids] == ["default", "reports"]
-
-
-@contextmanager
-def in_test_case():
-    blocks = TestCase._enter_atomics()
-    yield
-    TestCase._rollback_atomics(blocks)
-
-
-@contextmanager
-def without_autocommit():
-    transaction.set_autocommit(False)
-    yield
-    transaction.set_autocommit(True)
-
-
-@pytest.mark.parametrize(
-    ("blocks", "options", "warnings"),
-    [
-        pytest.param([transaction.atomic], {}, 1, marks=pytest.mark.slow),
-        ([without_autocommit], {}, 1),
-        ([in_test_case, transaction.atomic], {}, 1),
-        ([in_test_case], {}, 0),
-        ([], {}, 0),
-        ([transaction.atomic], {"outbox": False}, 0),
-    ],
-)
-def test_the_first_enqueue_in_a_transaction_warns_if_the_option_is_not_set(
-    shop, caplog, request, blocks, options, warnings
-):
-    backend = QuorateBackend(request.node.name, {"OPTIONS": {"url": shop.url, **options}})
-
-    with ExitStack() as stack, BlockingClient(shop.url) as client:
-        for block in blocks:
-            stack.enter_context(block())
-        for item in ("coffee", "tea"):
-            backend.enqueue(tasks.pack, [item], {})
-
-        assert items(client) == ["coffee", "tea"]
-    assert caplog.text.count('Set "outbox": True') == warnings

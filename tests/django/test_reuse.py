@@ -1,113 +1,29 @@
-"""Which database sessions the runs of a real worker get, with and without `reuse_connections`."""
+"""Which database sessions the runs of a real worker get, with `reuse_connections` on and off."""
 
-import json
-import os
 import sqlite3
-import subprocess
-import sys
-from contextlib import ExitStack, closing, contextmanager
-from pathlib import Path
+from contextlib import closing
 from urllib.parse import urlsplit
 
-import psycopg
 import pymysql
 import pytest
 
-from benchmarks.postgres import new_data, programs, serving
-from quorate import BlockingClient
-from quorate.testing.cluster import MemoryCluster
+from tests.django.ledgers import (  # noqa: F401 - One is a fixture.
+    INSERT,
+    KEPT,
+    POOL_OF_ONE,
+    SWEEPS,
+    TABLE,
+    each_kind,
+    server,
+    working,
+)
 from tests.mariadb import mariadb
 from tests.ports import next_port
 from tests.waiting import until
 
+# ruff: noqa: F811 - The functions name that fixture.
+
 pytestmark = pytest.mark.integration
-each_kind = pytest.mark.parametrize("kind", ["plain", "on_loop", "in_process"])
-
-TABLE = "CREATE TABLE entries (amount integer)"
-INSERT = "INSERT INTO entries VALUES (1)"
-SESSIONS = "SELECT count(*) FROM pg_stat_activity WHERE datname = 'postgres' AND usename = 'test'"
-SWEEPS = """SELECT pid FROM pg_stat_activity WHERE query LIKE 'SELECT "quorate%'"""
-POOL_OF_ONE = {"OPTIONS": {"pool": {"min_size": 1, "timeout": 5}}}
-KEPT = {"CONN_MAX_AGE": 600}
-
-
-class Server(ExitStack):
-    """PostgreSQL."""
-
-    def __init__(self, data):
-        super().__init__()
-        self._data, self._port = data, next_port()
-        self.settings = {"ENGINE": "django.db.backends.postgresql", "NAME": "postgres"}
-        self.settings |= {"HOST": "127.0.0.1", "PORT": self._port, "USER": "test"}
-
-    def restart(self):
-        self.close()
-        self.enter_context(serving(self._data, self._port, "--fsync=off"))
-        url = f"postgresql://test@127.0.0.1:{self._port}/postgres"
-        self.connection = self.enter_context(psycopg.connect(url, autocommit=True))
-
-    def count_others(self):
-        return self.connection.execute(SESSIONS).fetchone()[0] - 1
-
-
-class Ledger:
-    """Submits the ledger's tasks."""
-
-    def __init__(self, client):
-        self._client = client
-
-    def start(self, kind, *actions, max_attempts=1):
-        data = {"args": list(actions)}
-        return self._client.submit(f"ledger.tasks.{kind}", data, max_attempts=max_attempts)
-
-    def run(self, kind, *actions, **options):
-        return self.start(kind, *actions, **options).result(timeout=60)
-
-    def warnings(self, kind, *actions):
-        handle = self.start(kind, *actions)
-        handle.result(timeout=60)
-        return handle.task()["warnings"]
-
-    def together(self, count):
-        handles = [self.start(("plain", "on_loop")[n % 2], count) for n in range(count)]
-        return {each.result(timeout=60)["session"] for each in handles}
-
-    def cancel_while_running(self, kind):
-        handle = self.start(kind, "outlast")
-        until(lambda: self._client.task(handle.id)["progress"])
-        handle.cancel()
-        handle.ended(timeout=60)
-
-
-@contextmanager
-def working(database, *, slots=1, reuses=True, **options):
-    with MemoryCluster() as cluster, BlockingClient(cluster.url) as client:
-        options |= {"url": cluster.url} | ({"reuse_connections": True} if reuses else {})
-        variables = {
-            "DJANGO_SETTINGS_MODULE": "ledger.settings",
-            "LEDGER_DATABASE": json.dumps(database),
-            "LEDGER_OPTIONS": json.dumps(options),
-        }
-        manage = Path(__file__).with_name("manage.py")
-        if options.get("outbox"):
-            migrate = [sys.executable, manage, "migrate", "--verbosity=0"]
-            subprocess.run(migrate, env=os.environ | variables, check=True)
-        command = [sys.executable, manage, "quorate_worker", f"--slots={slots}"]
-        with subprocess.Popen(command, env=os.environ | variables) as worker:
-            try:
-                yield Ledger(client)
-            finally:
-                worker.terminate()
-
-
-@pytest.fixture(scope="module")
-def server():
-    if programs() is None:
-        pytest.skip("PostgreSQL is not installed")
-    with new_data() as data, Server(data) as server:
-        server.restart()
-        server.connection.execute(TABLE)
-        yield server
 
 
 @pytest.mark.slow
@@ -132,22 +48,16 @@ class TestOneSlot:
     @each_kind
     @pytest.mark.parametrize("begin", ["atomic", "autocommit", "BEGIN"])
     def test_no_open_transaction_reaches_a_run(self, ledger, kind, begin):
-        before = ledger.run(kind, begin, INSERT)["rows"]
+        before = ledger.run(kind)["rows"]
 
+        assert "open transaction of the database 'default'" in ledger.error(kind, begin, INSERT)
         assert ledger.run(kind, INSERT)["rows"] == before
         ledger.start(kind, "raise").ended(timeout=60)  # This would roll the second row back.
         assert ledger.run(kind)["rows"] == before + 1
 
     @each_kind
-    @pytest.mark.parametrize("begin", ["atomic", "autocommit", "BEGIN"])
-    def test_a_task_that_returns_without_its_commit_gets_a_warning(self, ledger, kind, begin):
-        (warning,) = ledger.warnings(kind, begin, INSERT)
-
-        assert "open transaction of the database 'default'" in warning
-
-    @each_kind
-    def test_a_task_that_loses_no_change_gets_no_warning(self, ledger, kind):
-        assert ledger.warnings(kind, "autocommit", INSERT, "commit", "SELECT 1") == []
+    def test_a_task_that_loses_no_change_completes(self, ledger, kind):
+        assert ledger.error(kind, "autocommit", INSERT, "commit", "SELECT 1") is None
 
     @each_kind
     def test_a_session_ends_with_a_run_that_raises(self, ledger, kind):
@@ -177,17 +87,6 @@ class TestOneSlot:
     @pytest.mark.parametrize(("kind", "threads"), [("thread", 1), ("new_thread", 3)])
     def test_tasks_in_a_row_have_one_thread_unless_they_refuse(self, ledger, kind, threads):
         assert len({ledger.run(kind) for _ in range(3)}) == threads
-
-
-def test_without_the_option_each_run_has_a_new_thread(server):
-    with working(server.settings | KEPT, reuses=False) as ledger:
-        assert ledger.run("thread") != ledger.run("thread")
-
-
-def test_without_the_option_a_task_or_a_step_without_its_commit_gets_a_warning(server):
-    with working(server.settings, reuses=False) as ledger:
-        for kind in ("plain", "on_loop", "in_process", "in_step"):
-            assert len(ledger.warnings(kind, "atomic", INSERT)) == 1, kind
 
 
 def test_the_outbox_leaves_the_whole_pool_to_the_tasks(server):

@@ -177,8 +177,9 @@ def test_a_suspended_task_is_running_and_finishes_once(task, shop, work, finish,
 def test_the_signal_has_the_exception_of_a_step(task, work, finish, finished):
     work()
 
-    finish(task.using(max_attempts=2).enqueue("gold"))
+    result = finish(task.using(max_attempts=2).enqueue("gold"))
 
+    assert result.errors[-1].exception_class.__name__ == "StepFailed"
     assert [errors[-1] for _, errors in finished.queue] == ["OutOfStock", "StepFailed"]
 
 

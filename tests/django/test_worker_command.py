@@ -127,19 +127,15 @@ def test_a_burst_runs_the_due_tasks_of_any_queue_and_ends(environment):
     assert result.status == "SUCCESSFUL"
 
 
-def test_it_submits_what_a_crash_left_in_the_outbox(shop, environment, finish):
-    with_outbox = {
-        "default": {**settings.TASKS["default"], "OPTIONS": {"url": shop.url, "outbox": True}}
-    }
+def test_it_submits_what_a_crash_left_in_the_outbox(environment, finish):
+    with transaction.atomic():
+        result = tasks.pack.enqueue("tea")
+        connection.run_on_commit.clear()  # As if the process died right after the commit.
 
-    with override_settings(TASKS=with_outbox):
-        with transaction.atomic():
-            result = tasks.pack.enqueue("tea")
-            connection.run_on_commit.clear()  # As if the process died right after the commit.
-        with running(environment | {"SHOP_OUTBOX": "yes"}):
-            until(lambda: not OutboxRow.objects.exists())
+    with running(environment):
+        until(lambda: not OutboxRow.objects.exists())
 
-            assert finish(result).status == "SUCCESSFUL"
+        assert finish(result).status == "SUCCESSFUL"
 
 
 def test_it_names_a_handler_that_is_no_task_of_django(environment, tmp_path):

@@ -31,4 +31,4 @@ if "QUORATE_URL" in os.environ:
     INSTALLED_APPS += ["quorate.django", *(["django_tasks"] if django.VERSION < (6, 0) else [])]
     TASKS = {"default": {"BACKEND": "quorate.django.QuorateBackend"}}
     if os.environ["WORKLOAD"] != "django_default":
-        TASKS["default"]["OPTIONS"] = {"outbox": True, "reuse_connections": True}
+        TASKS["default"]["OPTIONS"] = {"reuse_connections": True}

@@ -20,7 +20,6 @@ DATABASES = {
 }
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 FORCE_SCRIPT_NAME = "/agency/"
-TENANT_USE_ASGIREF = True
 TASKS = {
     "default": {
         "BACKEND": "quorate.django.QuorateBackend",

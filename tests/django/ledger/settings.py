@@ -2,11 +2,14 @@
 
 import json
 import os
+import sys
 
 import django
 import pymysql
 
 pymysql.install_as_MySQLdb()
+if os.environ["LEDGER_DRIVER"] == "psycopg2":
+    sys.modules["psycopg"] = None  # Django would prefer it.
 
 SECRET_KEY = "not-secret"  # noqa: S105 - Nothing is signed with it.
 INSTALLED_APPS = ["django.contrib.contenttypes", "quorate.django", "ledger"]

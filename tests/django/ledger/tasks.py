@@ -31,12 +31,20 @@ unfinished = []
 @receiver(connection_created)
 def name_session(connection, **_):
     sessions.setdefault(connection.connection, secrets.token_hex())
+    if connection.vendor == "postgresql":  # As a project does that sets its sessions up.
+        with connection.connection.cursor() as cursor:
+            cursor.execute("SET ledger.is_set_up = 'yes'")
 
 
 def sql(statement):
     with connection.cursor() as cursor:
         cursor.execute(statement)
         return cursor.fetchone()[0] if cursor.description else None
+
+
+def make_serializable():
+    driver = connection.connection
+    driver.isolation_level = 4 if hasattr(driver, "pgconn") else 3  # In psycopg 3, and in 2.
 
 
 def meet(count):
@@ -80,6 +88,9 @@ ACTIONS = {
     "commit": transaction.commit,
     "driver": lambda: setattr(connection.connection, "autocommit", False),
     "tenant": enter_tenant,
+    "serializable": make_serializable,
+    "isolation": transaction.atomic(lambda: sql("SHOW transaction_isolation")),
+    "library": lambda: type(connection.connection).__module__.partition(".")[0],
     "schema": lambda: connection.set_schema("acme"),
 }
 
@@ -148,3 +159,23 @@ async def on_loop(*actions):
 @task
 async def in_step(*actions):
     return await current_context().step("do", look_and_do, actions)
+
+
+@task
+def in_plain_step(*actions):
+    return current_context().step("do", look_and_do, actions).result()
+
+
+@task
+def step_in_transaction(is_made_inside):
+    context = current_context()
+    early = None if is_made_inside else context.step("do", look_and_do, ["SELECT 1"])
+    with transaction.atomic():
+        step = context.step("do", look_and_do, ["SELECT 1"]) if is_made_inside else early
+        return step.result()
+
+
+@task
+def insert(amount):
+    with connection.cursor() as cursor:
+        cursor.execute("INSERT INTO entries VALUES (%s)", [amount])

@@ -17,11 +17,12 @@ DATABASES = {
 }
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 USE_TZ = True
-TIME_ZONE = "UTC"  # Django makes it the time zone of the whole process.
+# Django makes it the time zone of the whole process.
+TIME_ZONE = os.environ.get("SHOP_TIME_ZONE", "UTC")
 TASKS = {
     "default": {
         "BACKEND": "quorate.django.QuorateBackend",
         "QUEUES": os.environ.get("SHOP_QUEUES", "default reports").split(),
-        "OPTIONS": {"url": os.environ.get("SHOP_CLUSTER"), "outbox": "SHOP_OUTBOX" in os.environ},
+        "OPTIONS": {"url": os.environ.get("SHOP_CLUSTER")},
     }
 }

@@ -128,7 +128,7 @@ def remember_type(context: Context):
     yield
 
 
-@schedule("0 3 * * *", arguments={"title": "nightly"})
+@schedule("0 3 * * *", timezone="UTC", arguments={"title": "nightly"})
 @options(process=True, limits=[printers], timeout=600)
 @task
 def print_orders(title):

@@ -9,8 +9,8 @@ from collections.abc import Collection
 from dataclasses import replace
 from typing import Any
 
-import click
 from django.core.management.base import BaseCommand, CommandError
+from django.db import connections
 
 from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.cluster.errors import QuorateError
@@ -24,22 +24,21 @@ from quorate.django.handlers import (
 )
 from quorate.django.log_levels import follow_log_level
 from quorate.django.management.backends import add_backend_option, backend_of
-from quorate.django.reuse import begin_reuse
+from quorate.django.management.parameters import Parameters
+from quorate.django.reuse import reused_connections
+from quorate.django.sessions import keep_sessions
 from quorate.logs import configure_logging
 from quorate.node.commands.worker import ProcessOptions, serve, settings_of, start_processes, worker
 from quorate.worker.loading.deferred import Home
 from quorate.worker.loading.handlers import by_type, handlers_in, queue_of, surroundings_in
 from quorate.worker.loading.unserved import listed, log
 from quorate.worker.processes.process_exit import end_process
+from quorate.worker.runs.thread_state import emptied_locals
 from quorate.worker.tasks import queues_of
 from quorate.worker.worker import WorkerSettings
 
-# The options of `quorate worker`, except those that the project's settings and checks replace.
-OPTIONS = [
-    option
-    for option in worker.params
-    if isinstance(option, click.Option) and option.name not in {"url", "commands", "wants_check"}
-]
+# The project's settings and checks replace some options of `quorate worker`.
+OPTIONS = Parameters(worker, without={"url", "commands", "wants_check", "modules"})
 QUEUES_HELP = "Queues to serve, comma-separated; by default, the QUEUES of the backend."
 
 
@@ -51,21 +50,12 @@ class Command(BaseCommand):
     def add_arguments(self, parser: ArgumentParser) -> None:
         """Add the options, with the help texts of `quorate worker`."""
         add_backend_option(parser)
-        context = click.Context(worker)
-        for option in OPTIONS:
-            usage, text = option.get_help_record(context) or ("", "")
-            with_value: dict[str, Any] = {"metavar": usage.partition(" ")[2]}
-            parser.add_argument(
-                *option.opts,
-                dest=option.name,
-                help=QUEUES_HELP if option.name == "queues" else text.replace("%", "%%"),
-                **({"action": "store_true"} if option.is_flag else with_value),
-            )
+        OPTIONS.add_to(parser, queues=QUEUES_HELP)
 
     def handle(self, *, backend: str, **values: Any) -> None:
 
         task_backend = backend_of(backend)
-        options = _parse_options(values)
+        options = OPTIONS.parse(values)
         process = ProcessOptions(*map(options.pop, ProcessOptions._fields))
         options["queues"] = options["queues"] or ",".join(sorted(task_backend.queues)) or None
         try:
@@ -93,8 +83,11 @@ def _serve(backend: QuorateBackend, settings: WorkerSettings) -> int:
         for task in project_tasks()
     ]
     surroundings = surroundings_in(project_modules(), queues=settings.queues, homes=homes)
+    emptied_locals.add(connections.close_all)  # No connection stays on a thread.
+    if (reuses := backend.options.get("reuse_connections")) is None:
+        keep_sessions()
     # Ours is the outermost, so that it also closes the connections of the project's middleware.
-    reusing = [begin_reuse()] if backend.options.get("reuse_connections") else []
+    reusing = [reused_connections] if reuses else []
     middleware = [own_connections, *reusing, *surroundings.middleware]
     surroundings = surroundings._replace(middleware=middleware)
     resources: list[Any] = [] if backend.outbox is None else [backend.outbox]
@@ -117,19 +110,3 @@ def _warn_of_unserved(types: Collection[str], queues: Collection[str] | None) ->
             "this worker does not serve %s: import `task` from django.tasks, not from quorate",
             listed(unserved),
         )
-
-
-def _parse_options(values: dict[str, Any]) -> dict[str, Any]:
-    """Parse and validate the options as `quorate worker` does, including environment variables."""
-    arguments = []
-    for option in OPTIONS:
-        value = values.get(str(option.name))
-        if option.is_flag and value:
-            arguments.append(option.opts[0])
-        elif not option.is_flag and value is not None:
-            arguments.append(f"{option.opts[0]}={value}")
-    try:
-        options = worker.make_context("quorate_worker", arguments).params
-    except click.ClickException as error:
-        raise CommandError(error.format_message(), returncode=error.exit_code) from None
-    return {str(option.name): options[str(option.name)] for option in OPTIONS}

@@ -1,0 +1,67 @@
+"""Django's system checks for a backend. They never connect to the cluster."""
+
+from __future__ import annotations
+
+import sys
+from typing import TYPE_CHECKING
+
+from django.apps import apps
+from django.core import checks
+from django.db import Error, connections
+
+from quorate.client.outbox.rows import TABLE
+from quorate.client.urls import parse_urls
+from quorate.cluster.errors import ConfigurationError
+from quorate.django.task import BACKEND_OPTIONS, mistakes_in
+from quorate.protocol.validation.task_options import SECONDS_MAX
+
+if TYPE_CHECKING:
+    from quorate.django.backend import QuorateBackend
+
+
+def check_settings(backend: QuorateBackend) -> list[checks.CheckMessage]:
+    """Return an error for each mistake in the backend's settings."""
+    options = backend.options
+    known = {"url", "token", "patience", "outbox", "reuse_connections", *BACKEND_OPTIONS}
+    mistakes = [
+        f"{name} is not an option; the options are: {', '.join(sorted(known))}"
+        for name in options.keys() - known
+    ]
+    mistakes += mistakes_in({name: options[name] for name in options.keys() & BACKEND_OPTIONS})
+    patience = options.get("patience", 0)
+    if not isinstance(patience, int | float) or not 0 <= patience <= SECONDS_MAX:
+        mistakes.append(f"patience must be 0 to {SECONDS_MAX} seconds, not {patience!r}")
+    for name in ("outbox", "reuse_connections"):
+        if not isinstance(value := options.get(name, False), bool):
+            mistakes.append(f"{name} must be True or False, not {value!r}")
+    if options.get("outbox") is True and not apps.is_installed("quorate.django"):
+        mistakes.append("outbox needs 'quorate.django' in INSTALLED_APPS")
+    try:
+        parse_urls(backend.urls)
+    except ConfigurationError as error:
+        mistakes.append(f"url: {error}")
+    for name in backend.queues:
+        mistakes += mistakes_in({"queue": name})
+    place = f"TASKS[{backend.alias!r}]"
+    return [checks.Error(f"{place}: {text}", id="quorate.E001") for text in sorted(mistakes)]
+
+
+def check_table(backend: QuorateBackend) -> list[checks.CheckMessage]:
+    """Report that the outbox's table is missing, but only to `manage.py check`.
+
+    Every command runs the checks. This one would stop `migrate`, and other commands may have no
+    database.
+    """
+    if sys.argv[1:2] != ["check"] or (outbox := backend.outbox) is None:
+        return []
+    try:
+        tables = connections[outbox.database].introspection.table_names()
+    except Error:  # As when an image is built.
+        return []
+    if TABLE in tables:
+        return []
+    text = f"TASKS[{backend.alias!r}]: the database {outbox.database!r} has no table {TABLE}"
+    hint = "Run `manage.py migrate`. Until then, `enqueue` fails inside a transaction."
+    # A database without any table is not in use, as in a job that only checks the code.
+    level = checks.ERROR if tables else checks.WARNING
+    return [checks.CheckMessage(level, text, hint, id="quorate.E002")]
