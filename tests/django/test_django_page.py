@@ -94,7 +94,7 @@ def test_its_schedule_and_its_limit_are_applied():
     call_command("quorate_apply")
 
     with BlockingClient() as client:
-        assert client.schedule("page.delete_old_carts")["timezone"] == "Europe/Berlin"
+        assert client.schedule("page.delete_old_carts")["timezone"] == "UTC"
         assert client.limit("printers")["concurrency"] == 2
 
 

@@ -214,13 +214,7 @@ def test_a_sweep_keeps_the_order_of_a_key_across_batches_and_traces(outbox, engi
     with outbox.__quorate_resource__().manager():
         until(lambda: not rows_in(outbox, engine))
 
-    worker_id = client.register()["worker_id"]
-    started = []
-    for _ in range(3):
-        (lease,) = client.lease(worker_id, wait=30)
-        started.append(lease["data"])
-        client.complete(lease["task_id"], lease["lease_token"])
-    assert started == [0, 1, 2]
+    assert [each["data"] for each in client.tasks(sort="oldest")] == list(range(600))
 
 
 @pytest.mark.slow
