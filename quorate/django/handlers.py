@@ -29,7 +29,7 @@ from quorate.worker.handler import Handler
 from quorate.worker.loading.handlers import handlers_in
 from quorate.worker.loading.modules import refusing_waits
 from quorate.worker.middleware import middleware
-from quorate.worker.steps.workflow import step_checks
+from quorate.worker.steps import adapters
 from quorate.worker.webhooks import is_webhook
 
 PROCESSES = "quorate.django.processes"  # A subprocess imports its handler from this module.
@@ -100,7 +100,7 @@ def handler_of(task: Task[..., Any], backend: QuorateBackend) -> Handler[..., An
     check_asgiref()
     watch_connections()
     keep_tenant_in_context()
-    step_checks.add(mistake_of_step)
+    adapters.check_each_step(mistake_of_step)
 
     def run(context: Context, args: Any = None, kwargs: Any = None) -> Any:
         return DjangoTaskRun(task, backend, context, args or [], kwargs or {}).call()

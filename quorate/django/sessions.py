@@ -7,7 +7,7 @@ Django does not notice it. Each run connects as usual, and so gets Django's own 
 from __future__ import annotations
 
 import atexit
-import select
+import selectors
 import threading
 import time
 from functools import cache
@@ -108,11 +108,9 @@ class _Session:
 
     def was_ended(self) -> bool:
         """Whether the server has written to the idle session, which it does only to end it."""
-        if not hasattr(select, "poll"):  # Windows, whose `select` takes any number of a socket.
-            return bool(select.select([self.connection], [], [], 0)[0])
-        poller = select.poll()
-        poller.register(self.connection, select.POLLIN)
-        return bool(poller.poll(0))
+        with selectors.DefaultSelector() as selector:
+            selector.register(self.connection, selectors.EVENT_READ)
+            return bool(selector.select(0))
 
     def _read_traits(self) -> list[object]:
         """What a reset cannot restore. A session is passed on only if this has not changed."""

@@ -69,6 +69,11 @@ def has_own_loop(context: Context) -> bool:
     return context._engine is not None and context._engine.loop is not asyncio.get_running_loop()
 
 
+def check_each_step(find_mistake: Callable[[], str | None]) -> None:
+    """Fail each workflow of this process that makes a step while *find_mistake* returns a text."""
+    workflow.step_checks.add(find_mistake)
+
+
 def failure(context: Context) -> BaseException | None:
     """The error with which the steps have ended the run. The handler saw `CancelledError`."""
     return None if context._workflow is None else context._workflow.replay.failure
