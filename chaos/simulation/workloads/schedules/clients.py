@@ -59,7 +59,7 @@ class ScheduleAdmin(Client):
             catch_up=rng.choice(list(CatchUp)),
             jitter_ms=rng.choice((0, 0, 40)),
         )
-        if name == NAMES[1] and self.has_version(EXACT_SCHEDULES_FROM):
+        if name != NAMES[1] and self.has_version(EXACT_SCHEDULES_FROM):
             definition = definition._replace(is_latest_stated=definition.catch_up is CatchUp.LATEST)
         return PutSchedule(name, definition)
 
