@@ -23,7 +23,7 @@ def breaking() -> None:
     error = LookupError(f"one line\n{marker('tool_error')}")
     error.add_note(marker("error_note"))
     group = ExceptionGroup("several", [error])
-    group.row = {"name": marker("error_attribute")}
+    group.name = marker("error_attribute")
     raise group from OSError(marker("error_cause"))
 
 
@@ -33,6 +33,12 @@ def count(number: int) -> int:
 
 @task("render")
 def render(text: Encrypted[str]) -> Encrypted[str]:
+    return marker("child_result") + text[:0]
+
+
+@task("render in clear")
+def render_in_clear(text: str) -> str:
+    """With an encrypted value, the run would begin to encrypt the conversation."""
     return marker("child_result") + text[:0]
 
 
@@ -52,9 +58,10 @@ def scripts():
     }
 
 
-TOOLS = (look_up, Tool(refund, requires_approval=True), breaking, count, task_tool(render))
+TOOLS = (look_up, Tool(refund, requires_approval=True), breaking, count)
+RENDER = {True: task_tool(render), False: task_tool(render_in_clear, name="render")}
 AGENTS = {
-    (name, encrypt): script.agent(*TOOLS, encrypt=encrypt)
+    (name, encrypt): script.agent(*TOOLS, RENDER[encrypt], encrypt=encrypt)
     for encrypt in (False, True)
     for name, script in scripts().items()
 }

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.slow
 
 PLACES = {
     "argument", "approval", "child_argument", "tool_result", "token", "retried", "model_error",
-    "tool_error", "error_attribute", "error_note", "error_cause", "misfit",
+    "tool_error", "error_attribute", "error_note", "error_cause", "misfit", "child_result",
 }  # fmt: skip
 
 
