@@ -84,6 +84,9 @@ def settings() -> dict:
     return {name: text for name, text in os.environ.items() if name.startswith("QUORATE_")}
 
 
+log.warning("imported with %s", settings())
+
+
 def show_settings(context):
     thread = threading.Thread(target=log.warning, args=("outside the run: %s", settings()))
     thread.start()

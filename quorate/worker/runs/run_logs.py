@@ -17,6 +17,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
 
+from quorate.client.credentials import Credentials
 from quorate.client.current_run import current_run, log_fields
 from quorate.conversion.scrubbing import NO_RUN, OWN, RunSecrets, run_secrets
 from quorate.logs import TASK_FIELDS, extra_fields, formatter_for, may_block
@@ -52,6 +53,7 @@ LOGGER_HANDLE = WrappedMethod(logging.Logger, "handle", _wrap)
 def mark_all_records() -> None:
     """In a worker's own process, let any format use those attributes: None outside runs."""
     _wrapping.marks_all = True
+    Credentials().mask_as_own()  # A module may log the environment while it is imported.
     LOGGER_HANDLE.keep()
 
 
