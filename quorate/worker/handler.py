@@ -25,7 +25,6 @@ from typing import (
     TypeVar,
     Unpack,
     get_args,
-    overload,
 )
 
 from quorate.client.declarations import with_limits
@@ -76,9 +75,7 @@ if TYPE_CHECKING:
 
 
 P = ParamSpec("P")
-All = ParamSpec("All")
 R = TypeVar("R")
-Called = TypeVar("Called")
 MatchSteps = Literal["inputs", "number"]
 
 # While a command imports a program, this list gets each new handler, wherever the program keeps it.
@@ -576,63 +573,6 @@ class Handler(ManyItems[R], Generic[P, R]):
             raise TypeError(f"{self.name}: {name} {error}") from error
         except (TypeError, ValueError, OverflowError) as error:
             raise TypeError(f"{self.name}: {name} cannot be sent: {error}") from error
-
-
-class AsyncHandler(Handler[P, R]):
-    """The handler of an `async def` function."""
-
-    if TYPE_CHECKING:
-
-        def __call__(
-            self, context: Context, *args: P.args, **kwargs: P.kwargs
-        ) -> Coroutine[Any, Any, R]: ...
-
-
-class PlainHandler(Handler[P, R]):
-    """The handler of a plain function."""
-
-    if TYPE_CHECKING:
-
-        def __call__(self, context: Context, *args: P.args, **kwargs: P.kwargs) -> R: ...
-
-
-class AsyncHandlerWithoutContext(Handler[P, R]):
-    """The handler of an `async def` function that takes no context."""
-
-    if TYPE_CHECKING:
-
-        def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, R]: ...
-
-
-class PlainHandlerWithoutContext(Handler[P, R]):
-    """The handler of a plain function that takes no context."""
-
-    if TYPE_CHECKING:
-
-        def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R: ...
-
-
-if TYPE_CHECKING:
-
-    class OpenHandler(Handler[..., R], Generic[All, P, R, Called]):
-        """The static type of a handler whose first parameter takes anything.
-
-        `All` are the function's parameters, and `P` those after the first.
-        """
-
-        def __call__(self, /, *args: All.args, **kwargs: All.kwargs) -> Called: ...
-
-        @overload
-        def submit(self, /, *args: All.args, **kwargs: All.kwargs) -> BlockingHandle[R]: ...
-        @overload
-        def submit(self, /, *args: P.args, **kwargs: P.kwargs) -> BlockingHandle[R]: ...
-        def submit(self, /, *args: Any, **kwargs: Any) -> BlockingHandle[R]: ...
-
-        @overload
-        async def asubmit(self, /, *args: All.args, **kwargs: All.kwargs) -> Handle[R]: ...
-        @overload
-        async def asubmit(self, /, *args: P.args, **kwargs: P.kwargs) -> Handle[R]: ...
-        async def asubmit(self, /, *args: Any, **kwargs: Any) -> Handle[R]: ...
 
 
 def _check_for_process(handler: Handler[..., Any]) -> None:

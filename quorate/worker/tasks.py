@@ -14,14 +14,7 @@ from quorate.conversion.annotations import short_repr, signature_of
 from quorate.conversion.reports import Report
 from quorate.runtime.mistakes import suggestion
 from quorate.worker.context import Context
-from quorate.worker.handler import (
-    AsyncHandler,
-    AsyncHandlerWithoutContext,
-    Handler,
-    MatchSteps,
-    PlainHandler,
-    PlainHandlerWithoutContext,
-)
+from quorate.worker.handler import Handler, MatchSteps
 from quorate.worker.outcome_options import RetryOn
 from quorate.worker.signatures import (
     check_definition,
@@ -29,10 +22,16 @@ from quorate.worker.signatures import (
     default_name,
     takes_context,
 )
+from quorate.worker.typed_handlers import (
+    AsyncHandler,
+    AsyncHandlerWithoutContext,
+    PlainHandler,
+    PlainHandlerWithoutContext,
+)
 
 if TYPE_CHECKING:
     from quorate.client.sendable import Sendable
-    from quorate.worker.handler import OpenHandler
+    from quorate.worker.typed_handlers import OpenHandler
 
 
 P = ParamSpec("P")

@@ -27,9 +27,10 @@ from quorate.protocol.wire import timestamps
 from quorate.protocol.wire.encoding import Format, encode
 from quorate.protocol.wire.ids import new_id, normalized, unix_ms_of, wall_ms
 from quorate.worker.context import Cancellation, Context, GiveUp
-from quorate.worker.handler import AsyncHandler, Handler
+from quorate.worker.handler import Handler
 from quorate.worker.retry import Retry
 from quorate.worker.tasks import task
+from quorate.worker.typed_handlers import AsyncHandler
 from quorate.worker.webhook_pace import SPREAD_SECONDS_MAX, Pace, is_paced
 from quorate.worker.webhook_requests import Endpoint, Response
 

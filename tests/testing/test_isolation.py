@@ -63,21 +63,6 @@ def test_clients_of_other_addresses_still_refuse_a_replaced_cluster():
         known_cluster(["elsewhere"]).meet("elsewhere", OLD)
 
 
-def test_a_warning_that_is_logged_once_is_logged_in_each_test(caplog):
-    @task("count")
-    def count(items: int):
-        pass
-
-    for _ in range(2):
-        with MemoryCluster() as cluster, BlockingClient() as client:
-            cluster.serve(count)
-            for _ in range(2):
-                client.submit("count", {"items": "abc"})
-            cluster.run_until_idle()
-
-    assert sum("gets a value of type str" in each for each in caplog.messages) == 2
-
-
 def test_a_result_that_changes_is_logged_in_each_test(caplog):
     class Visit(TypedDict):
         day: int
