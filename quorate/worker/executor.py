@@ -11,7 +11,6 @@ import contextlib
 import contextvars
 import logging
 import threading
-import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from concurrent.futures import Future
 from dataclasses import replace
@@ -22,6 +21,7 @@ from typing import Any, NoReturn
 from quorate.client.current_run import current_run
 from quorate.client.middleware import Middleware, entered
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
+from quorate.cluster.system.clocks import monotonic_seconds
 from quorate.conversion.scrubbing import RunSecrets, run_secrets
 from quorate.worker.context import Context, NotStarted, StopReason
 from quorate.worker.exceptions import log_failure
@@ -89,7 +89,7 @@ class HandlerRun:
     _activity: Activity | None = None
     _kill_timer: asyncio.TimerHandle | None = None  # For the process of a cancelled workflow.
     _is_killed = _is_uploading = False
-    _timed_out_at: float | None = None  # By `time.monotonic`.
+    _timed_out_at: float | None = None  # By `monotonic_seconds`.
     _warning: Future[None] | None = None  # The call that gives the task its warnings.
 
     def __init__(
@@ -270,7 +270,7 @@ class HandlerRun:
 
     @property
     def timed_out_at(self) -> float | None:
-        """When the handler or a step timed out, if it still runs. By `time.monotonic`."""
+        """When the handler or a step timed out, if it still runs. By `monotonic_seconds`."""
         if (engine := self.context._engine) is None:
             return self._timed_out_at
         with engine.lock:
@@ -334,7 +334,7 @@ class HandlerRun:
     def _interrupt(self, reason: StopReason, link: RunLink | None) -> None:
         """Stop the handler, and with *link* its steps too."""
         if reason == "timeout" and self._timed_out_at is None:
-            self._timed_out_at = time.monotonic()
+            self._timed_out_at = monotonic_seconds()
         if self._is_stopped:
             return
         self.variables_for_logs().run(self._log_stop, reason)
@@ -481,7 +481,7 @@ class HandlerRun:
         """Report the outcome. Large garbage is freed first, as the slot's next run follows."""
         # A cancelled `await` leaves its job running in a pool, and no retry may overlap that.
         if outcome is TIMED_OUT and (job := unfinished_job(self.context)) is not None:
-            self._timed_out_at = self._timed_out_at or time.monotonic()
+            self._timed_out_at = self._timed_out_at or monotonic_seconds()
             job.add_done_callback(lambda _job: call_on(self._loop, self._report, outcome))
             return
         # Wait for a warning that is being sent: it needs the lease, which the outcome ends.

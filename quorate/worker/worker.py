@@ -14,7 +14,6 @@ import logging
 import os
 import socket
 import sys
-import time
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -27,6 +26,7 @@ from quorate.client.middleware import Middleware
 from quorate.client.urls import parse_urls
 from quorate.cluster.constants import OVERRUN_SECONDS_MAX
 from quorate.cluster.errors import NoQuorum
+from quorate.cluster.system.clocks import monotonic_seconds
 from quorate.conversion.encryption import places
 from quorate.logs import is_on_terminal
 from quorate.runtime.event_loop import unless_set
@@ -450,7 +450,7 @@ class _Runner(SessionDriver):
         return {token: at for token, at in times.items() if at is not None}
 
     def _handle_hung_runs(self, timed_out: Mapping[int, float]) -> None:
-        before = time.monotonic() - hung_runs.HUNG_SECONDS
+        before = monotonic_seconds() - hung_runs.HUNG_SECONDS
         hung = self._session.leases.slots_of(t for t, at in timed_out.items() if at <= before)
         for token in hung - self._hung:
             if run := self._runs.get(token) or getattr(self._batches.get(token), "run", None):

@@ -133,6 +133,17 @@ def doze(_context: Context, seconds: float) -> float:
     return seconds
 
 
+async def test_a_released_node_takes_the_heartbeats_of_a_busy_worker(
+    start_cluster: StartCluster, released_root: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    released = program(released_root)
+    cluster = await start_cluster(nodes=1, workers=0, lease_seconds=1.5, node_program=released)
+    async with working(cluster.urls[0], doze), Client(cluster.urls) as client:
+        await (await client.submit(doze, 3)).result(timeout=60)
+
+    assert "heartbeat failed" not in caplog.text
+
+
 async def test_a_released_node_serves_a_worker_with_child_processes_and_timeouts(
     start_cluster: StartCluster, released_root: Path
 ) -> None:

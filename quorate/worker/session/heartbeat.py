@@ -32,10 +32,10 @@ from quorate.cluster.system.loops import keep_reading
 from quorate.cluster.system.sockets import socket_pair
 from quorate.logs import Rarely
 from quorate.runtime.threads import real_popen
-from quorate.worker.runs import hung_runs
 from quorate.worker.session import heartbeat_process, watch_board
 from quorate.worker.session.lease_board import LeaseBoard
 
+FROZEN_OVERRUN_SECONDS = 60  # How long a retry waits for a worker that does not respond.
 RESTART_SECONDS = 0.5  # The pause before a process that has ended is replaced.
 
 log = logging.getLogger(__name__)
@@ -78,7 +78,7 @@ class Beat:
         board = watch_board.current
         if board is not None and board.watch.kills_when_frozen:
             return 0  # After the kill, the timeout would count as a crash.
-        return min(self.overrun_seconds, round(hung_runs.HUNG_SECONDS))
+        return min(self.overrun_seconds, FROZEN_OVERRUN_SECONDS)
 
     @property
     def answer_seconds(self) -> float:

@@ -10,11 +10,11 @@ import asyncio
 import contextlib
 import contextvars
 import logging
-import time
 from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
 from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
+from quorate.cluster.system.clocks import monotonic_seconds
 from quorate.worker.context import GiveUp
 from quorate.worker.exceptions import log_failure
 from quorate.worker.outcomes import (
@@ -59,7 +59,7 @@ class Attempts:
         self._functions: dict[Single, FunctionRun] = {}  # With the losers of races.
         self._threads: set[Single] = set()  # The plain ones, without the losers.
         self._deadlines: dict[FunctionRun, float] = {}  # Of those with a timeout of their own.
-        # When the plain functions timed out, by `time.monotonic`. Their threads may still run.
+        # When the plain functions timed out, by `monotonic_seconds`. Their threads may still run.
         self._timed_out: dict[FunctionRun, float] = {}
         # The last failed attempt of each function that has attempts left, until it is logged.
         self._raised: dict[Single, tuple[FunctionRun, BaseException]] = {}
@@ -130,7 +130,7 @@ class Attempts:
         for function in running:
             function.is_cut_off = True
             if function.occupies_thread:
-                self._timed_out.setdefault(function, time.monotonic())
+                self._timed_out.setdefault(function, monotonic_seconds())
             function.interrupt("timeout")
         return True
 
@@ -284,7 +284,7 @@ class Attempts:
                 self._replay.phases.take("leave")
                 self._on_end(function, asyncio.CancelledError())
             elif function.is_on_thread:  # The attempt lasts until the thread has returned.
-                self._timed_out.setdefault(function, time.monotonic())
+                self._timed_out.setdefault(function, monotonic_seconds())
 
     def _on_end(self, function: FunctionRun, ended: Ended) -> None:
         if self._is_draining or isinstance(ended, Completed) or not is_interruption(ended):
