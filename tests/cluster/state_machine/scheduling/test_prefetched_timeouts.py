@@ -2,6 +2,7 @@
 
 import pytest
 
+from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance, EndMaintenance
 from quorate.cluster.state_machine.new_task import Policy
 from quorate.cluster.state_machine.rule_versions import TIMEOUTS_PREFETCHED_FROM
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Offer
@@ -94,3 +95,12 @@ def test_a_heartbeat_that_does_not_name_it_starts_no_timeout(driver):
         driver.heartbeat("w", driver.token("running"))
 
     assert (driver.task("waiting").status, driver.task("waiting").attempts) == ("pending", 0)
+
+
+def test_the_end_of_maintenance_does_not_start_its_timeout(driver):
+    prefetch(driver)
+
+    driver.do(BeginMaintenance())
+    driver.do(EndMaintenance())
+
+    assert driver.machine.state.task("waiting").run.awaits_start

@@ -97,5 +97,6 @@ def test_the_end_of_maintenance_begins_a_new_timeout(overdue):
     assert overdue.heartbeat("w", 1).lost == ()
 
 
-def test_under_the_last_rules_the_clock_ends_the_run():
-    assert outcome(past_timeout(Driver(version=10))) == ("failed", 1, "timeout")
+@pytest.mark.parametrize("version", [2, 10])
+def test_under_released_rules_the_clock_ends_the_run(version):
+    assert outcome(past_timeout(Driver(version))) == ("failed", 1, "timeout")
