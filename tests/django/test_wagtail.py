@@ -78,7 +78,6 @@ def settings_of(database, urls, *, is_atomic):
         "PORT": database.info.port,
         "NAME": database.info.dbname,
         "USER": database.info.user,
-        "CONN_MAX_AGE": 60,
         "ATOMIC_REQUESTS": is_atomic,
     }
     manual = block("docs/integrations/django.md", "INSTALLED_APPS")
