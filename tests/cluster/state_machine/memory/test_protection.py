@@ -52,7 +52,7 @@ class Filler(Leader):
 
     def fail_family(self):
         """The child `b` of `a` completes. `c` fails after its child `g`, and then `a` fails."""
-        self.block("a", large("b", 20), large("c", 20))
+        self.block("a", usual_child("b", 20), large("c", 20))
         self.succeed("b")
         self.block("c", large("g", 20))
         for task_id in "gca":
@@ -73,11 +73,7 @@ def usual_child(task_id, kb):
 
 @pytest.mark.parametrize("limit", ["disk", "memory"])
 def test_history_goes_while_a_dead_letter_and_its_descendants_stay(driver, limit):
-    driver.block("a", usual_child("b", 20), large("c", 20))
-    driver.succeed("b")
-    driver.block("c", large("g", 20))
-    for task_id in "gca":
-        driver.give_up(task_id)
+    driver.fail_family()
     driver.succeed("h", bytes(20 * KB))
     driver.left_after(2_000)
 
@@ -123,6 +119,8 @@ def test_dead_letters_count_towards_the_memory_for_new_tasks_but_not_for_setting
 
     assert "(memory_bytes_max): dead letters take" in driver.put("new").detail
     assert driver.do(SetEncryptionRule("t", clear=())).is_news
+    driver.leave_disk(1)
+    assert "(disk_bytes_max): try again" in driver.do(SetEncryptionRule("u", clear=())).detail
 
 
 def test_dead_letters_hold_up_no_steps_and_no_children(driver):
@@ -170,6 +168,7 @@ def test_a_resume_waits_for_space_and_delays_no_other_operation(driver):
     driver.leave_disk(800)
 
     driver.do(RESUME)
+    driver.left_after(0)
     driver.left_after(5_000)
     driver.act("delete", type="d")
     assert driver.left_after(0, "abcd") == "abc"
@@ -235,8 +234,9 @@ def test_an_eviction_that_was_planned_before_the_upgrade_takes_no_dead_letter():
     assert driver.status("a") == "failed"
 
 
-def test_a_child_that_released_rules_archived_as_history_is_kept():
-    driver = Filler(10, block_rows=2)
+@pytest.mark.parametrize("rules", [10, 11])
+def test_a_child_that_was_staged_as_history_is_kept_once_its_parent_is_resumed(rules):
+    driver = Filler(rules, block_rows=2)
     driver.block("a", usual_child("b", 300))
     driver.succeed("b")
     driver.do(Cancel("a", force=True))
@@ -247,7 +247,8 @@ def test_a_child_that_released_rules_archived_as_history_is_kept():
     for task_id in "ijk":
         driver.succeed(task_id)
     driver.left_after(2_000)
-    assert driver.is_archived("b")
+    assert driver.is_archived("h")
+    assert driver.is_archived("b") == (rules == 10)
 
     driver.do(RaiseVersion(NEWEST_VERSION))
     driver.leave_disk(100)
