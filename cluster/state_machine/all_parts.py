@@ -7,6 +7,7 @@ versions depend on it, so add a new part at the end.
 from __future__ import annotations
 
 from quorate.cluster.state_machine.archiving.part import ARCHIVE
+from quorate.cluster.state_machine.archiving.protection import PROTECTION
 from quorate.cluster.state_machine.audit.part import AUDIT
 from quorate.cluster.state_machine.debounce.part import DEBOUNCE_KEYS
 from quorate.cluster.state_machine.disk.part import DISK
@@ -17,7 +18,6 @@ from quorate.cluster.state_machine.holding_back.part import HELD_BACK
 from quorate.cluster.state_machine.idempotency.part import DELETED_TASKS, IDEMPOTENCY_KEYS
 from quorate.cluster.state_machine.maintenance.part import MAINTENANCE
 from quorate.cluster.state_machine.memory.notification_space import NOTIFICATION_SPACE
-from quorate.cluster.state_machine.memory.protection import PROTECTION
 from quorate.cluster.state_machine.messages.hand_over import MESSAGES
 from quorate.cluster.state_machine.operations.part import OPERATIONS
 from quorate.cluster.state_machine.output.part import OUTPUT

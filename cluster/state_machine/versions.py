@@ -7,10 +7,10 @@ an hour. Until then, nodes can be rolled back to the previous release.
 
 from __future__ import annotations
 
+from quorate.cluster.state_machine.archiving import protection
 from quorate.cluster.state_machine.commands import Noted, RaiseVersion
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.flow_control import changes, usage
-from quorate.cluster.state_machine.memory import protection
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import (
     HALVING_FROM,

@@ -1,7 +1,7 @@
 """The space of *protected* tasks: the ended tasks that are never evicted.
 
 These are the dead letters, and the tasks that are kept for a dead letter or an unfinished workflow
-(`workflows/kept_children.py`). All of this is derived. `memory/protection.py` builds it.
+(`workflows/kept_children.py`). All of this is derived. `archiving/protection.py` builds it.
 """
 
 from __future__ import annotations

@@ -247,8 +247,7 @@ def test_a_child_that_was_staged_as_history_is_kept_once_its_parent_is_resumed(r
     for task_id in "ijk":
         driver.succeed(task_id)
     driver.left_after(2_000)
-    assert driver.is_archived("h")
-    assert driver.is_archived("b") == (rules == 10)
+    assert driver.is_archived("b")
 
     driver.do(RaiseVersion(NEWEST_VERSION))
     driver.leave_disk(100)

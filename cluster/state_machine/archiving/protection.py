@@ -1,6 +1,6 @@
 """Builds and checks `Protected`, after a snapshot is loaded and when the rules are raised.
 
-`quota.py` says what the counts decide.
+`memory/quota.py` says what the counts decide.
 """
 
 from __future__ import annotations
