@@ -243,11 +243,11 @@ def test_a_child_that_was_staged_as_history_is_kept_once_its_parent_is_resumed(r
     driver.succeed("h")
     driver.do(SetArchive(TINY._replace(block_rows=4)))
     driver.left_after(2_000)  # This stages the child, whose parent keeps it only for a day.
-    driver.do(Retry.resuming("a"))
+    assert driver.do(Retry("a")).status == "pending"
     for task_id in "ijk":
         driver.succeed(task_id)
     driver.left_after(2_000)
-    assert driver.is_archived("b")
+    assert (driver.is_archived("h"), driver.is_archived("b")) == (True, rules == 10)
 
     driver.do(RaiseVersion(NEWEST_VERSION))
     driver.leave_disk(100)
