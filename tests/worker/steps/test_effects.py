@@ -9,6 +9,7 @@ import pytest
 
 from quorate import BlockingClient, Client, middleware, task
 from tests.worker.steps.flows import double, submitting_in_process
+from tests.worker.steps.test_new_code_in_retries import problems
 from tests.worker.steps.trail import begun_by_0_9_0, settle, started
 
 pytestmark = pytest.mark.slow
@@ -159,6 +160,14 @@ def test_a_task_that_reads_its_dependencies_may_submit(quorate_cluster):
     flow.using(depends_on=[double.submit(1)]).submit().result(timeout=30)
 
     assert mails() == 2
+
+
+async def test_the_check_finds_a_new_submission_that_a_workflow_has_passed(quorate_cluster):
+    started(quorate_cluster, mailing(None))
+
+    found = await problems(mailing(0), double)
+
+    assert ("the task 'mail' outside a step" in found["stops"], mails()) == (True, 0)
 
 
 def test_a_workflow_of_the_last_release_submits_as_before(quorate_cluster):
