@@ -20,7 +20,12 @@ from quorate.cluster.state_machine.rule_versions import (
 )
 from quorate.cluster.state_machine.schedules.records import Overlap, Schedules
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import child_retries, compensations, retries, step_retries
+from quorate.cluster.state_machine.tasks import (
+    child_retries,
+    compensations,
+    retries,
+    step_losses,
+)
 from quorate.cluster.state_machine.tasks.child_retries import Obstacle, Path, Relatives
 from quorate.cluster.state_machine.tasks.commands import Retry
 
@@ -67,7 +72,7 @@ def plan(
         owes_steps = is_plain and compensations.owes_steps(task)
         # A failed one may not have got its cancel yet. A plain resume keeps that.
         may_finish = owes_steps or (is_plain and task.status is FAILED and not is_undone)
-        is_cancelled = step_retries.is_called_off(task) and not may_finish
+        is_cancelled = step_losses.is_called_off(task) and not may_finish
         is_undone = is_undone and not owes_steps
     elif is_undone:
         is_cancelled = rules >= KEPT_CANCEL_FROM and compensations.has_failed_after_cancel(task)

@@ -40,7 +40,7 @@ from quorate.cluster.state_machine.tasks import (
     dependencies,
     later_signals,
     retries,
-    step_retries,
+    step_losses,
 )
 from quorate.cluster.state_machine.tasks.child_retries import Path, Relatives
 from quorate.cluster.state_machine.tasks.commands import Retry
@@ -205,17 +205,17 @@ def _candidate(
     state: State, relatives: Relatives, task: Task, retry: Retry, left_out: resumes.LeftOut | None
 ) -> Candidate:
     steps, start = steps_of(task) or Steps(0), retries.start_of(task, retry)
-    lost = step_retries.resumed_steps(task, start, goes_forward=retry.goes_forward)
-    kept = step_retries.kept_keys(steps, start) if start and not retry.goes_forward else None
+    lost = step_losses.resumed_steps(task, start, goes_forward=retry.goes_forward)
+    kept = step_losses.kept_keys(steps, start) if start and not retry.goes_forward else None
     renewed = [step for step in lost if kept is not None and step.name not in kept]
     checked = retries.check(state, relatives, task, retry, SAFE_RESUME_FROM) if left_out else None
     if left_out is None and state.machine_version < SAFE_RESUME_FROM:
         checked = _needed_upgrade(state, relatives, task, retry, kept)
-    has_cancel = step_retries.is_called_off(task) or retries.keeps_cancel(relatives, task, retry)
+    has_cancel = step_losses.is_called_off(task) or retries.keeps_cancel(relatives, task, retry)
     keeps_cancel = CANCEL in steps.by_name and steps.by_name[CANCEL] not in lost
     forward = compensations.forward_step(task)
     has_run = task.run is not None and task.run.deliveries > 0
-    used = [step.created_ms for step in lost if step_retries.is_work(step) and step not in renewed]
+    used = [step.created_ms for step in lost if step_losses.is_work(step) and step not in renewed]
     first_ms = min(used, default=state.now.wall_ms) if task.spec.has_steps else task.created.wall_ms
     return Candidate(
         id=task.id,
@@ -245,16 +245,14 @@ def _needed_upgrade(
     """A refusal if the rules of the last release would do something else than the preview says."""
     steps, start = steps_of(task) or Steps(0), retries.start_of(task, retry)
     if start is None:
-        loses_cancel = task.status is not FAILED or step_retries.withdraws_cancel(steps)
+        loses_cancel = task.status is not FAILED or step_losses.withdraws_cancel(steps)
         differs = loses_cancel and retries.keeps_cancel(relatives, task, retry)
     elif kept is None:
         differs = start.name.startswith(TIMEOUT_PREFIX)
     else:
         cancel = steps.by_name.get(CANCEL)
-        lost = step_retries.resumed_steps(task, start, goes_forward=False)
-        differs = bool(kept) or (cancel in lost) != (
-            cancel in step_retries.lost_steps(steps, start)
-        )
+        lost = step_losses.resumed_steps(task, start, goes_forward=False)
+        differs = bool(kept) or (cancel in lost) != (cancel in step_losses.lost_steps(steps, start))
     if differs or isinstance(retries.check(state, relatives, task, retry), Refused):
         return too_early(state.machine_version, f"this resume of task {task.id}", SAFE_RESUME_FROM)
     return None
@@ -270,7 +268,7 @@ def _lists(steps: Steps, start: Step | None, lost: list[Step], renewed: list[Ste
         "again": [step.name for step in own if step in gone and step.name not in skipped],
         "stay": [step.name for step in own if step not in gone and step.name not in begun],
         "new_keys": [
-            step.name for step in filter(step_retries.is_work, renewed) if step.name not in skipped
+            step.name for step in filter(step_losses.is_work, renewed) if step.name not in skipped
         ],
         "compensations": [name for name, is_completed in begun.items() if is_completed],
         "unfinished": [name for name, is_completed in begun.items() if not is_completed],
@@ -284,7 +282,7 @@ def _is_of_handler(step: Step) -> bool:
     if step.name.startswith(TIMEOUT_PREFIX):  # It matters only if it has passed.
         return step.status is _COMPLETED
     is_wait = step.kind is StepKind.SLEEP and not step.name.startswith(TIMER_PREFIX)
-    return is_wait or step_retries.is_work(step)
+    return is_wait or step_losses.is_work(step)
 
 
 def _relatives(task: Task, lost: list[Step], renewed: list[Step]) -> Iterator[Relative]:
@@ -312,7 +310,7 @@ def _relatives(task: Task, lost: list[Step], renewed: list[Step]) -> Iterator[Re
 
 
 def _described(one: Relative, task: Task) -> Relative:
-    goes_on = one.step is None or step_retries.can_resume(task) or not task.status.is_final
+    goes_on = one.step is None or step_losses.can_resume(task) or not task.status.is_final
     return one._replace(
         action="stay" if one.action == "resume" and not goes_on else one.action,
         status=task.status,
@@ -326,7 +324,7 @@ def _below(above: Relative, task: Task) -> Iterator[Relative]:
     if above.action == "stay":
         return
     renewed = list((steps_of(task) or Steps(0)).by_name.values()) * (above.action == "replace")
-    lost = step_retries.resumed_steps(task, None, goes_forward=False)
+    lost = step_losses.resumed_steps(task, None, goes_forward=False)
     for one in _relatives(task, lost, renewed):
         if one.step is not None:
             yield one._replace(step=f"{above.step}/{one.step}")

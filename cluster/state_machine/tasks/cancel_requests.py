@@ -46,6 +46,7 @@ from quorate.cluster.state_machine.tasks import (
     reopening,
     restoring,
     retries,
+    step_losses,
     step_retries,
     steps,
     transitions,
@@ -134,7 +135,7 @@ def report(state: State, parent: Task, child_id: str, child: Task | None) -> Non
     )
     dependencies.copy_ending(state, parent, step, ending)
     if child is not None:
-        step.stake = max(step.stake, step_retries.stake_of(child))
+        step.stake = max(step.stake, step_losses.stake_of(child))
     steps.announce(state, parent, step)
 
 

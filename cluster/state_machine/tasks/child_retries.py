@@ -21,7 +21,7 @@ from quorate.cluster.state_machine.records.steps import ABANDONED, ERASED, NO_FA
 from quorate.cluster.state_machine.records.tasks import Task, key_of, steps_of
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import CANCEL, THIRD_REPLAY, StepStatus
-from quorate.cluster.state_machine.tasks import compensations, family, step_retries
+from quorate.cluster.state_machine.tasks import compensations, family, step_losses
 
 _NO_STEPS: Final = Steps(0)
 
@@ -116,7 +116,7 @@ def cancelled_ancestor(relatives: Relatives, child: Task) -> Task | None:
         step = family.step_of(parent, below)
         if is_alone(below) or (step is not None and compensations.is_spared(parent, step)):
             return None
-        if step_retries.is_called_off(parent):
+        if step_losses.is_called_off(parent):
             return parent
     return None
 

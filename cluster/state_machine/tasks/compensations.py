@@ -32,7 +32,7 @@ from quorate.cluster.state_machine.step_values import (
     StepKind,
     StepStatus,
 )
-from quorate.cluster.state_machine.tasks import step_retries
+from quorate.cluster.state_machine.tasks import step_losses
 
 GROUP_CHARACTERS: Final = 8
 _TIMEOUTS: Final = (TIMER_PREFIX, TIMEOUT_PREFIX)
@@ -52,7 +52,7 @@ def has_compensated(task: Task) -> bool:
     steps = steps_of(task)
     if steps is None or not has_begun(task):
         return False
-    return not any(map(is_compensation, step_retries.lost_steps(steps, None)))
+    return not any(map(is_compensation, step_losses.lost_steps(steps, None)))
 
 
 def is_unfinished(task: Task) -> bool:
@@ -73,12 +73,12 @@ def overrides_cancel(task: Task, from_step: str | None) -> bool:
     if from_step is not None:
         return True
     # A child is also cancelled when its parent fails, and must then go on.
-    return not task.spec.is_child and step_retries.withdraws_cancel(steps)
+    return not task.spec.is_child and step_losses.withdraws_cancel(steps)
 
 
 def owes_steps(task: Task) -> bool:
     """Whether a compensation, a cleanup or a shielded step has ended without completing."""
-    lost = step_retries.lost_steps(steps_of(task) or Steps(0), None, is_resume=True)
+    lost = step_losses.lost_steps(steps_of(task) or Steps(0), None, is_resume=True)
     return any(step.compensates and step.kind is not StepKind.SLEEP for step in lost)
 
 
@@ -96,7 +96,7 @@ def resume_obstacle(task: Task, start: Step | None, *, goes_forward: bool) -> st
     )
     if start is None:
         is_over = task.status is TaskStatus.CANCELLED and not owes_steps(task)
-        if not (is_over and step_retries.is_called_off(task)):
+        if not (is_over and step_losses.is_called_off(task)):
             return None
         step = forward_step(task)
         advice = f"To go on after all: {command} --from {step.name}" if step else start_over
@@ -110,15 +110,15 @@ def resume_obstacle(task: Task, start: Step | None, *, goes_forward: bool) -> st
         )
     if (reason := _forward_obstacle(task, start)) is None:
         return None
-    lost = step_retries.resumed_steps(task, start, goes_forward=False)
-    work = [step for step in lost if step_retries.is_work(step) and not is_compensation(step)]
+    lost = step_losses.resumed_steps(task, start, goes_forward=False)
+    work = [step for step in lost if step_losses.is_work(step) and not is_compensation(step)]
     done = [step.name for step in work if step.status is StepStatus.COMPLETED]
     if has_begun(task) and not has_compensated(task):
         start_over = f"To finish the compensations: {command}"
     return (
         f"task {task.id} cannot go forward from {start.name!r}, because {reason}. "
         f"{_inventory(steps)} From there, --new-keys would repeat "
-        f"{step_retries.format_names(done) or 'no completed step'}, and no earlier step, even if"
+        f"{step_losses.format_names(done) or 'no completed step'}, and no earlier step, even if"
         f" that was undone. {start_over}"
     )
 
@@ -126,7 +126,7 @@ def resume_obstacle(task: Task, start: Step | None, *, goes_forward: bool) -> st
 def former_forward_obstacle(task: Task, start: Step) -> str | None:
     """Why a resume before `SAFE_RESUME_FROM` cannot go forward from *start*; None if it can."""
     steps = steps_of(task) or Steps(0)
-    lost = step_retries.unfinished_steps(steps, start)
+    lost = step_losses.unfinished_steps(steps, start)
     if CANCEL in steps.by_name and steps.by_name[CANCEL] not in lost:
         return f"it was cancelled before {start.name!r}"
     failed = [step for step in lost if step.kind is not StepKind.SLEEP and not step.compensates]
@@ -137,7 +137,7 @@ def forward_step(task: Task) -> Step | None:
     """The step from which a resume can go forward, if a plain one would not."""
     steps = steps_of(task) or Steps(0)
     candidates = [step for step in _triggers(steps) if not step.name.startswith(TIMER_PREFIX)]
-    if not step_retries.is_called_off(task):
+    if not step_losses.is_called_off(task):
         has_timed_out = bool(candidates) and candidates[-1].name.startswith(TIMEOUT_PREFIX)
         candidates = candidates if has_begun(task) else candidates[-1:] * has_timed_out
     elif not candidates:  # Earlier rules have saved no step for a cancel by force.
@@ -193,7 +193,7 @@ def ends_with_compensation(steps: Steps) -> bool:
             return is_last or (
                 step.compensates == AFTER_FAILURE and step.position > steps.horizon > 0
             )
-        if step_retries.is_work(step) and not step.compensates:
+        if step_losses.is_work(step) and not step.compensates:
             if step.status is not StepStatus.COMPLETED:
                 return False
             is_last = False
@@ -206,7 +206,7 @@ def _forward_obstacle(task: Task, start: Step) -> str | None:
     is_done = start.status is StepStatus.COMPLETED and not has_met_cancel
     if is_done and not start.name.startswith((TIMEOUT_PREFIX, BEGUN_PREFIX)):
         return _undone(task) or "that step has completed"
-    lost = step_retries.resumed_steps(task, start, goes_forward=True)
+    lost = step_losses.resumed_steps(task, start, goes_forward=True)
     failed = [step for step in lost if step.kind is not StepKind.SLEEP or step is start]
     failed = [step for step in failed if not is_compensation(step)]
     return _undone(task) or _compensates_again(start, lost, failed)
@@ -232,9 +232,9 @@ def _compensates_again(start: Step, lost: list[Step], failed: list[Step]) -> str
 
 def _inventory(steps: Steps) -> str:
     """Two sentences, which list the steps and the compensations."""
-    work = [step for step in steps.by_name.values() if step_retries.is_work(step)]
+    work = [step for step in steps.by_name.values() if step_losses.is_work(step)]
     lists = [
-        step_retries.format_names([f"{step.name} ({step.status})" for step in part], str)
+        step_losses.format_names([f"{step.name} ({step.status})" for step in part], str)
         for part in (filterfalse(is_compensation, work), filter(is_compensation, work))
     ]
     return f"Steps: {lists[0] or 'none'}. Compensations: {lists[1] or 'none'}."
@@ -258,7 +258,7 @@ def _triggers(steps: Steps) -> list[Step]:
         if step.status is StepStatus.FAILED
         or step.kind is StepKind.CANCEL
         or (step.status is StepStatus.COMPLETED and step.name.startswith(_TIMEOUTS))
-        or (step.status is StepStatus.CANCELLED and step_retries.is_work(step) and not is_cancelled)
+        or (step.status is StepStatus.CANCELLED and step_losses.is_work(step) and not is_cancelled)
     ]
     return sorted(triggers, key=lambda step: step.position)
 

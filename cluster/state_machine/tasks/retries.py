@@ -48,6 +48,7 @@ from quorate.cluster.state_machine.tasks import (
     outcomes,
     reopening,
     restoring,
+    step_losses,
     step_retries,
     steps,
     suspects,
@@ -132,7 +133,7 @@ def keeps_cancel(relatives: Relatives, task: Task, command: Retry) -> bool:
     """Whether a person has cancelled *task* or an ancestor, and the resume leaves it at that."""
     if command.from_step is not None:
         return False
-    is_called_off = step_retries.is_called_off(task)
+    is_called_off = step_losses.is_called_off(task)
     return is_called_off or child_retries.cancelled_ancestor(relatives, task) is not None
 
 

@@ -1,9 +1,4 @@
-"""Decides which steps a task loses when it is retried.
-
-A *plain* retry loses the steps that have not completed. But it keeps the failures up to
-`Steps.horizon`, because the handler has added a step after them, and may have compensated. A retry
-from the step *start* also loses that step and all later ones. `_is_lost` has the exceptions.
-Only old logs have retries that are no resumes. `resumed_steps` has the rules in force.
+"""Discards the steps that a task loses when it is retried. `step_losses.py` decides which.
 
 A lost step can leave three things behind:
 
@@ -14,25 +9,22 @@ A lost step can leave three things behind:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable
+from collections.abc import Container
 from typing import Final
 
-from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.queue_patterns import Patterns
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import (
     ABANDONED,
     DETACHED,
     ERASED,
-    ID_AT_STAKE,
     NO_STAKE,
-    STEPS_AT_STAKE,
     WITHDRAWN,
     Resumable,
     Step,
     Steps,
 )
-from quorate.cluster.state_machine.records.tasks import Task, TaskRun, steps_of
+from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.rule_versions import (
     CHILD_IDS_FROM,
     CHILD_RETRIES_FROM,
@@ -68,6 +60,7 @@ from quorate.cluster.state_machine.step_values import (
 )
 from quorate.cluster.state_machine.tasks import (
     family,
+    step_losses,
     step_output,
     steps,
     transitions,
@@ -79,10 +72,6 @@ _DISCARDED_NAMES_MAX: Final = 2 * STEPS_MAX
 # In a workflow without a patch, `_on_a_path` picks at most this many steps for a trace.
 # One trace for each child could exceed `STEPS_MAX`.
 _TRACES_MAX: Final = 100
-_NAMED_MAX: Final = 10  # The most steps that one message names.
-# The prefixes of the steps that Quorate adds for its own bookkeeping.
-_NOTES: Final = (BEGUN_PREFIX, DEPENDENCY_PREFIX, NOTE_PREFIX, PATCH_PREFIX, "skipped:")
-_WORK: Final = (StepKind.FUNCTION, StepKind.TASK)
 
 
 def discard(state: State, task: Task, task_steps: Steps, start: Step | None) -> dict[str, str]:
@@ -93,19 +82,19 @@ def discard(state: State, task: Task, task_steps: Steps, start: Step | None) -> 
     is_safe = is_safe_resume(state, task_steps)
     goes_forward = task_steps.is_resume and task_steps.keeps_keys  # See `Retry.goes_forward`.
     if is_safe:
-        lost = resumed_steps(task, start, goes_forward=goes_forward)
+        lost = step_losses.resumed_steps(task, start, goes_forward=goes_forward)
     elif start is not None and goes_forward:
-        lost = unfinished_steps(task_steps, start)
+        lost = step_losses.unfinished_steps(task_steps, start)
     else:
-        lost = lost_steps(task_steps, start, is_resume=task_steps.is_resume)
+        lost = step_losses.lost_steps(task_steps, start, is_resume=task_steps.is_resume)
         if task_steps.is_resume and start is None and state.machine_version >= KEPT_CANCEL_FROM:
-            lost = _spare_cancel(lost)
+            lost = step_losses.spare_cancel(lost)
     if start is not None and goes_forward:
         lost = _give_up_compensations(state, task, task_steps, lost)
         start = None  # The rest is done as in a plain retry.
     kept: dict[str, None] = {}
     if start is not None and is_safe:
-        kept = kept_keys(task_steps, start)
+        kept = step_losses.kept_keys(task_steps, start)
         _renew_keys(state, task, task_steps, lost, kept)
         task_steps.keeps_keys = True  # No other key changes.
     if task.spec.plain.replay >= THIRD_REPLAY:
@@ -130,78 +119,10 @@ def is_safe_resume(state: State, options: Steps) -> bool:
     return options.is_resume and state.machine_version >= SAFE_RESUME_FROM
 
 
-def resumed_steps(task: Task, start: Step | None, *, goes_forward: bool) -> list[Step]:
-    """The steps that a resume discards. From *start*, it goes forward or else back."""
-    task_steps = steps_of(task) or Steps(0)
-    cancel = task_steps.by_name.get(CANCEL)
-    if start is None:
-        lost = dict.fromkeys(_spare_cancel(lost_steps(task_steps, None, is_resume=True)))
-        drops_cancel = cancel in lost and not is_called_off(task)
-    elif goes_forward:
-        lost = dict.fromkeys(unfinished_steps(task_steps, start))
-        if start.name.startswith(TIMEOUT_PREFIX):
-            lost[start] = None
-        drops_cancel = True
-    else:
-        kept = kept_keys(task_steps, start)
-        later = lost_steps(task_steps, start, is_resume=True)
-        lost = {step: None for step in later if step.name not in kept or _may_run_again(step)}
-        # If the steps that stay have compensated for the cancel, the handler must meet it again.
-        staying = [step for step in task_steps.by_name.values() if step not in lost]
-        drops_cancel = not start.compensates and not any(
-            cancel is not None and _undoes(step) and step.added > cancel.added for step in staying
-        )
-    if cancel is not None and drops_cancel and start is not None:  # With all that it has cancelled.
-        cut_off = [step for step in task_steps.by_name.values() if step.position >= cancel.position]
-        lost |= dict.fromkeys(filter(_may_run_again, cut_off))
-    lost = {step: None for step in lost if drops_cancel or step is not cancel}
-    return [step for step in task_steps.by_name.values() if step in lost]
-
-
-def kept_keys(task_steps: Steps, start: Step) -> dict[str, None]:
-    """The functions and children that keep their keys if a resume goes back to *start*.
-
-    These are the others that have not completed, and may have had an effect. A later one gets a
-    new key if a compensation has completed since, which may have undone that effect.
-    """
-    known = task_steps.by_name
-    undoing = [step for step in known.values() if _undoes(step) and is_work(step)]
-    completed = [step for step in undoing if step.status is StepStatus.COMPLETED]
-    last = max(completed, key=lambda step: step.position, default=None)
-    pinned = [name for name in task_steps.discarded or () if name.startswith(RETRIES_FROM)]
-    waiting = [*(task_steps.resumable or ()), *[name.removeprefix(RETRIES_FROM) for name in pinned]]
-    kept = {name: None for name in waiting if name and name not in known and last is None}
-    for step in known.values():
-        name = step.name.removeprefix(BEGUN_PREFIX)
-        has_failed = is_work(step) and step.status is not StepStatus.COMPLETED
-        may_be_undone = last and step.added > start.added and _precedes(step, last, start)
-        if (has_failed or name not in known) and not may_be_undone:
-            kept[name] = None
-    kept.pop(start.name.removeprefix(BEGUN_PREFIX), None)
-    return {name: None for name in kept if not name.startswith(REJECTION_PREFIX)}
-
-
-def is_called_off(task: Task) -> bool:
-    """Whether *task* is a workflow that a person has cancelled."""
-    task_steps = steps_of(task)
-    if task_steps is None or not task.spec.has_steps:
-        return False
-    if task.spec.is_child:
-        return task_steps.is_withdrawn
-    return CANCEL in task_steps.by_name or task.status is TaskStatus.CANCELLED
-
-
-def can_resume(child: Task) -> bool:
-    """Whether its parent's resume runs *child* again. Otherwise the step only gets its outcome."""
-    if child.status is TaskStatus.CANCELLED:
-        return not (steps_of(child) or Steps(0)).is_withdrawn
-    return child.status.is_final and child.status is not TaskStatus.COMPLETED
-
-
 def overtakes_failures(state: State, task: Task) -> bool:
     """`cancel_failures` for a run that has failed for good, just as a person has cancelled it."""
     holds = state.machine_version >= HELD_CANCEL_FROM
-    if not (holds and any(map(is_called_off, family.lineage(state, task)))):
+    if not (holds and any(map(step_losses.is_called_off, family.lineage(state, task)))):
         return False
     return cancel_failures(state, task, awaits_children=False)
 
@@ -216,9 +137,8 @@ def cancel_failures(state: State, task: Task, *, awaits_children: bool) -> bool:
     steps.spend(state, len(task_steps.by_name))
     known, until = list(task_steps.by_name.values()), task_steps.by_name[CANCEL].position
     # No step counts as a reaction to a timeout, so the horizon says nothing about it.
-    newest = max(
-        [0, *[step.added for step in known if is_work(step) or step.kind is StepKind.SLEEP]]
-    )
+    made = [step for step in known if step_losses.is_work(step) or step.kind is StepKind.SLEEP]
+    newest = max([0, *[step.added for step in made]])
     failures = [
         step
         for step in known
@@ -239,40 +159,6 @@ def cancel_failures(state: State, task: Task, *, awaits_children: bool) -> bool:
     if rejections := [step for step in failures if step.name.startswith(REJECTION_PREFIX)]:
         discard_cancelled(state, task, task_steps, rejections)
     return bool(failures)
-
-
-def lost_steps(task_steps: Steps, start: Step | None, *, is_resume: bool = False) -> list[Step]:
-    """The steps that a retry from *start*, or a plain one, does not keep."""
-    if task_steps.dormant_at is not None:
-        return task_steps.interrupted_steps()
-    horizon = _horizon_of(task_steps, start)
-    lost = [step for step in task_steps.by_name.values() if _is_lost(step, horizon, start)]
-    if not is_resume:
-        return lost
-    # Before *start*, a resume keeps the steps of children that somebody else has cancelled.
-    return [
-        step for step in lost if step.fate != WITHDRAWN or (start and step.added >= start.added)
-    ]
-
-
-def withdraws_cancel(task_steps: Steps) -> bool:
-    """Whether a plain resume before `SAFE_RESUME_FROM` discards the request to cancel."""
-    return task_steps.by_name.get(CANCEL) in _spare_cancel(lost_steps(task_steps, None))
-
-
-def unfinished_steps(task_steps: Steps, start: Step) -> list[Step]:
-    """The steps that a resume loses if it goes forward from *start*. No compensation has completed.
-
-    These are the compensations, the failures from *start* on, and what a plain resume loses.
-    """
-    horizon = _horizon_of(task_steps, start)
-    lost = []
-    for step in task_steps.by_name.values():
-        kept_until = horizon if step.added < start.added else 0
-        compensates = step.compensates not in (None, CLEANUP)
-        if compensates or (step.fate != WITHDRAWN and _is_lost(step, kept_until, None)):
-            lost.append(step)
-    return lost
 
 
 def discard_unseen(state: State, task: Task, task_steps: Steps) -> None:
@@ -362,63 +248,6 @@ def options_of(state: State, lineage: list[Task]) -> Steps:
     return steps.of(state, lineage[0 if state.machine_version >= CHILD_RETRIES_FROM else -1])
 
 
-def completed_work(candidates: Iterable[Step]) -> int:
-    """How many of these steps are completed functions or children, which could have an effect."""
-    completed = [step for step in candidates if step.status is StepStatus.COMPLETED]
-    return len([step for step in completed if is_work(step)])
-
-
-def is_work(step: Step) -> bool:
-    """Whether *step* is a function or a child of the handler, not Quorate's own bookkeeping."""
-    return step.kind in _WORK and not step.name.startswith(_NOTES)
-
-
-def kept_before_compensation(task_steps: Steps, start: Step) -> tuple[str, list[str]] | None:
-    """The last step that a retry from *start* keeps, and the compensations that it discards.
-
-    Only the user knows what was undone: a step that the retry keeps, or one that it repeats.
-    """
-    work = _work_of(task_steps)
-    kept = [step.name for step in work if step.added < start.added and not step.compensates]
-    undoing = [step for step in work if step.compensates not in (None, CLEANUP)]
-    lost = [step.name for step in undoing if step.added >= start.added]
-    return (kept[-1], lost) if kept and lost else None
-
-
-def format_names(names: list[str], show: Callable[[str], str] = repr) -> str:
-    """List the first `_NAMED_MAX` of these step names, for a message."""
-    more = f" and {len(names) - _NAMED_MAX:,} more" if len(names) > _NAMED_MAX else ""
-    return ", ".join([show(name) for name in names[:_NAMED_MAX]]) + more
-
-
-def place_of(task_steps: Steps, start: Step | None) -> int:
-    """How many steps, without signals, were added before *start*: see `Resumable.place`."""
-    others = [step for step in task_steps.by_name.values() if step.kind is not StepKind.SIGNAL]
-    return len([step for step in others if start is None or step.added < start.added])
-
-
-def stake_of(child: Task) -> int:
-    """What would be lost if a new task replaced *child*, which has ended."""
-    task_steps = steps_of(child)
-    if task_steps is None or not child.spec.has_steps:
-        return ID_AT_STAKE if child.run is not None and child.run.deliveries else NO_STAKE
-    if task_steps.restarts or task_steps.resumed_at is not None:
-        return STEPS_AT_STAKE
-    stakes = [_stake_in(child, task_steps, step) for step in task_steps.by_name.values()]
-    return max([ID_AT_STAKE, *stakes])
-
-
-def needs_new_key(task: Task, step: Step, *, keeps_keys: bool) -> bool:
-    """Whether a lost step gets another `step_key`. One that may have had its effect does not."""
-    if step.kind is not StepKind.FUNCTION:
-        return False
-    if keeps_keys and not step.name.startswith(REJECTION_PREFIX):
-        return False
-    if task.spec.plain.replay == FIRST_REPLAY:
-        return True
-    return step.outcome is not None and step.outcome.exception is not None and not step.is_uncertain
-
-
 def warn_of_kept_key(state: State, task: Task, task_steps: Steps, step: Step) -> None:
     """Warn if the new *step* has other inputs than the discarded function whose key it has."""
     trace = task_steps.beginning_of(step.name)
@@ -432,39 +261,6 @@ def warn_of_kept_key(state: State, task: Task, task_steps: Steps, step: Step) ->
             "for another item, check its effect, and give each item a step name of its own"
         )
         warning_texts.keep(state, task, (text[:WARNING_CHARACTERS_MAX],))
-
-
-def _spare_cancel(lost: list[Step]) -> list[Step]:
-    """Take the request to cancel out of *lost* if the resume repeats a compensation.
-
-    Such a resume does not go forward, so the request still holds.
-    """
-    return [step for step in lost if step.name != CANCEL] if any(map(_undoes, lost)) else lost
-
-
-def _horizon_of(task_steps: Steps, start: Step | None) -> int:
-    cancel = task_steps.by_name.get(CANCEL)
-    if start is not None and cancel is not None and cancel.added >= start.added:
-        # The steps that the request has cancelled are lost together with it.
-        return min(task_steps.horizon, cancel.position)
-    return task_steps.horizon
-
-
-def _precedes(step: Step, compensation: Step, start: Step) -> bool:
-    """Whether the handler had left *step*, or the step of this trace, before the *compensation*.
-
-    A function that it leaves in its backoff is cancelled only at the end of the task.
-    """
-    if 0 < step.position < compensation.position:
-        return True
-    if step.name.startswith(BEGUN_PREFIX):
-        return start.created_ms <= step.created_ms < compensation.created_ms
-    is_left = step.status is StepStatus.CANCELLED and step.kind is StepKind.FUNCTION
-    return is_left and step.added < compensation.added
-
-
-def _may_run_again(step: Step) -> bool:
-    return step.fate != WITHDRAWN and _is_lost(step, 0, None)
 
 
 def _renew_keys(
@@ -482,7 +278,8 @@ def _renew_keys(
         counts[RETRIES_FROM] = max(current + 1, state.now.index)
     else:  # Its workers make no exception from `RETRIES_FROM`, so only saved steps get new keys.
         counts = dict(before)
-        for name in [step.name for step in lost if is_work(step) and step.name not in kept]:
+        work = [step.name for step in lost if step_losses.is_work(step)]
+        for name in [name for name in work if name not in kept]:
             counts[name] = max(counts.pop(name, 0) + 1, state.now.index)
     task_steps.discarded = counts or None
     steps.grow(state, task, task_steps, sizes.names_bytes(counts) - sizes.names_bytes(before))
@@ -501,23 +298,13 @@ def _give_up_compensations(
     return [step for step in lost if step.name in task_steps.by_name]
 
 
-def _stake_in(child: Task, task_steps: Steps, step: Step) -> int:
-    if step.is_dependency or step.kind is StepKind.CANCEL:
-        return NO_STAKE
-    if not _is_lost(step, task_steps.horizon, None) or step.status is OPEN:
-        return STEPS_AT_STAKE
-    if step.kind is not StepKind.FUNCTION:
-        return step.stake
-    return ID_AT_STAKE if needs_new_key(child, step, keeps_keys=False) else STEPS_AT_STAKE
-
-
 def _review_children(
     state: State, task: Task, task_steps: Steps, start: Step | None, kept: dict[str, None]
 ) -> None:
     """Update the entries of earlier retries in `Steps.resumable`. Drop those after *start*."""
     if not task_steps.resumable:
         return
-    last = place_of(task_steps, start)
+    last = step_losses.place_of(task_steps, start)
     # The step itself may be gone, so that the resume names its trace.
     named = start.name if start is not None and is_safe_resume(state, task_steps) else ""
     later = []
@@ -587,7 +374,7 @@ def _discard(
     _remember(state, task, task_steps, names)
     on_path = _on_a_path(state, task, task_steps, earlier)
     for step in earlier:
-        if step.name in on_path or _undoes(step):
+        if step.name in on_path or step_losses.undoes(step):
             _keep_beginning(state, task, task_steps, step)
 
 
@@ -617,7 +404,7 @@ def _is_counted(state: State, task: Task, task_steps: Steps, step: Step) -> bool
     A `note:` step counts even if keys are kept, so that the next run sees that there was a retry.
     """
     is_note = step.name.startswith(NOTE_PREFIX) and state.machine_version >= KEPT_TRACES_FROM
-    return needs_new_key(task, step, keeps_keys=task_steps.keeps_keys and not is_note)
+    return step_losses.needs_new_key(task, step, keeps_keys=task_steps.keeps_keys and not is_note)
 
 
 def _on_a_path(state: State, task: Task, task_steps: Steps, lost: list[Step]) -> dict[str, None]:
@@ -631,7 +418,7 @@ def _on_a_path(state: State, task: Task, task_steps: Steps, lost: list[Step]) ->
     has_patch = any(name.startswith(PATCH_PREFIX) for name in task_steps.by_name)
     names: dict[str, None] = {}
     for step in lost:
-        is_candidate = step.kind in _WORK and not step.is_dependency
+        is_candidate = step.kind in step_losses.WORK and not step.is_dependency
         if is_candidate and (has_patch or _may_have_had_effect(state, task, task_steps, step)):
             names[step.name] = None
             if len(names) == _TRACES_MAX and not has_patch:
@@ -643,20 +430,16 @@ def _may_have_had_effect(state: State, task: Task, task_steps: Steps, step: Step
     if step.kind is not StepKind.FUNCTION:
         return step.stake != NO_STAKE or step.status is StepStatus.CANCELLED
     if state.machine_version < KEPT_TRACES_FROM:
-        return not needs_new_key(task, step, keeps_keys=False)
+        return not step_losses.needs_new_key(task, step, keeps_keys=False)
     return not _is_counted(state, task, task_steps, step)
 
 
-def _undoes(step: Step) -> bool:
-    return step.compensates not in (None, CLEANUP) and step.kind is not StepKind.SLEEP
-
-
 def _warn_of_undone_steps(state: State, task: Task, task_steps: Steps, start: Step) -> None:
-    if found := kept_before_compensation(task_steps, start):
+    if found := step_losses.kept_before_compensation(task_steps, start):
         last_kept, undoing = found
         names = undoing if state.machine_version >= FORWARD_RESUME_FROM else undoing[:1]
         noun = "compensations" if len(names) > 1 else "compensation"
-        what = f"{noun} {format_names(names)}"
+        what = f"{noun} {step_losses.format_names(names)}"
         text = (
             f"the retry from {start.name!r} has discarded the {what}, and kept "
             f"the steps up to {last_kept!r}: if one of these was undone, it does not run again"
@@ -664,7 +447,7 @@ def _warn_of_undone_steps(state: State, task: Task, task_steps: Steps, start: St
         warning_texts.keep(state, task, (text[:WARNING_CHARACTERS_MAX],))
     if is_safe_resume(state, task_steps):
         return
-    later = [step for step in _work_of(task_steps) if step.added >= start.added]
+    later = [step for step in step_losses.work_of(task_steps) if step.added >= start.added]
     uncertain = [step for step in later if step.is_uncertain]
     if unknown := [step.name for step in uncertain if step.status is not StepStatus.COMPLETED]:
         text = (
@@ -672,11 +455,6 @@ def _warn_of_undone_steps(state: State, task: Task, task_steps: Steps, start: St
             "runs it again with a new step_key: make sure that the first effect is undone"
         )
         warning_texts.keep(state, task, (text[:WARNING_CHARACTERS_MAX],))
-
-
-def _work_of(task_steps: Steps) -> list[Step]:
-    """The functions and children with a numbered name, such as `charge#1`, unlike `is_work`."""
-    return [step for step in task_steps.by_name.values() if step.kind in _WORK and "#" in step.name]
 
 
 def _seen_after(
@@ -733,21 +511,6 @@ def _keep_beginning(state: State, task: Task, task_steps: Steps, lost: Step) -> 
         if has_key and state.machine_version >= KEPT_KEYS_FROM:
             step.inputs = lost.inputs
         steps.add_ended(state, task, step, StepStatus.COMPLETED, None)
-
-
-def _is_lost(step: Step, horizon: int, start: Step | None) -> bool:
-    """Whether a retry loses *step*. Failures up to the position *horizon* stay."""
-    is_success = step.status is StepStatus.COMPLETED and step.kind is not StepKind.CANCEL
-    if step.kind is StepKind.SIGNAL or (is_success and step.is_dependency):
-        return False
-    # An ended task has open steps only for children that are being cancelled.
-    if step.status is OPEN or (start is not None and step.added >= start.added):
-        return True
-    if step.stake == ERASED or step.fate == DETACHED:
-        return False
-    # A step that the handler added after a failure may have undone earlier steps. The failure must
-    # then stay, or the retry would go on as if they still had their effect.
-    return not is_success and step.position > horizon
 
 
 def _remember(state: State, task: Task, task_steps: Steps, names: list[str]) -> None:

@@ -38,6 +38,7 @@ from quorate.cluster.state_machine.tasks import (
     holds,
     restoring,
     retries,
+    step_losses,
     step_output,
     step_retries,
     steps,
@@ -146,7 +147,7 @@ def _attach(state: State, parent: Task, step: Step, child: Task | None) -> list[
         return []
     step_retries.set_resumable(state, parent, parent_steps, step.name, None)
     is_safe = step_retries.is_safe_resume(state, parent_steps)
-    if child and (step_retries.can_resume(child) or not is_safe):
+    if child and (step_losses.can_resume(child) or not is_safe):
         return [child]
     step.fate = WITHDRAWN
     state.of(KeptChildren).released.append(Release(step.task_id, parent.id, action=REPORTS))

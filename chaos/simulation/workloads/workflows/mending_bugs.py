@@ -10,6 +10,7 @@ from quorate.cluster.state_machine.tasks import (
     child_retries,
     erased_children,
     reopening,
+    step_losses,
     step_retries,
     steps,
 )
@@ -63,5 +64,5 @@ def _stops_hold_siblings(*_args: Any) -> dict[str, None]:
 
 @bug_in(step_retries, "_may_have_had_effect", "kept-keys-untraced", "a kept key leaves a trace")
 def _kept_keys_untraced(original: Any, state: Any, task: Any, record: Any, step: Any) -> bool:
-    has_raised = step_retries.needs_new_key(task, step, keeps_keys=False)
+    has_raised = step_losses.needs_new_key(task, step, keeps_keys=False)
     return not has_raised and original(state, task, record, step)

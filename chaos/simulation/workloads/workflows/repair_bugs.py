@@ -14,6 +14,7 @@ from quorate.cluster.state_machine.tasks import (
     compensations,
     later_signals,
     retries,
+    step_losses,
     step_retries,
     steps,
 )
@@ -23,7 +24,7 @@ from quorate.cluster.state_machine.workflows.records import KeptChildren
 # Keys and ids.
 
 
-@bug_in(step_retries, "kept_keys", "sibling-keys-change", "a failed sibling keeps its key", "sagas")
+@bug_in(step_losses, "kept_keys", "sibling-keys-change", "a failed sibling keeps its key", "sagas")
 def _sibling_keys_change(*_args: Any) -> dict[str, None]:
     return {}
 
@@ -57,7 +58,7 @@ skip_bug(
 skip_bug(step_retries, "cancel_failures", "failures-outlast-cancels", "it replaces them", "trees")
 
 
-@bug_in(step_retries, "resumed_steps", "resumes-drop-cancels", "a resume keeps a cancel", "sagas")
+@bug_in(step_losses, "resumed_steps", "resumes-drop-cancels", "a resume keeps a cancel", "sagas")
 def _resumes_drop_cancels(original: Any, task: Any, *args: Any, **kwargs: Any) -> Any:
     lost, cancel = original(task, *args, **kwargs), task.run.steps.by_name.get(CANCEL)
     return lost if cancel in (None, *lost) else [*lost, cancel]
@@ -70,7 +71,7 @@ def _dead_cancels_lost(original: Any, state: Any, task: Any) -> Any:
     return (task.status is FAILED and compensations.owes_steps(task)) or original(state, task)
 
 
-@bug_in(step_retries, "can_resume", "cancelled-children-run", "a cancelled child stays so", "trees")
+@bug_in(step_losses, "can_resume", "cancelled-children-run", "a cancelled child stays so", "trees")
 def _cancelled_children_run(_original: Any, child: Any) -> bool:
     return child.status in retries.RETRYABLE
 

@@ -19,6 +19,7 @@ from quorate.cluster.state_machine.step_values import (
 from quorate.cluster.state_machine.tasks import (
     cancellation,
     leases,
+    step_losses,
     step_output,
     step_retries,
     steps,
@@ -90,7 +91,7 @@ skip_bug(step_retries, "discard_unseen", "late-ends-shown", "no run sees the end
 skip_bug(step_output, "replace_children", "replaced-children-emit", "a new child has new values")
 
 
-@bug_in(step_retries, "stake_of", "children-start-over", "a retry resumes children")
+@bug_in(step_losses, "stake_of", "children-start-over", "a retry resumes children")
 def _children_start_over(*_args: Any) -> int:
     return NO_STAKE
 

@@ -5,7 +5,13 @@ from __future__ import annotations
 import pytest
 
 from quorate.cluster.state_machine.operations import ancestors
-from quorate.cluster.state_machine.tasks import erased_children, reopening, step_pages, step_retries
+from quorate.cluster.state_machine.tasks import (
+    erased_children,
+    reopening,
+    step_losses,
+    step_pages,
+    step_retries,
+)
 from quorate.cluster.state_machine.workflows import resuming
 from quorate.worker import handler
 from quorate.worker.steps import versions
@@ -73,7 +79,7 @@ def discard_all_failures(real, state, parent, step, cancelled):
     """Treat the parent of a retried child as a retry of the parent would."""
     real(state, parent, step, cancelled)
     own = parent.run.steps
-    lost = [each for each in step_retries.lost_steps(own, None) if each.position]
+    lost = [each for each in step_losses.lost_steps(own, None) if each.position]
     step_retries._keep_children(state, parent, own, lost, None)
     step_retries.discard_cancelled(state, parent, own, lost)
 
@@ -220,7 +226,7 @@ def test_the_bank_notices_a_resume_that_renews_the_keys(monkeypatch):
     def renewing(real, task, step, *, keeps_keys):
         return real(task, step, keeps_keys=False) or keeps_keys
 
-    plant(monkeypatch, step_retries, "needs_new_key", renewing)
+    plant(monkeypatch, step_losses, "needs_new_key", renewing)
     settings = Settings(seed=SEED, workflows=300, at_once=3, until="charged twice")
 
     report = run_trials(settings, kind=BillingTrials)
