@@ -131,7 +131,8 @@ def test_a_thousand_children_are_folded_and_failures_are_shown(visit, quorate_cl
 def test_a_task_that_has_compensated_shows_its_compensations(visit, client, quorate_cluster):
     @task("saga", max_attempts=1)
     async def saga(context):
-        await context.step(HOSTILE.replace(":", "").replace("#", ""), int, context.deliveries)
+        name = HOSTILE.replace(":", "").replace("#", "")
+        await context.step(name, max, 0, *range(context.deliveries))  # A new argument only warns.
         await context.sleep("rest", 1)
         try:
             await context.step("charge", divmod, 1, 0)

@@ -221,7 +221,7 @@ def test_a_test_of_replays_finds_names_that_change(quorate_cluster):
 
     @task("flow")
     async def flow(context):
-        await context.step(f"send {next(numbers)}", int)
+        await context.step(f"send {(number := next(numbers))}", int, number)
 
     quorate_cluster.serve(flow, replay=True)
     flow.submit()
@@ -244,7 +244,7 @@ def test_middleware_sees_a_normal_end_or_the_exception_of_a_function(quorate_clu
 
     @task("flow")
     async def flow(context):
-        await context.step("divide", divmod, 1, context.attempt - 1)
+        await context.step("divide", lambda: 1 / (context.attempt - 1))
         await context.signal("go")
 
     started(quorate_cluster, flow, middleware=[watch])
