@@ -271,7 +271,8 @@ def test_a_field_does_not_get_its_default_by_mistake(runtime):
     assert misspelt.endswith(
         "quantiy is unknown, and may be a misspelling of the omitted 'quantity'"
     )
-    assert superfluous == computed == "7.70"
+    assert "line.colour is not declared, so Python would drop it" in superfluous
+    assert computed == "7.70"
     assert allowed == {"name": "", "colour": "red"}
 
 
