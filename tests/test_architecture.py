@@ -65,7 +65,7 @@ WORKER_LAYERS = {
         "steps.errors", "steps.interpreter.blocks", "steps.interpreter.compensation", "steps.step",
         "resources", "retry",
         "batch_item", "kept_values", "context", "signatures", "progress", "renames", "inbox",
-        "readings", "other_verbs", "outcome_options", "many_items", "handler",
+        "readings", "other_verbs", "outcome_options", "many_items", "handler", "typed_handlers",
         "tasks", "schedules", "middleware",
         "webhook_pace", "webhook_requests", "webhooks", "builtin_tasks",
     ),

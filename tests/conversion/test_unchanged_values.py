@@ -209,6 +209,12 @@ class Plain:
     review: bool = False
 
 
+@pydantic.with_config(pydantic.ConfigDict(extra="ignore"))
+@dataclasses.dataclass
+class TolerantPlain:
+    review: bool = False
+
+
 class Keyed(TypedDict, total=False):
     review: bool
 
@@ -231,7 +237,12 @@ def test_a_field_that_the_worker_lacks_rejects_a_task_from_a_handler(hint):
 
 @pytest.mark.parametrize(
     ("hint", "argument", "review"),
-    [(Tolerant, "orders", False), (Aliased, "orders", True), (Reviewed, None, False)],
+    [
+        (Tolerant, "orders", False),
+        (TolerantPlain, "orders", False),
+        (Aliased, "orders", True),
+        (Reviewed, None, False),
+    ],
 )
 def test_the_task_runs_if_the_class_knows_the_field_or_it_came_over_http(hint, argument, review):
     handler = accepting(hint)

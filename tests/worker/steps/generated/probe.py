@@ -35,6 +35,8 @@ class Item:
 class Place:
     """What a child needs to run a piece."""
 
+    __pydantic_config__ = {"extra": "ignore"}  # noqa: RUF012 - For that of `LongerPlace`.
+
     label: str
     function: str
     variables: list[str]
