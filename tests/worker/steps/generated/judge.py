@@ -259,7 +259,7 @@ def _after_ending(ledger, handlers, ending):
         left = {each.work.undoes for each in calls if each.run.turn < latest.turn} - {None}
         calls = [each for each in calls if left.isdisjoint((each.work.undoes, each.work.opens))]
     has_to_stop = any(each.has_own_error and (each.compensating or each.cleaning) for each in runs)
-    if has_to_stop and ending.status == "failed" and "from_step" in ending.error:
+    if has_to_stop and ending.status == "failed" and "began to compensate" in ending.error:
         # No replay can finish a compensation for an error that does not come again.
         if not any(each.has_transient_error for each in runs):
             yield from _unfinished(calls)
