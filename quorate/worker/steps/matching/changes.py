@@ -16,7 +16,7 @@ from quorate.worker.steps.matching.marks import Marked, Marks
 _OF_CHANGED = (
     "has other inputs than it was saved with, so it would get the result of another call. Take what"
     " differs between runs, such as the rows of a query or a fresh id, from a step. If the saved"
-    ' result is right for these inputs too, write @task(match_steps="number")'
+    ' result is right for these inputs too, give the task match_steps="number"'
 )
 
 
@@ -51,7 +51,7 @@ class Changes:
                 return StepsChanged(
                     new,
                     f"would repeat the saved step {base_of(former)!r}, which has the same function"
-                    f" and inputs. If it is that step, write @task(renamed_steps={renamed})."
+                    f" and inputs. If it is that step, give the task renamed_steps={renamed}."
                     " Otherwise, put the change behind context.patched",
                 )
             self._new.pop()

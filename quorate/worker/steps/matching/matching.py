@@ -40,11 +40,11 @@ from quorate.worker.steps.versions import Rules
 
 REMEDIES = (
     "Loop over sorted(…), give each item a step name of its own, or pass the item as an argument"
-    ' with @task(match_steps="inputs")'
+    ' with the option match_steps="inputs"'
 )
 _IN_FLIGHT = (
     "Only the last of these helps a workflow that has begun: new names would repeat its steps. If"
-    ' the inputs do not say which item it is, write @task(match_steps="number")'
+    ' the inputs do not say which item it is, give the task match_steps="number"'
 )
 _OF_OTHER_INPUTS = (
     "That is harmless if new code has changed its arguments or their fields. If it is in a loop,"
@@ -265,7 +265,7 @@ class Matching:
             self._warn(
                 f"a replay gave the step {base_of(step.name)!r} other inputs than it was saved"
                 f" with. {_OF_ALERT if step.is_alert else _OF_OTHER_INPUTS}. If only a fresh id or"
-                ' the like differs, @task(match_steps="number") ends the check'
+                ' the like differs, the option match_steps="number" ends the check'
             )
         if step.compensates or step.is_awaited:
             self.reach(step)

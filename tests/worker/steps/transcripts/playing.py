@@ -41,6 +41,8 @@ _TESTS, _RECORDED_TESTS = "tests.worker.", "tests.node.worker."
 # The advice in errors is no behaviour. These patterns lead to the recorded words.
 _RECORDED_ADVICE = {
     " --new-keys": "",
+    r'the option (match_steps=\\*"[a-z]+\\*")': r"@task(\1)",
+    r'give the task (match_steps=\\*"[a-z]+\\*")': r"write @task(\1)",
     "To start over, use `quorate resume ID --from STEP` with": (
         "A plain retry would fail again: retry with `from` set to"
     ),
