@@ -51,7 +51,7 @@ _HELP: Mapping[str, str] = {
     "key_on_failure": "What later tasks with the same --key do if this task fails in all attempts: "
     "continue (the default), or hold until this task is retried or deleted.",
     "limits": "A limit that applies to the task. The task uses N of its units, by default 1. "
-    "Without --app, these replace the limits of its type.",
+    "Unless a handler declares the type here, these replace the limits of the type.",
     "unique": "Submit nothing if an equal task is waiting, is unfinished, or was submitted in the "
     "last SECONDS, and print that task's id. Equal tasks have the same type, queue, tenant and "
     "data. The period ends early if that task is cancelled or deleted.",

@@ -98,6 +98,7 @@ UNSEEN = {
     "damaged-log-stops": _UNREPAIRED,
     "damaged-snapshot-kept": _UNREPAIRED,
     "damaged-segment-kept": _UNREPAIRED,
+    "deleted-keys-accepted": "the experiments delete no task",
     "four-frames-in-flight": _SLOW,
     "late-members-unawaited": _UNTRIED,
     "older-copy-forgotten": _UNTRIED,

@@ -306,14 +306,13 @@ def test_a_step_may_map(quorate_cluster, flow):
     assert (handle.result(30), handle.task()["warnings"]) == ([1, 2], [])
 
 
-@pytest.mark.parametrize("has_step", [False, True])
-def test_a_map_before_the_first_step_gives_a_warning(quorate_cluster, has_step):
+def test_a_map_is_refused_only_if_a_step_follows(quorate_cluster):
     quorate_cluster.serve(map_before_step, divide)
 
-    handle = map_before_step.submit(has_step)
+    plain, with_step = (map_before_step.submit(has_step) for has_step in (False, True))
 
-    assert handle.result(30) == [1, 2]
-    assert ("submits the tasks of divide again" in str(handle.task().get("warnings"))) == has_step
+    assert plain.result(30) == [1, 2]
+    assert "sends the task 'divide' outside a step" in with_step.ended(30)["error"]
 
 
 @pytest.mark.parametrize(

@@ -164,7 +164,7 @@ def test_a_callback_follows_a_timeout_and_fails_alone(quorate_cluster):
     assert [each["attempts"] for each in quorate_cluster.submitted(alert)] == [2, 2]
 
 
-def test_calls_and_submissions_between_steps_are_no_children(quorate_cluster):
+def test_a_call_between_steps_is_no_child(quorate_cluster):
     calls = []
 
     @task("note")
@@ -174,7 +174,6 @@ def test_calls_and_submissions_between_steps_are_no_children(quorate_cluster):
     @task("flow")
     def flow(context: Context) -> None:
         note()
-        noop.submit()
         context.sleep("nap", 60).result()
         context.signal("never").result()
 
@@ -184,7 +183,6 @@ def test_calls_and_submissions_between_steps_are_no_children(quorate_cluster):
     handle.cancel(force=True)
 
     assert (calls, quorate_cluster.submitted(note)) == ([1, 1], [])
-    assert [each.status for each in quorate_cluster.submitted(noop)] == ["pending"] * 2
 
 
 def test_a_fake_child_signals_its_parent(quorate_cluster, client):

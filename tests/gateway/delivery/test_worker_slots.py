@@ -124,14 +124,14 @@ async def test_a_cancellation_reaches_the_worker_at_once(peer: Peer, queue: str)
     assert await peer.hear("orders") == {"cancel": [task_id], "lost": [], "drain": False}
 
 
-async def test_a_run_that_took_too_long_is_told_to_be_lost(peer: Peer, queue: str) -> None:
+async def test_a_run_that_took_too_long_is_told_to_be_overdue(peer: Peer, queue: str) -> None:
     await peer.offer(1, 1)
     await submit(peer, queue, timeout=0.05, max_attempts=1)
     (lease,) = await peer.leased(1)
 
     orders = await peer.hear("orders")
 
-    assert orders["lost"] == [lease["lease_token"]]
+    assert (orders["overdue"], orders["lost"]) == ([lease["lease_token"]], [])
 
 
 async def test_what_the_worker_ends_itself_is_not_told_to_it(peer: Peer, queue: str) -> None:

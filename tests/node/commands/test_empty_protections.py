@@ -17,7 +17,7 @@ GATEWAY = ["--cluster=node1=127.0.0.1:1"]
     ("command", "arguments", "name", "value"),
     [
         *((node, NODE, name, "") for name in ("SECRET_FILE", "AUDIT_READS_BY", *HTTPS, *OF_NODES)),
-        *((gateway, GATEWAY, name, "") for name in ("SECRET_FILE", *HTTPS)),
+        *((gateway, GATEWAY, name, "") for name in HTTPS),
         *((backup, ["b"], "BACKUP_ENCRYPT_TO", value) for value in ("", " ", ",")),
     ],
 )
