@@ -220,7 +220,7 @@ WARNINGS = Field(
 UNTIMED = Field(
     "untimed",
     check_seconds,
-    "Seconds before the task's `timeout` counts anew, because a function has one of its own.",
+    "Seconds before the task's `timeout` counts anew, such as for a function with one of its own.",
 )
 MORE = Field(
     "more",

@@ -30,7 +30,12 @@ from quorate.cluster.state_machine.records.steps import (
 )
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import CHILD_IDS_FROM, SAFE_RESUME_FROM, STEPS_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    CHILD_IDS_FROM,
+    SAFE_RESUME_FROM,
+    STAYS_FROM,
+    STEPS_FROM,
+)
 from quorate.cluster.state_machine.scope import Scope, new_tasks, of_task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
@@ -124,6 +129,8 @@ def add_steps(state: State, command: AddSteps) -> Accepted | Refused:
         ]
     if new_steps and (reply := _save(state, task, command, new_steps, plan)):
         return reply
+    if command.untimed_ms and not command.steps and state.machine_version >= STAYS_FROM:
+        leases.restart_timeout(state, task, run, command.untimed_ms)
     names = [new.name for new in command.steps if new.cancel]
     cancelled = _cancel(state, task, names) if names else 0
     if command.warnings:

@@ -3,6 +3,7 @@
 import pytest
 
 from quorate import BlockingClient
+from quorate.worker.steps.running import staying
 from tests.worker.steps.shop import Shop
 
 
@@ -10,3 +11,9 @@ from tests.worker.steps.shop import Shop
 def shop(quorate_cluster, command_line):
     with BlockingClient(quorate_cluster.url) as client:
         yield Shop(quorate_cluster, client, command_line)
+
+
+@pytest.fixture(autouse=True)
+def _suspends_at_each_wait(monkeypatch):
+    """Whether a run stays depends on its CPU time, and these tests count on their replays."""
+    monkeypatch.setattr(staying, "COSTLY_SECONDS", 600)

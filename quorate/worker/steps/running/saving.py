@@ -166,13 +166,14 @@ class Saver:
         self._on_reply = engine.advance
         self._trace = carried()  # Children appear under the span of this run.
         self._has_said_more = False  # Whether the last `add_steps` had the field `more`.
+        self._must_extend = False  # Whether the cluster has yet to hear of a stay.
         self._request: Pending | None = None
         self._poll: Pending | None = None
 
     @property
     def is_busy(self) -> bool:
         """Whether a request is needed or in flight. A long poll does not count."""
-        has_unsent = bool(self._backlog.steps or self._backlog.warnings)
+        has_unsent = bool(self._backlog.steps or self._backlog.warnings) or self._must_extend
         return has_unsent or self._request is not None or self.must_read
 
     def send(self, must_poll: Callable[[], bool]) -> None:
@@ -180,6 +181,8 @@ class Saver:
         if self._request is not None:
             return
         replay = self._replay
+        if self._stay.is_due:
+            self._must_extend = self._stay.begin()
         # 1. A poll is in flight when the run has steps to save. Both replies bring pages.
         # 2. If the poll's older reply came last, it would set the journal back. So the poll ends.
         if self.is_busy:
@@ -216,7 +219,9 @@ class Saver:
         batch, continues = self._backlog.take_batch()
         on_end = partial(self._on_exchanged, batch, continues)
         cursor = self._replay.journal.cursor
-        if not (batch or (self._backlog.warnings and self._replay.rules.is_versioned)):
+        must_extend, self._must_extend = self._must_extend, False
+        has_warnings = self._backlog.warnings and self._replay.rules.is_versioned
+        if not (batch or must_extend or has_warnings):
             self._take_newer_fields()  # The first version only logs its warnings.
             return _Exchange(self._link, ("steps", {"cursor": cursor}, {}), on_end)
         steps, has_children = [], False
@@ -233,8 +238,6 @@ class Saver:
                 if self._replay.rules.proposes_ids:
                     matching = self._replay.matching
                     sent["task_id"] = matching.id_of_child(self._context.task_id, step.name)
-        if has_children and self._replay.rules.is_versioned:
-            self._stay.begin()
         body = {"steps": steps, "continues": continues, "cursor": cursor}
         body |= self._take_newer_fields()
         self._has_said_more = has_children and self._backlog.has_children_to_resume

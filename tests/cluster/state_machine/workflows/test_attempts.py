@@ -350,9 +350,10 @@ def test_a_function_that_kills_its_workers_fails_and_the_task_goes_on(driver):
     assert driver.complete("a").refusal == "lease_lost"
 
 
-def test_the_timeout_of_the_task_waits_for_that_of_a_function(driver):
+@pytest.mark.parametrize("steps", [[begun("f")], []], ids=["function", "stay"])
+def test_the_timeout_of_the_task_waits_for_the_untimed_seconds(driver, steps):
     driver.run()
-    driver.add("a", begun("f"), untimed_ms=5_000)
+    driver.add("a", *steps, untimed_ms=5_000)
     driver.reload()
 
     driver.time_out(5_000 + TIMEOUT_MS - 1)
