@@ -20,7 +20,9 @@ RUN_SECONDS_MAX: Final = 0.025  # The longest average run.
 LONGER: Final = 4
 # The cluster takes longer to replace a batch than a task, so the time of a batch counts less.
 BATCH_WEIGHT: Final = 0.6
-RUNS_MIN: Final = 16  # A task type is prefetched only after this many measured runs.
+# A worker prefetches only after this many measured runs. A type that has been too slow needs as
+# many of its own. For any other type one is enough, so that hundreds of types are soon known.
+RUNS_MIN: Final = 16
 TASKS_MAX: Final = 512
 _HYSTERESIS: Final = 0.8  # A type keeps the higher bounds until clearly short, so they are stable.
 _GROWTH: Final = 4  # The worker asks for at most this many tasks for each run that it has measured.
@@ -43,7 +45,10 @@ class Prefetcher:
         self.counts: dict[str, int] = {}
         # Whether `counts` has changed since it was last sent to the cluster.
         self.has_changed = False
+        self.types_max = PREFETCH_TYPES_MAX
         self._is_enabled = is_enabled
+        self._measured = 0  # The runs of all types.
+        self._slow: set[str] = set()  # The types whose last runs were too long to prefetch.
         self._slots = slots
         self._runs: dict[str, _RunTimes] = {}
         self._longer: set[str] = set()  # The types in `counts` that have the higher bounds.
@@ -57,12 +62,14 @@ class Prefetcher:
         if runs is None:
             runs = self._runs[type_] = _RunTimes()
         runs.count += 1
+        self._measured += 1
         runs.seconds += seconds * BATCH_WEIGHT if is_batch else seconds
         before = self.counts.get(type_, 0)
         work_seconds = WORK_SECONDS * LONGER if type_ in self._longer else WORK_SECONDS
         # Enough means as many runs as are prefetched, unless they already exceed the time for all.
         is_slower = before > 0 and runs.seconds > work_seconds * self._slots
-        if not is_slower and (runs.count < before or runs.count < RUNS_MIN):
+        needed = max(before, RUNS_MIN) if before or type_ in self._slow else 1
+        if not is_slower and (runs.count < needed or self._measured < RUNS_MIN):
             return
         del self._runs[type_]
         short_seconds = RUN_SECONDS_MAX * (_HYSTERESIS if type_ in self._longer else 1)
@@ -70,8 +77,10 @@ class Prefetcher:
         tasks = self._tasks_for(runs, before, factor)
         if not tasks:
             self.counts.pop(type_, None)
-        elif before or len(self.counts) < PREFETCH_TYPES_MAX:
+            self._slow.add(type_)
+        elif before or len(self.counts) < self.types_max:
             self.counts[type_] = tasks
+            self._slow.discard(type_)
         self.has_changed |= self.counts.get(type_, 0) != before
         if factor == LONGER and type_ in self.counts:
             self._longer.add(type_)
@@ -80,10 +89,11 @@ class Prefetcher:
         self.wait_seconds_max = WAIT_SECONDS_MAX * LONGER if self._longer else WAIT_SECONDS_MAX
 
     def forget(self) -> None:
-        """Discard all measurements, and stop prefetching until new runs are measured."""
+        """Keep only which types are slow, and stop prefetching until new runs are measured."""
         self.has_changed |= bool(self.counts)
         self.counts.clear()
         self._runs.clear()
+        self._measured = 0
         self._longer.clear()
         self.wait_seconds_max = WAIT_SECONDS_MAX
 
@@ -97,4 +107,4 @@ class Prefetcher:
         # ask for fewer than `fitting` tasks, and keep the old count if it is close enough.
         if fitting // 2 <= before <= fitting:
             return before
-        return min(fitting * 3 // 4, runs.count * _GROWTH, TASKS_MAX)
+        return min(fitting * 3 // 4, self._measured * _GROWTH, TASKS_MAX)

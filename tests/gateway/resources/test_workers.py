@@ -46,7 +46,8 @@ async def test_a_worker_is_told_how_to_stay(http: aiohttp.ClientSession, queue: 
     worker_id = session.pop("worker_id")
     _, worker = await call(http, "GET", f"/workers/{worker_id}")
 
-    assert (status, session) == (201, {"lease_seconds": 15, "heartbeat_seconds": 5})
+    assert status == 201
+    assert session == {"lease_seconds": 15, "heartbeat_seconds": 5, "ahead_types": 1_000}
     assert (worker["name"], worker["slots"], worker["queues"]) == ("anna", 2, [queue])
     assert (worker["status"], worker["node"], worker["current_tasks"]) == ("active", "node1", [])
 

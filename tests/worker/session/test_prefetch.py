@@ -62,6 +62,37 @@ def test_a_type_that_becomes_slow_is_dropped_after_few_runs() -> None:
     assert measured(ahead, 1.0, 2) == 0
 
 
+def test_one_short_run_is_enough_for_a_further_type_unless_it_was_slow():
+    ahead = Prefetcher(4)
+    measured(ahead, 0.001)
+    ahead.measure("slow", 5)
+    ahead.forget()
+    measured(ahead, 0.001)
+
+    ahead.measure("new", 0.001)
+    ahead.measure("slow", 0.001)
+
+    assert set(ahead.counts) == {"t", "new"}
+
+
+@pytest.mark.parametrize(("session", "count"), [({}, 100), ({"ahead_types": 1_000}, 300)])
+def test_a_worker_prefetches_as_many_types_as_the_cluster_takes(session, count):
+    wire = Wire(slots=1)
+    wire.session.connected()
+    wire.actions()
+    wire.answer("register", 201, {"worker_id": "w1", "heartbeat_seconds": 5, **session})
+    wire.actions()
+    for token in range(600):
+        lease = {"id": f"t{token}", "lease_token": token, "cancel_requested": False}
+        wire.session.leases.accept([{**lease, "type": f"type{token % 300}"}])
+        wire.session.finished(token, Completed(None))
+    wire.actions()
+
+    wire.answer("offer")
+
+    assert len(wire.actions()[0].body["ahead"]) == count
+
+
 @pytest.fixture
 def wire() -> Wire:
     """A worker with one slot that prefetches tasks. Task 1 is running, and tasks 2 to 4 wait."""
