@@ -9,12 +9,11 @@ interrupted call can be repeated, even if its first copies have ended and match 
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
 from collections.abc import AsyncIterator, Mapping
-from typing import Any, Literal, NamedTuple, Unpack
+from typing import Any, NamedTuple, Unpack
 
 from quorate.client.calls import Pages, TaskFilters
-from quorate.client.errors import TaskUnknown
+from quorate.client.errors import QueueFull, RequestRefused, TaskUnknown
 from quorate.protocol import types
 
 ROUND_MAX = 9_999
@@ -22,10 +21,9 @@ ROUND_MAX = 9_999
 SCHEDULED_FOR_META = "quorate_scheduled_for"
 _PRIME = (1 << 80) - 65  # Reduces an original's id to 80 bits, which are 20 hex digits.
 _MARK = "-8c0b-a7e5-"  # The version and the variant of a UUIDv8, and 26 bits of our own.
-_PAGE_TASKS = 100
+_PAGE_TASKS = 500
+_FULL = 429
 _ENDED = ("completed", "failed", "cancelled", "expired")
-
-_Outcome = Literal["copied", "existing", "skipped"]
 
 
 class Copied(NamedTuple):
@@ -80,17 +78,14 @@ class Copies(Pages):
             raise ValueError("give either the ids of tasks, or at least one filter")
         if not 1 <= round <= ROUND_MAX:
             raise ValueError(f"round must be from 1 to {ROUND_MAX:,}, not {round}")
-        counts, seen = Counter[str](), set[str]()
+        copied, able, seen = 0, 0, set[str]()
         async for tasks in self._originals(task_ids, filters):
             by_copy = {copy_id(task["id"], round): task for task in tasks}
-            new = [(id_, task) for id_, task in by_copy.items() if id_ not in seen]
+            new = {id_: t for id_, t in by_copy.items() if id_ not in seen and _can_be_copied(t)}
             seen.update(by_copy)
-            calls = [self._copy(id_, task, dry_run=dry_run) for id_, task in new]
-            for outcome in await asyncio.gather(*calls, return_exceptions=True):
-                if isinstance(outcome, BaseException):
-                    raise outcome
-                counts[outcome] += 1
-        return Copied(**counts)
+            able += len(new)
+            copied += await self._copy(new, dry_run=dry_run)
+        return Copied(copied, existing=able - copied, skipped=len(seen) - able)
 
     async def _originals(
         self, task_ids: tuple[str, ...], filters: TaskFilters
@@ -111,25 +106,51 @@ class Copies(Pages):
             page = await self.tasks_page(limit=_PAGE_TASKS, cursor=page["next"], **query)
             yield page["tasks"]
 
-    async def _copy(self, id_: str, task: Mapping[str, Any], *, dry_run: bool) -> _Outcome:
-        if not _can_be_copied(task):
-            return "skipped"
+    async def _copy(self, originals: dict[str, types.Task], *, dry_run: bool) -> int:
+        """Copy *originals*, which are by the ids of their copies. Return how many were new."""
+        if dry_run:
+            return sum(await asyncio.gather(*map(self._is_unknown, originals)))
+        copied, small = 0, []
+        for id_, task in originals.items():
+            if not task.get("data_bytes"):
+                small.append(_submission(id_, task, task["data"]))
+            elif await self._is_unknown(id_):
+                data = await self.data(task["id"])
+                copied += await self._submit_copies([_submission(id_, task, data)])
+        return copied + await self._submit_copies(small) if small else copied
+
+    async def _is_unknown(self, task_id: str) -> bool:
         try:
-            await self.task(id_)
+            await self.task(task_id)
         except TaskUnknown:
-            return "copied" if dry_run else await self._submit_copy(id_, task)
-        return "existing"
+            return True
+        return False
 
-    async def _submit_copy(self, id_: str, task: Mapping[str, Any]) -> _Outcome:
-        # This import loads a part of the state machine, which other calls do not need.
-        from quorate.protocol.validation.task_options import COPIED  # noqa: PLC0415
+    async def _submit_copies(self, tasks: list[dict[str, Any]]) -> int:
+        """Return how many of *tasks* were new. A refused batch is sent again in halves."""
+        try:
+            if len(tasks) == 1:
+                return int(not (await self.call("submit", tasks[0])).get("duplicate"))
+            reply = await self.call("submit_batch", {"tasks": tasks})
+            return len(tasks) - len(reply.get("duplicates", ()))
+        except RequestRefused as error:
+            # The client has already waited for a cluster that is full or unavailable.
+            is_of_batch = isinstance(error, QueueFull) or error.status < _FULL
+            if is_of_batch and (half := len(tasks) // 2):
+                return sum([await self._submit_copies(s) for s in (tasks[:half], tasks[half:])])
+            if error.code == "id_conflict":  # The copy exists, but one of the two was changed.
+                return 0
+            raise
 
-        data = await self.data(task["id"]) if task.get("data_bytes") else task["data"]
-        options = {name: task[name] for name in COPIED if task.get(name) is not None}
-        if task.get("schedule") is not None:
-            options["meta"] = {**task["meta"], SCHEDULED_FOR_META: task["run_at"]}
-        await self.call("submit", {**options, "id": id_, "data": data})
-        return "copied"
+
+def _submission(id_: str, task: Mapping[str, Any], data: Any) -> dict[str, Any]:
+    # This import loads a part of the state machine, which other calls do not need.
+    from quorate.protocol.validation.task_options import COPIED  # noqa: PLC0415
+
+    options = {name: task[name] for name in COPIED if task.get(name) is not None}
+    if task.get("schedule") is not None:
+        options["meta"] = {**task["meta"], SCHEDULED_FOR_META: task["run_at"]}
+    return {**options, "id": id_, "data": data}
 
 
 def copy_id(task_id: str, round_: int) -> str:

@@ -6,7 +6,7 @@ from uuid import UUID
 
 import pytest
 
-from quorate import BlockingClient
+from quorate import BlockingClient, QueueFull
 from quorate.client.copies import copy_id
 
 BANK = "ApiError: the bank answered HTTP "
@@ -121,6 +121,28 @@ def test_an_interrupted_copy_is_finished_even_if_its_first_copies_have_completed
     assert (done.stdout, done.stderr[:27]) == ("100 tasks copied\n", "20 tasks already had a copy")
     assert sorted(sent + work(client)) == list(range(120))
     assert client.copy_tasks(type="mail", round=2, dry_run=True) == (120, 0, 0)
+
+
+def test_a_copy_that_differs_from_its_original_does_not_hold_back_the_others(client):
+    originals = [client.submit("mail", number).id for number in range(5)]
+    work(client)
+    client.submit("mail", "changed", id=copy_id(originals[1], 1))
+
+    assert client.copy_tasks(type="mail") == (4, 1, 0)
+    assert set(work(client)) == {0, "changed", 2, 3, 4}
+
+
+def test_copies_fill_a_short_queue_before_they_are_refused(client):
+    for number in range(7):
+        client.submit("mail", number)
+    work(client)
+    client.set_queue("default", max_length=4)
+
+    with pytest.raises(QueueFull):
+        client.copy_tasks(type="mail")
+
+    assert len(work(client)) == 4
+    assert client.copy_tasks(type="mail") == (3, 4, 0)
 
 
 def test_a_copy_has_the_data_and_the_options_and_belongs_to_the_same_tenant(client):
