@@ -217,7 +217,7 @@ class _Count:
         self.examined += len(steps.by_name) // _TASK_WORK
         if self._is_deletion:
             self.figures["half_undone"] += compensations.is_unfinished(task)
-        elif not is_compensating:
+        elif not (is_compensating or task.status.is_final):  # Its end has cancelled all children.
             self.spared |= dict.fromkeys(cancellation.spared_steps(steps))
         undoing = [step for step in steps.open_steps() if ancestors.is_compensation(task, step)]
         ids = dict.fromkeys(children_of(undoing))

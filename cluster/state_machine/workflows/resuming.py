@@ -288,10 +288,14 @@ def child_ended(state: State, parent: Task, step: Step, child: Task) -> None:
             step_retries.set_resumable(state, parent, parent_steps, step.name, None)
         return
     step.stake = max(step.stake, step_losses.stake_of(child))
-    if step.status is StepStatus.CANCELLED and state.machine_version >= CHILD_RETRIES_FROM:
+    is_resumable = step.name in (parent_steps.resumable or ())
+    # Such a child obeys a cancel from before the resume. A person's own cancel is noted already.
+    is_overridden = is_resumable and step_retries.is_safe_resume(state, parent_steps)
+    is_cancelled = step.status is StepStatus.CANCELLED and not is_overridden
+    if is_cancelled and state.machine_version >= CHILD_RETRIES_FROM:
         _note_withdrawal(state, step, child)
     # A child with an erased descendant cannot start anew, so its failure is final.
-    may_stop = step.stake < ERASURE_AT_STAKE and step.name not in (parent_steps.resumable or ())
+    may_stop = step.stake < ERASURE_AT_STAKE and not is_resumable
     if may_stop and _has_compensated(child):
         reason = _with_anew_advice(state, child, step.stake, _COMPENSATED)
         _note_stop(state, parent, step, child.id, reason)

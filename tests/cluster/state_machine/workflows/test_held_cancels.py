@@ -199,6 +199,39 @@ def test_a_resumed_parent_waits_for_a_child_that_is_being_cancelled(driver):
     assert (driver.status("b"), driver.ends("a")["b"]) == ("cancelled", "cancelled")
 
 
+@pytest.mark.parametrize("is_stopping", [False, True])
+def test_a_resume_that_overrides_a_cancel_resumes_the_child_that_it_has_woken(driver, is_stopping):
+    driver.fail_child()
+    driver.break_down("a", FAILED_REFUND)
+    driver.then(Cancel("a"))
+    driver.then(forward("b"))
+    assert driver.statuses("a", "b") == ["pending", "pending"]
+    if is_stopping:
+        driver.replay_child()
+        driver.suspend("a", "b")
+    obey(driver, "b")
+
+    driver.replay_child()
+    driver.left_after(0)
+
+    assert (driver.status("b"), driver.ends("a")["b"]) == ("pending", "open")
+    assert "cancel" not in driver.steps("b")
+
+
+def test_a_cancel_spares_no_compensation_that_a_failure_is_stopping(driver):
+    token = driver.start("a").token
+    step = NewStep("b", task=0, compensates="failure")
+    driver.do(AddSteps("a", token, (step,), (new("b"),), replay=driver.replay))
+    driver.start("b")
+    driver.fail("a", retry=False)
+
+    driver.then(Cancel("a"))
+
+    reach = driver.machine.answer(CountReach(OperationKind.CANCEL, ids=("a",)))
+    assert driver.machine.state.task("b").run.cancel_requested
+    assert (driver.ends("a")["b"], driver.page("a").warnings, reach.spared) == ("open", (), ())
+
+
 def test_a_cancel_reaches_the_children_that_a_resume_has_not_come_to(driver):
     driver.fail_both()
     driver.then(PLAIN)
