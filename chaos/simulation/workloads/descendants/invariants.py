@@ -23,6 +23,7 @@ from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, Started
 from quorate.cluster.state_machine.operations.records import OperationKind, Operations
 from quorate.cluster.state_machine.queue_patterns import matches
+from quorate.cluster.state_machine.records.steps import ABANDONED, WITHDRAWN
 from quorate.cluster.state_machine.records.tasks import Task, removal_ms, steps_of
 from quorate.cluster.state_machine.step_values import CANCEL, WARNINGS_MAX
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Removed, RemoveDead
@@ -292,7 +293,9 @@ class SparedPromises:
             is_warned = any("spares" in text for text in steps.warnings)
             for step in steps.open_steps():
                 undoes = step.compensates in ("failure", "exception") and step.kind != "sleep"
-                if undoes and step.added < steps.by_name[CANCEL].added and not is_warned:
+                # The task's earlier failure, or a person, may have cancelled that child already.
+                is_spared = undoes and step.fate not in (ABANDONED, WITHDRAWN)
+                if is_spared and step.added < steps.by_name[CANCEL].added and not is_warned:
                     yield SPARED_NAMED, f"{step.name} of {event.task_id}"
 
 

@@ -145,7 +145,9 @@ class StepPromises:
             or change.is_replaced(task_id)
             if task.extras.parent == old.id
         }
-        started = [sent.name for sent in added if sent.name not in new.lasting]
+        # An earlier child that is still being cancelled is resumed only after its end.
+        postponed = new.resumable & new.awaited_tasks().keys()
+        started = {sent.name for sent in added} - new.lasting - postponed
         if children != {new.steps[name].task_id for name in started} - {None}:
             yield "a step creates exactly one child", f"{what} created {sorted(children)}"
         if new.attempts and any(sent.attempt is None for sent in added):
