@@ -82,7 +82,8 @@ def test_an_async_handler_that_swallows_its_cancellation_has_timed_out(quorate_c
     assert ended(quorate_cluster, send) == ("failed", "timeout")
 
 
-def test_the_retry_of_an_async_handler_waits_for_its_job_in_a_pool(quorate_cluster):
+@pytest.mark.parametrize("timeout_of", ["step", "task"])
+def test_the_retry_of_async_code_waits_for_its_job_in_a_pool(quorate_cluster, timeout_of):
     runs, may_end = [], threading.Event()
 
     def work():
@@ -90,7 +91,6 @@ def test_the_retry_of_an_async_handler_waits_for_its_job_in_a_pool(quorate_clust
         may_end.wait(END_SECONDS)
         runs.append("ended")
 
-    @task("send", **QUICK)
     async def send():
         try:
             await asyncio.to_thread(work)
@@ -98,7 +98,12 @@ def test_the_retry_of_an_async_handler_waits_for_its_job_in_a_pool(quorate_clust
             # A retry that did not wait would begin long before this.
             asyncio.get_running_loop().call_later(0.5, may_end.set)
 
-    assert ended(quorate_cluster, send)[0] == "completed"
+    async def flow(context):
+        await context.step("send", send).using(**QUICK)
+
+    handler = task("flow")(flow) if timeout_of == "step" else task("send", **QUICK)(send)
+
+    assert ended(quorate_cluster, handler)[0] == "completed"
     assert runs == ["began", "ended"] * 2
 
 
@@ -170,7 +175,7 @@ def test_a_plain_workflow_may_return_after_its_timeout_but_starts_no_step(
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("timeout_of", ["step", "task"])
+@pytest.mark.parametrize("timeout_of", ["step", "task", "async step"])
 def test_a_worker_inside_a_program_reports_a_hung_thread_and_lets_the_retry_go(
     quorate_cluster, monkeypatch, caplog, timeout_of
 ):
@@ -180,7 +185,13 @@ def test_a_worker_inside_a_program_reports_a_hung_thread_and_lets_the_retry_go(
     def charge(_context):
         released.wait(60)
 
-    order = saga(charge, calls, is_async=False, timeout_of=timeout_of)
+    async def charge_in_pool(context):
+        await asyncio.to_thread(charge, context)
+
+    if timeout_of == "async step":
+        order = saga(charge_in_pool, calls, is_async=True, timeout_of="step")
+    else:
+        order = saga(charge, calls, is_async=False, timeout_of=timeout_of)
 
     assert ended(quorate_cluster, order) == ("completed", "refunded")
     until(lambda: "after its timeout: the worker cannot end it" in caplog.text)

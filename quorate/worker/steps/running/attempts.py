@@ -25,6 +25,7 @@ from quorate.worker.outcomes import (
     is_interruption,
 )
 from quorate.worker.retry import Retry
+from quorate.worker.runs.thread_pools import unfinished_job
 from quorate.worker.session.actions import Object
 from quorate.worker.steps.core.journal import base_of
 from quorate.worker.steps.interpreter import blocks
@@ -59,7 +60,7 @@ class Attempts:
         self._functions: dict[Single, FunctionRun] = {}  # With the losers of races.
         self._threads: set[Single] = set()  # The plain ones, without the losers.
         self._deadlines: dict[FunctionRun, float] = {}  # Of those with a timeout of their own.
-        # When the plain functions timed out, by `monotonic_seconds`. Their threads may still run.
+        # When the functions timed out, by `monotonic_seconds`. Their threads may still run.
         self._timed_out: dict[FunctionRun, float] = {}
         # The last failed attempt of each function that has attempts left, until it is logged.
         self._raised: dict[Single, tuple[FunctionRun, BaseException]] = {}
@@ -287,11 +288,25 @@ class Attempts:
                 self._timed_out.setdefault(function, monotonic_seconds())
 
     def _on_end(self, function: FunctionRun, ended: Ended) -> None:
+        if function.has_timed_out and self._awaits_job(function, ended):
+            return
         if self._is_draining or isinstance(ended, Completed) or not is_interruption(ended):
             self._settle(function, ended)
         else:  # The signal that has ended its subprocess may be about to reach the worker.
             later = partial(self._loop.call_later, context=contextvars.Context())
             call_on(self._loop, later, STOP_SIGNAL_SECONDS, self._settle, function, ended)
+
+    def _awaits_job(self, function: FunctionRun, ended: Ended) -> bool:
+        """A cancelled `await` leaves its job running in a pool. The attempt lasts until it ends."""
+        if self._in_process or isinstance(ended, Completed):
+            return False
+        with self._lock:
+            if (job := unfinished_job(function.view)) is None:
+                return False
+            function.job = job
+            self._timed_out.setdefault(function, monotonic_seconds())
+        job.add_done_callback(lambda _job: self._on_end(function, ended))
+        return True
 
     def _settle(self, function: FunctionRun, ended: Ended) -> None:
         """Pass the end of an attempt to the replay: as a result, an interruption or an error."""

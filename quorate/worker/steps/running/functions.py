@@ -8,6 +8,7 @@ import contextvars
 import inspect
 import threading
 from collections.abc import Awaitable, Callable
+from concurrent.futures import Future
 from contextvars import ContextVar
 from functools import partial
 from typing import Any, Protocol
@@ -86,6 +87,7 @@ class FunctionRun:
     has_timed_out = has_returned = False
     is_cut_off = False  # By the timeout of its task. `has_timed_out` is about that of its step.
     timer: asyncio.TimerHandle | None = None
+    job: Future[Any] | None = None  # What an async function has left in a pool at its timeout.
 
     def __init__(
         self,
@@ -113,6 +115,8 @@ class FunctionRun:
     @property
     def occupies_thread(self) -> bool:
         """Whether it runs on a thread, where nothing can stop it."""
+        if self.job is not None:
+            return not self.job.done()
         return self.is_on_thread and self.has_started and not self.has_returned
 
     def start(self) -> None:
