@@ -242,7 +242,8 @@ class MemoryCluster:
 
     def _explain(self, error: BaseException) -> None:
         """Add a note to the *error* of a test, if Django's test transaction may be its cause."""
-        if self._names and (database := sys.modules.get("django.db")):
+        database = sys.modules.get("django.db")
+        if self._names and database and sys.modules["django.conf"].settings.configured:
             opened = database.connections.all(initialized_only=True)
             if any(block._from_testcase for db in opened for block in db.atomic_blocks):
                 error.add_note(_UNCOMMITTED)

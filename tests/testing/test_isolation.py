@@ -1,5 +1,8 @@
 """A test's cluster leaves nothing in the process for the next test, even on the same port."""
 
+import os
+import subprocess
+import sys
 from typing import TypedDict
 
 import pytest
@@ -87,3 +90,25 @@ async def test_the_default_client_warns_in_each_test_that_it_blocks_the_loop():
     for _ in range(2):
         with MemoryCluster(), pytest.warns(RuntimeWarning, match="a blocking call"):
             count.submit()
+
+
+UNCONFIGURED = """
+import django.db
+from quorate import task
+from quorate.testing import MemoryCluster
+
+with MemoryCluster() as cluster:
+    cluster.serve(task("idle")(lambda: None))
+    raise KeyError("the test's own")
+"""
+
+
+@pytest.mark.integration
+def test_an_error_stays_as_it_is_if_django_is_imported_but_not_configured():
+    pytest.importorskip("django")
+    variables = {name: text for name, text in os.environ.items() if "DJANGO" not in name}
+    command = [sys.executable, "-c", UNCONFIGURED]
+
+    ended = subprocess.run(command, env=variables, capture_output=True, text=True, check=False)
+
+    assert ended.stderr.splitlines()[-1] == 'KeyError: "the test\'s own"'
