@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from django.apps import apps
 from django.core import checks
+from django.db import DEFAULT_DB_ALIAS
 from django.utils.module_loading import import_string
 
 from quorate.client.before_submit import prepared
@@ -123,8 +124,9 @@ class QuorateBackend(BaseTaskBackend):
             OutcomeUnknown: the task may have been submitted.
         """
         submission = self.submission_of(task, args, kwargs)
-        databases = [] if self.options.get("outbox") is False else awaited_databases()
         outbox = self.outbox
+        own = DEFAULT_DB_ALIAS if outbox is None else outbox.database
+        databases = [] if self.options.get("outbox") is False else awaited_databases(own)
         if outbox is not None and self._needs_row(outbox, submission, databases):
             with suppress(TooLarge):
                 return self._add(outbox, task, submission)

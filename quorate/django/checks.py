@@ -6,6 +6,7 @@ import sys
 from typing import TYPE_CHECKING
 
 from django.apps import apps
+from django.conf import settings
 from django.core import checks
 from django.db import Error, connections
 
@@ -36,6 +37,10 @@ def check_settings(backend: QuorateBackend) -> list[checks.CheckMessage]:
             mistakes.append(f"{name} must be True or False, not {value!r}")
     if options.get("outbox") is True and not apps.is_installed("quorate.django"):
         mistakes.append("outbox needs 'quorate.django' in INSTALLED_APPS")
+    # With django-tenants, the rows would go to a tenant's schema, where nothing looks for them.
+    is_per_tenant = "quorate.django" in getattr(settings, "TENANT_APPS", ())
+    if is_per_tenant and options.get("outbox") is not False:
+        mistakes.append("the outbox needs 'quorate.django' only in SHARED_APPS, not in TENANT_APPS")
     try:
         parse_urls(backend.urls)
     except ConfigurationError as error:

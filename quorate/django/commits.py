@@ -13,17 +13,23 @@ from typing import Any
 from django.db import connections, transaction
 
 
-def awaited_databases() -> list[str]:
-    """The databases in which this thread's writes wait for a commit.
+def awaited_databases(own: str) -> list[str]:
+    """The databases in which this thread's writes wait for a commit. *own* is that of the outbox.
 
-    Under a `TestCase` there are none, because no commit will come.
+    Under a `TestCase` there are none, because no commit will come. Nor need one come in another
+    database without autocommit, if the thread has only read from it.
     """
     if is_in_test_case():
         return []
     return [
         each.alias
         for each in connections.all(initialized_only=True)
-        if each.in_atomic_block or (each.connection is not None and not each.autocommit)
+        if each.in_atomic_block
+        or (
+            each.connection is not None
+            and not each.autocommit
+            and (each.alias == own or _may_have_written(each))
+        )
     ]
 
 
@@ -74,3 +80,10 @@ def _commit_and_call(connection: Any, commit: Callable[[], None]) -> None:
     for _savepoints, callback, *_ in entries:
         if isinstance(callback, _Marked):
             callback()
+
+
+def _may_have_written(connection: Any) -> bool:
+    from quorate.django.open_transactions import has_open_writes  # noqa: PLC0415 - Few need it.
+
+    can_tell = connection.vendor in ("postgresql", "sqlite")
+    return not can_tell or has_open_writes(connection)

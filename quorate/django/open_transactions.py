@@ -49,6 +49,11 @@ def is_in_transaction(connection: Any) -> bool:
     return False
 
 
+def has_open_writes(connection: Any) -> bool:
+    """Whether the driver knows of writes that wait for a commit."""
+    return is_in_transaction(connection) and not _has_only_read(connection)
+
+
 def transaction_status(driver: Any) -> int:
     """libpq's status of a connection. In psycopg 3, `info` would take 15 times as long."""
     status: int = (getattr(driver, "pgconn", None) or driver.info).transaction_status
@@ -58,7 +63,7 @@ def transaction_status(driver: Any) -> int:
 def _uncommitted() -> Any:
     """A connection that has an `atomic` block, or writes that wait for a commit, or None."""
     for conn in connections.all(initialized_only=True):
-        if conn.in_atomic_block or (is_in_transaction(conn) and not _has_only_read(conn)):
+        if conn.in_atomic_block or has_open_writes(conn):
             return conn
     return None
 

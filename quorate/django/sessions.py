@@ -44,7 +44,7 @@ def keep_sessions() -> None:
 
 def pass_on(database: Any) -> None:
     """Take the driver's connection from Django's *database* for a later run, if that is safe."""
-    driver = database.Database
+    driver = getattr(database, "Database", None)  # A project without a database has no driver.
     if type(driver) is not _Driver or driver.session is None:
         return
     session, driver.session = driver.session, None

@@ -108,6 +108,55 @@ def test_a_task_without_a_row_is_submitted_on_commit(client, other_database, cas
     assert [task["id"] for task in client.tasks()] == [result.id] * is_committed
 
 
+@pytest.mark.parametrize("has_written", [False, True])
+def test_another_database_without_autocommit_holds_a_task_only_for_writes(
+    client, other_database, has_written
+):
+    cursor = connections[other_database].cursor()
+    cursor.execute("CREATE TABLE prices (cents INTEGER)")
+    transaction.set_autocommit(False, other_database)
+    cursor.execute("INSERT INTO prices VALUES (1)" if has_written else "SELECT * FROM prices")
+
+    tasks.pack.enqueue("tea")
+
+    assert items(client) == ([] if has_written else ["tea"])
+    transaction.commit(other_database)
+    assert items(client) == ["tea"]
+
+
+@pytest.mark.usefixtures("shop")
+@pytest.mark.parametrize(("options", "errors"), [({}, 1), ({"outbox": False}, 0)])
+def test_check_refuses_a_table_for_each_tenant_because_no_relay_reads_those(options, errors):
+    with with_options(**options), override_settings(TENANT_APPS=["shop", "quorate.django"]):
+        messages = tasks.pack.get_backend().check()
+
+    assert ["only in SHARED_APPS" in message.msg for message in messages] == [True] * errors
+
+
+WITHOUT_DATABASE = """
+import django
+from django.conf import settings
+
+backend = {"BACKEND": "quorate.django.QuorateBackend"}
+settings.configure(INSTALLED_APPS=["quorate.django"], TASKS={"default": backend})
+django.setup()
+
+from quorate.django.interface import task_backends
+from quorate.django.threads import moved_here
+
+with moved_here():
+    assert task_backends["default"].outbox is None  # As `enqueue` asks it.
+"""
+
+
+def test_a_run_that_enqueues_ends_well_in_a_project_without_a_database():
+    command = [sys.executable, "-c", WITHOUT_DATABASE]
+
+    ended = subprocess.run(command, capture_output=True, text=True, check=False)
+
+    assert (ended.returncode, ended.stderr) == (0, "")
+
+
 def test_a_test_case_submits_at_once(client):
     blocks = TestCase._enter_atomics()
     with transaction.atomic():
