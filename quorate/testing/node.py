@@ -27,6 +27,10 @@ class Node:
         self._replica = replica
         self._clock = clock
 
+    def now_ms(self) -> int:
+        """The time of the cluster's clock."""
+        return self._portal.run(self._clock.tick())
+
     def skip_lease(self) -> None:
         """Let the time pass in which the cluster would notice that a worker has died."""
         self._portal.run(self._skip(self._replica.machine.state.lease_ms))

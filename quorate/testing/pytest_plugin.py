@@ -43,7 +43,7 @@ def pytest_configure(config: pytest.Config) -> None:
     """Declare the marker."""
     config.addinivalue_line(
         "markers",
-        f"{CRASHES}(modules=[], exclude=[], cancels=False, lost_answers=False, skip_cleanup=False,"
+        f"{CRASHES}(modules=[], exclude=[], cancels=False, lost_answers=False, skip_cleanup=True,"
         " points_max=100): run the test once for each point at which a worker can die in your code",
     )
 

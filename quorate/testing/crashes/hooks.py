@@ -9,15 +9,16 @@ first fault that broke the test, if any. So does each rerun by a plugin, with th
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Generator, Sequence
 from contextlib import ExitStack
-from types import ModuleType
+from types import ModuleType, TracebackType
 from typing import Any, NamedTuple, NoReturn, cast
 
 import pytest
 from _pytest.runner import runtestprotocol
 
-from quorate.testing.crashes.points import POINTS_MAX, Broken, Point, Report
+from quorate.testing.crashes.points import POINTS_MAX, Broken, Point, Report, skipped_cleanup
 from quorate.testing.crashes.sources import Sources
 from quorate.testing.crashes.trial import Scope, Trial
 from quorate.testing.pytest_plugin import CRASHES
@@ -108,6 +109,7 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
             _fail(plan.failure, error)
         if trial.fault is not None:
             error.add_note(f"\n{trial.fault}")
+            _drop_our_frames(error)
         raise
     # Nothing was raised, but a failed subtest may already show what broke the first trial.
     is_reported = plan.is_first_failure and item.stash[_HAS_FAILED]
@@ -136,7 +138,25 @@ def _fail(text: str, error: BaseException | None = None) -> NoReturn:
     __tracebackhide__ = True
     if error is None:
         pytest.fail(text, pytrace=False)
+    _drop_our_frames(error)
     raise AssertionError(text).with_traceback(error.__traceback__) from error.__cause__
+
+
+def _drop_our_frames(error: BaseException) -> None:
+    """Keep Quorate's frames from burying the explanation, which pytest prints after the last."""
+    errors = [error]
+    for each in errors:  # The list grows by the causes.
+        entries, entry, kept = [], each.__traceback__, None
+        while entry is not None:
+            entries.append(entry)
+            entry = entry.tb_next
+        for entry in reversed(entries):
+            package = str(entry.tb_frame.f_globals.get("__name__")).partition(".")[0]
+            if package != "quorate" and package not in sys.stdlib_module_names:
+                kept = TracebackType(kept, entry.tb_frame, entry.tb_lasti, entry.tb_lineno)
+        each.__traceback__ = kept
+        if (cause := each.__cause__ or each.__context__) is not None and cause not in errors:
+            errors.append(cause)
 
 
 def _plan(item: pytest.Item, marker: pytest.Mark) -> _Plan:
@@ -173,6 +193,8 @@ def _run_trials(item: pytest.Item, scope: Scope, points_max: int) -> _Plan:
             is_to_blame = trial.fault and (report.broken or _run_trial(item, Trial(scope)) is None)
             if trial.fault is None or not is_to_blame:
                 return _Plan(scope, f"{_NOT_REPEATABLE}\n\n{error_text}")
+            if trial.skipped:
+                error_text += f"\n\n{skipped_cleanup(trial.skipped)}"
             report.broken.append(Broken(point, trial.fault, error_text))
         elif trial.fault is None:
             report.unreached.append(point)
@@ -190,7 +212,7 @@ def _read_marker(item: pytest.Item, marker: pytest.Mark) -> tuple[Scope, int]:
     points_max = options.get("points_max", POINTS_MAX)
     if type(points_max) is not int or points_max < 1:
         raise ValueError(f"points_max must be a whole number from 1 up, not {points_max!r}")
-    switches = {name: options.get(name, False) for name in _SWITCHES}
+    switches = {name: options.get(name, Scope._field_defaults[name]) for name in _SWITCHES}
     for name, value in switches.items():
         if type(value) is not bool:
             raise ValueError(f"{name} must be True or False, not {value!r}")

@@ -25,8 +25,9 @@ _KINDS = ("step", "task", "checkpoint", "cancel", "lost")  # Other places begin 
 class Untried(Enum):
     """Why a line may behave differently in a real kill, in the words of the summary."""
 
-    CLEANUP = "cleanup ran after a crash, but a kill would skip it, as skip_cleanup=True does"
-    LOCK = "a library may have freed a lock after a crash, which a kill would leave taken"
+    CLEANUP = "cleanup ran after a crash, but a kill would skip it"
+    EXIT = "a `with` block was left after a crash, but a kill would not free what it holds"
+    LAMBDA = "not tried: a crash between the calls of a lambda, as it is in a `def`"
     WRITE = "not tried: a kill before a file is written and closed, which leaves it incomplete"
 
 
@@ -39,14 +40,32 @@ class Moment(Enum):
     COMMITTED = ":committed", "just after a commit in"
     CALLBACKS = ":committed", "just after a commit, and before its callbacks, in"
     ROUND = ":round", "before a round of the comprehension at"
-    ARGUMENT = ":argument", "between a call and the call that takes its result, in"
+    STORED = ":stored", "just after Django has stored a file, in"
+    LAMBDA = "", "before a lambda with several calls is made at"
     WRITE = "", "before a file is written at"
-    EXIT = "", "after an exception has left the `with` block at"
+    EXIT = "", "before a library's exit of the `with` block at"
     FINALLY = "", "before the `finally` block at"
     CLEANUP = "", "in the `finally` block, before"
 
     def __init__(self, suffix: str, words: str) -> None:
         self.suffix, self.words = suffix, words
+
+
+class Call(NamedTuple):
+    """A call that has just returned: the *number*-th with a point in its line."""
+
+    number: int
+    name: str
+
+    @property
+    def suffix(self) -> str:
+        """The end of its place's name."""
+        return f":call{self.number}"
+
+    @property
+    def words(self) -> str:
+        """Its words in a report."""
+        return f"just after the call of `{self.name}` in"
 
 
 class Line(NamedTuple):
@@ -106,6 +125,14 @@ class Fault(NamedTuple):
         if before.number < after.number:
             lines.append("        and from there back to")
         return "\n".join([self.what, "", *lines, before.quoted(">")])
+
+
+def skipped_cleanup(lines: Iterable[Line]) -> str:
+    """The note on a failure after a crash that has skipped the cleanup in *lines*."""
+    return (
+        f"As in a kill, this cleanup did not run: {_places([Point(str(line)) for line in lines])}."
+        " If it only resets variables, which a kill would clear, set skip_cleanup=False."
+    )
 
 
 class Broken(NamedTuple):

@@ -10,7 +10,6 @@ import asyncio
 import contextlib
 import gc
 import inspect
-import re
 import sys
 import traceback
 from collections import defaultdict
@@ -23,7 +22,8 @@ from quorate.client.current_run import pooled_origin
 from quorate.client.locks import LOCK_WAIT
 from quorate.cluster.state_machine.step_values import CLEANUP
 from quorate.cluster.system.clocks import monotonic_seconds
-from quorate.testing.crashes.points import Fault, Line, Moment, Untried
+from quorate.testing.crashes.holdings import Holdings
+from quorate.testing.crashes.points import Call, Fault, Line, Moment, Untried
 from quorate.testing.crashes.statements import OBSERVER
 from quorate.testing.node import Node
 from quorate.worker.context import Context, ignore
@@ -43,6 +43,8 @@ if TYPE_CHECKING:
 UNWIND_SECONDS = 2.0  # After this time, a crashed async handler that has not ended is cancelled.
 POLLS_MAX = 3  # A run that asks this often for a key of the store is polling it.
 POLLING_SECONDS = 2.0  # If it only reads the key, it must also have gone on for this long.
+
+_NOTED = {Moment.WRITE: Untried.WRITE, Moment.LAMBDA: Untried.LAMBDA}
 
 # True in code that has no points, such as imports and log handlers.
 is_paused: ContextVar[bool] = ContextVar("quorate.is_paused", default=False)
@@ -80,14 +82,19 @@ def watch(trial: Trial, node: Node, context: Context) -> Iterator[None]:
         raise GivenBack("its worker has died in a crash test")
 
 
-def on_line(trial: Trial, path: str, number: int, moment: Moment) -> None:
-    """The project's code comes to a statement, or to the start or the end of a block."""
+def on_line(trial: Trial, path: str, number: int, moment: Moment, call: Call | None) -> None:
+    """The project's code comes to a statement, to the end of a block, or back from a *call*."""
     if (run := current(trial)) is not None and (short_path := run.trial.sources.short_path(path)):
-        run.on_line(Line(path, short_path, number), moment)
+        run.on_line(Line(path, short_path, number), moment, call)
 
 
-def on_commit(trial: Trial, moment: Moment) -> None:
-    """Attribute a commit to the project's nearest line. Commits by the test's fakes are ignored."""
+def on_use(trial: Trial, receiver: object, method: str) -> object:
+    """The project's code looks up a *method* that locks or connections have."""
+    return receiver if (run := current(trial)) is None else run.holdings.watch(receiver, method)
+
+
+def on_effect(trial: Trial, moment: Moment) -> None:
+    """Attribute a library's effect to the project's nearest line. Those of fakes are ignored."""
     if (run := current(trial)) is None:
         return
     sources, line = run.trial.sources, _last_line.get()
@@ -125,7 +132,8 @@ class WatchedRun:
         self.is_dead = False
         self.watched: set[str] = set()  # The steps whose functions are wrapped.
         self.after_crash: list[Callable[[], object]] = []  # Simulates what follows a real kill.
-        self._node = node
+        self.holdings = Holdings()
+        self.node = node
         self._context = context
         self._root = asyncio.current_task() if asyncio._get_running_loop() else None
         # For each bucket and key, the ids of the run's puts that have a ttl.
@@ -134,15 +142,14 @@ class WatchedRun:
         self._unsaved: Fault | None = None  # The crash that is due, because a checkpoint was lost.
         context.on_checkpoint = partial(self._on_checkpoint, context.on_checkpoint)
 
-    def on_line(self, line: Line, moment: Moment) -> None:
+    def on_line(self, line: Line, moment: Moment, call: Call | None = None) -> None:
         """Crash if this is the trial's point. After a crash, stop code that is still running."""
         if moment is Moment.EXIT:
-            # Guess from the line's text whether the block held a lock ("block" does not count).
-            if self.is_dead and re.search("(?<!b)lock|mutex", line.quoted().lower()):
-                self.trial.untried.add((Untried.LOCK, line))
+            if self.is_dead:
+                self.trial.untried.add((Untried.EXIT, line))
             return
-        if moment is Moment.WRITE:
-            self.trial.untried.add((Untried.WRITE, line))
+        if moment in _NOTED:
+            self.trial.untried.add((_NOTED[moment], line))
             return
         step = running_step.get()
         if step is not None and step is not _called.get() and step.name in self.watched:
@@ -161,14 +168,19 @@ class WatchedRun:
             _last_line.set(line)
         if self._context.is_replaying:  # An earlier run has had this point.
             return
-        if self.trial.is_at(f"{line}{moment.suffix}"):
+        where = call or moment
+        if self.trial.is_at(f"{line}{where.suffix}"):
             inside = f"task {self._context.type!r}" if step is None else _describe(step)
-            self._die(Fault(f"the worker died in the {inside}, {moment.words} {line}", last, line))
+            self._die(Fault(f"the worker died in the {inside}, {where.words} {line}", last, line))
 
     def _on_line_after_crash(self, line: Line, moment: Moment) -> None:
         """Stop a dead run's code. Cleanup may run, and is noted, unless the trial skips it."""
         error = sys.exception()
         is_cleanup = error is not None or moment is Moment.CLEANUP
+        if self.trial.skip_cleanup:
+            self.holdings.free_locks()  # Another thread of the run may wait for one.
+            if is_cleanup:
+                self.trial.skipped.add(line)
         if self.trial.skip_cleanup or not is_cleanup:
             raise error if isinstance(error, GeneratorExit) else WorkerDied
         if moment in (Moment.STATEMENT, Moment.CLEANUP):
@@ -188,13 +200,13 @@ class WatchedRun:
             if (held := (body["bucket"], key)) not in dead._puts:
                 continue
             if name == LOCK_WAIT:
-                if self._node.outlasts(*held, dead._puts[held], body["seconds"]):
+                if self.node.outlasts(*held, dead._puts[held], body["seconds"]):
                     raise TimeoutError(f"timed out waiting for the lock {key!r} of a crashed run")
-            elif (version and body.get("wait")) or self._count_poll(held, is_put=name == "put_key"):
+            elif (version and body.get("wait")) or self.count_poll(held, is_put=name == "put_key"):
                 # This run waits for the dead run's key to go, as only its ttl can make it do.
-                self._node.expire(*held, dead._puts[held])
+                self.node.expire(*held, dead._puts[held])
 
-    def _count_poll(self, key: tuple[str, str], *, is_put: bool) -> bool:
+    def count_poll(self, key: tuple[str, str], *, is_put: bool) -> bool:
         """Record a request for *key*, and return whether the run is now polling that key."""
         times = self._poll_times[key]
         times.append(monotonic_seconds())
@@ -241,6 +253,15 @@ class WatchedRun:
         finally:
             if self.is_dead:
                 self._stop_steps()
+            if step is None or not asyncio._get_running_loop():  # Async steps share their thread.
+                self.leave_thread()
+
+    def leave_thread(self) -> None:
+        """The run's code on this thread has ended. If it is dead, free what a kill would free."""
+        with setting(is_paused, True):
+            self.holdings.leave_connections(is_dead=self.is_dead)
+        if self.is_dead:
+            self.holdings.free_locks()
 
     def on_end(self, step: Single | None, *, has_returned: bool = True) -> None:
         """The function of *step*, or else the handler, has ended. That is not saved yet."""
@@ -277,7 +298,7 @@ class WatchedRun:
 
     def _cancel(self, fault: Fault) -> None:
         self.trial.fault = fault
-        self._node.cancel(self._context.task_id)
+        self.node.cancel(self._context.task_id)
 
     def _die(self, fault: Fault) -> NoReturn:
         """Crash the run: cut it off from the cluster, and start to unwind it."""
@@ -286,6 +307,8 @@ class WatchedRun:
         context = self._context
         context.on_progress = context.on_checkpoint = context.on_emit = ignore
         context._source = ENDED
+        if self.trial.skip_cleanup:
+            self.holdings.free_locks()
         # Inside a step, this would cancel its async function, and so interrupt its rollback.
         if running_step.get() is None:
             self._stop_steps()

@@ -21,7 +21,7 @@ from typing import Any, ClassVar, NamedTuple, Self
 from quorate.client.errors import TaskFailed
 from quorate.client.read_only import checking
 from quorate.testing.crashes import runs
-from quorate.testing.crashes.commits import WATCHERS
+from quorate.testing.crashes.libraries import WATCHERS
 from quorate.testing.crashes.points import Fault, Line, Point, Untried
 from quorate.testing.crashes.sources import Sources
 from quorate.testing.crashes.statements import Observer, Statements
@@ -38,7 +38,7 @@ class Scope(NamedTuple):
     sources: Sources
     cancels: bool = False
     lost_answers: bool = False
-    skip_cleanup: bool = False
+    skip_cleanup: bool = True
 
 
 class Trial:
@@ -54,6 +54,7 @@ class Trial:
         self.dead: runs.WatchedRun | None = None  # The run that has crashed, until the trial ends.
         self.has_crashed = False
         self.untried: set[tuple[Untried, Line]] = set()  # Where a real kill may differ.
+        self.skipped: set[Line] = set()  # The cleanup that the crash has kept from running.
         self.dead_letter: Exception | None = None  # A task's error that the test has not seen.
         self.losing: object = None  # The step or the child whose results are dropped.
         self.compensating: set[str] = set()  # The ids of the workflows that undo their steps.
@@ -61,7 +62,8 @@ class Trial:
         self._lock = threading.RLock()
         self._waits: set[tuple[str, str]] = set()  # The task id and name of each step seen.
         self._unwatched = dict(WATCHERS)
-        self._statements = Statements(Observer(partial(runs.on_line, self)), self.sources.test_file)
+        observer = Observer(partial(runs.on_line, self), partial(runs.on_use, self))
+        self._statements = Statements(observer, self.sources.test_file)
 
     def __enter__(self) -> Self:
         self._stack = ExitStack()

@@ -57,6 +57,7 @@ import provider
 
 class Order(models.Model):
     is_done = models.BooleanField(default=False)
+    invoice = models.FileField()
 
     def pay(self, key):
         if not self.is_done:
@@ -66,6 +67,7 @@ class Order(models.Model):
 """,
     "shop/services.py": """
 from django.core.cache import cache
+from django.core.files.base import ContentFile
 from django.db import transaction
 
 import provider
@@ -82,6 +84,21 @@ def export():
             provider.send("export")  # Locked.
         finally:
             cache.delete("lock")  # Unlocked.
+
+def export_later():
+    if not cache.add("lock", True, 16):
+        raise RuntimeError("an export is running")
+    try:
+        provider.send("export")
+    finally:
+        cache.delete("lock")
+
+def attach(replaces):
+    order = Order.objects.get()
+    if not order.invoice:
+        if replaces:
+            order.invoice.storage.delete("invoice.pdf")
+        order.invoice.save("invoice.pdf", ContentFile(b"13"))  # Attached.
 
 def export_row():
     with transaction.atomic():
@@ -129,6 +146,14 @@ def export():
     services.export()
 
 @task
+def export_later():
+    services.export_later()
+
+@task
+def attach(replaces):
+    services.attach(replaces)
+
+@task
 def export_row():
     services.export_row()
 
@@ -163,6 +188,7 @@ import pytest
 import provider
 from quorate.django.handlers import project_handlers
 from shop import tasks
+from shop.models import Order
 from start import start
 
 NAMES = "pay pay_with_key notify notify_by_outbox export export_row decorated decorated_notify"
@@ -173,14 +199,24 @@ def check(cluster, name):
     cluster.run_until_idle()
     assert provider.count() == 1
 
-@pytest.mark.quorate_crashes(exclude=["provider"], skip_cleanup=True)
-@pytest.mark.parametrize("name", NAMES.split())
+@pytest.mark.quorate_crashes(exclude=["provider"])
+@pytest.mark.parametrize("name", [*NAMES.split(), "export_later"])
 def test_once(transactional_db, quorate_cluster, name):
     check(quorate_cluster, name)
 
-@pytest.mark.quorate_crashes(exclude=["provider"])
+@pytest.mark.quorate_crashes(exclude=["provider"], skip_cleanup=False)
 def test_cleanup(transactional_db, quorate_cluster):
     check(quorate_cluster, "export")
+
+@pytest.mark.quorate_crashes
+@pytest.mark.parametrize("replaces", [False, True])
+def test_file(transactional_db, quorate_cluster, settings, tmp_path, replaces):
+    settings.MEDIA_ROOT = tmp_path
+    quorate_cluster.serve(*project_handlers(tasks.pay.get_backend()))
+    Order.objects.create()
+    tasks.attach.enqueue(replaces)
+    quorate_cluster.run_until_idle()
+    assert len(list(tmp_path.iterdir())) == 1
 
 def test_plain_db(db, quorate_cluster):
     check(quorate_cluster, "pay")
@@ -255,6 +291,7 @@ def results(project, port):
     [
         *CASES,
         ("decorated", None, 1),
+        ("export_later", None, 1),
         ("decorated_notify", f"{place_of(FILES, 'Decorated')}:committed", 0),
     ],
 )
@@ -274,13 +311,20 @@ def test_the_outbox_submits_after_a_crash_with_a_database_in_memory_too(project)
     assert errors == {"test_shop.test_once[notify_by_outbox]": None}, output
 
 
+def test_a_crash_comes_between_the_file_and_the_row_of_a_file_field(results):
+    error = results.errors["test_shop.test_file[False]"]
+
+    assert f"has stored a file, in {place_of(FILES, 'Attached')}\n" in error
+    assert results.errors["test_shop.test_file[True]"] is None
+
+
 def test_the_wrapper_of_atomic_has_no_points(results):
-    assert results.summary("test_once[decorated]") == "8 crashes in shop/models.py, shop/tasks.py"
+    assert results.summary("test_once[decorated]") == "10 crashes in shop/models.py, shop/tasks.py"
 
 
 def test_the_summary_names_the_line_that_frees_the_lock(results):
     assert results.errors["test_shop.test_cleanup"] is None
-    assert results.summary("test_cleanup").endswith(f"does: {place_of(FILES, 'Unlocked')}")
+    assert results.summary("test_cleanup").count(f"skip it: {place_of(FILES, 'Unlocked')}\n")
 
 
 @pytest.mark.parametrize("database", ["postgresql", "sqlite"])

@@ -6,6 +6,7 @@ import functools
 import gc
 import inspect
 import os
+import sqlite3
 import threading
 import weakref
 from concurrent.futures import ThreadPoolExecutor
@@ -23,6 +24,7 @@ from quorate.testing.crashes.trial import Scope, Trial
 
 HERE = Path(__file__)
 SCOPE = Scope(Sources(HERE, HERE.parent), cancels=True, lost_answers=True)
+WITH_CLEANUP = SCOPE._replace(skip_cleanup=False)
 
 
 @pytest.fixture(autouse=True)
@@ -101,7 +103,7 @@ def test_nothing_reaches_the_cluster_after_a_crash(effect, has_steps):
             if context.deliveries == 1:
                 effect(context)
 
-    with faulty(marked(work), work) as handle, BlockingClient() as client:
+    with faulty(marked(work), work, scope=WITH_CLEANUP) as handle, BlockingClient() as client:
         assert (handle.result(), list(handle.output())) == (None, [])
         assert [each["name"] for each in handle.steps()] == ["first#1"] * has_steps
         assert (client.buckets(), list(client.tasks(type="late"))) == ([], [])
@@ -130,11 +132,12 @@ def test_an_async_transaction_rolls_back_whole(in_step):
         await context.step("first", int)
         await (context.step("write", lambda: write()) if in_step else write())  # noqa: PLW0108
 
-    with faulty(f"{marked(write)}:end", work):
+    with faulty(f"{marked(write)}:end", work, scope=WITH_CLEANUP):
         assert log == ["write", "rollback", "closed", "write", "commit"]
 
 
-def test_a_crash_at_a_finally_block_lets_it_free_its_lock():
+@pytest.mark.parametrize("scope", [SCOPE, WITH_CLEANUP], ids=["kill", "cleanup"])
+def test_a_crash_at_a_finally_block_frees_a_lock_in_memory(scope):
     lock, done = threading.Lock(), []
 
     @task("work")
@@ -145,8 +148,73 @@ def test_a_crash_at_a_finally_block_lets_it_free_its_lock():
         finally:
             lock.release()  # Dies.
 
-    with faulty(marked(work), work):
+    with faulty(marked(work), work, scope=scope):
         assert (done, lock.locked()) == ([True, True], False)
+
+
+@pytest.mark.parametrize("kind", [threading.Lock, threading.RLock, threading.BoundedSemaphore])
+@pytest.mark.parametrize("in_step", [False, True])
+def test_a_lock_in_memory_is_free_after_a_crash(kind, in_step):
+    lock = kind()
+
+    def write():
+        assert lock.acquire(blocking=False)
+        with contextlib.ExitStack() as stack:
+            stack.callback(lock.release)
+            return "done"  # Dies.
+
+    @task("work", max_attempts=1)
+    def work(context: Context):
+        return context.step("write", write).result() if in_step else write()
+
+    with faulty(marked(write), work) as handle:
+        assert (handle.result(), lock.acquire(blocking=False)) == ("done", True)
+
+
+def test_a_semaphore_of_asyncio_is_released_once():
+    semaphore, found = asyncio.Semaphore(), []
+
+    @task("work")
+    async def work():
+        await semaphore.acquire()
+        try:
+            found.append(semaphore.locked())  # Dies.
+        finally:
+            semaphore.release()
+
+    with faulty(marked(work), work):
+        assert (found, semaphore.locked()) == ([True], False)
+
+
+@pytest.mark.parametrize("in_step", [False, True])
+def test_a_connection_that_outlives_its_run_is_rolled_back(in_step):
+    database = sqlite3.connect(":memory:", check_same_thread=False)
+    database.execute("CREATE TABLE rows (number)")
+
+    def write():
+        database.cursor().execute("INSERT INTO rows VALUES (1)")
+        database.commit()  # Dies.
+
+    @task("work")
+    def work(context: Context):
+        return context.step("write", write).result() if in_step else write()
+
+    with contextlib.closing(database), faulty(marked(write), work):
+        assert database.execute("SELECT * FROM rows").fetchall() == [(1,)]
+
+
+def test_a_crash_comes_between_two_awaits():
+    sent = []
+
+    async def send(name):
+        sent.append(name)
+
+    @task("work")
+    async def work():
+        return await send("first"), await send("second")  # Dies.
+
+    with faulty(f"{marked(work)}:call1", work):
+        assert sent == ["first", "first", "second"]
 
 
 @pytest.mark.parametrize("in_step", [False, True])
@@ -445,7 +513,10 @@ def test_named_modules_have_points_in_all_their_functions(tmp_path, monkeypatch)
     sources = Sources(HERE, HERE.parent, ["crashing_orders"])
     places = places_of(work, scope=SCOPE._replace(sources=sources))
 
-    assert list(places)[1:] == [*(f"crashing_orders.py:{n}" for n in (7, 10, 17, 21)), "task:work"]
+    assert [place for place in places if HERE.name not in place] == [
+        *(f"crashing_orders.py:{n}" for n in (7, 10, 17, 21)),
+        "task:work",
+    ]
     assert orders.Orders.static.__code__ is own_code
 
 
@@ -463,7 +534,7 @@ def test_a_class_in_the_test_file_is_a_fake_without_points():
     def work():
         return Fake().send()  # Dies.
 
-    assert list(places_of(work)) == [marked(work), "task:work"]
+    assert list(places_of(work)) == [marked(work), f"{marked(work)}:call1", "task:work"]
 
 
 def test_the_choice_of_points_does_not_depend_on_their_order():

@@ -1,5 +1,7 @@
 """All of a project's code has points, and no other code has. Cleanup after a crash is reported."""
 
+import re
+
 import pytest
 
 from tests.testing.crashes.running import place_of, run_pytest, write_files
@@ -18,7 +20,15 @@ def traced(function):
         return function(), spans
     return wrapper
 
-from threading import Lock as lock
+class Lease:
+    def __enter__(self):
+        pass
+
+    def __exit__(self, *raised):
+        pass
+
+def export(path):
+    path.write_text("a")
 """,
     f"{LIBRARIES}/installed/__init__.py": "",
     f"{LIBRARIES}/installed/jobs.py": """
@@ -164,6 +174,31 @@ def as_starred():
     if "saved" not in charges:
         save(*[charges.append(0)])  # Starred.
 
+def as_chain():
+    if "saved" not in charges:
+        {None: charges}.get(charges.append(0)).append("saved")  # Chain.
+
+def as_operands():
+    if "saved" not in charges:
+        charges.append(0) or save()  # Operands.
+
+def as_condition():
+    if "saved" not in charges:
+        None if charges.append(0) else save()  # Condition.
+
+def as_tuple():
+    if "saved" not in charges:
+        return charges.append(0), save()  # Tuple.
+
+def as_item():
+    if len(charges) < 2:
+        charges[9:] = ["saved", charges.append(0)]  # Item.
+
+def as_class():
+    Charge = charges.append
+    if "saved" not in charges:
+        save(Charge(0))  # Class.
+
 def backwards():
     for n in range(0 if charges else 3):
         number = n
@@ -172,6 +207,8 @@ def backwards():
     "shop/files.py": """
 import os
 import shutil
+
+import tracing
 
 def write(path):
     path.write_text("a")  # Text.
@@ -185,12 +222,14 @@ def write(path):
         pass
     with open(path), path.open("rb"):
         size = {"w": size}.copy()
+    tracing.export(path)  # Export.
     if not size:
         path.write_text("never")
 """,
     "shop/tasks.py": """
 import importlib
 import sqlite3
+import threading
 from contextlib import closing
 from pathlib import Path
 
@@ -250,8 +289,20 @@ def with_generator():
 
 @task
 def with_library():
-    with tracing.lock():  # Library.
-        fakes.charge("key")
+    guard = tracing.Lease()
+    with threading.Lock(), open(__file__), locks.Lock():
+        with guard:  # Library.
+            fakes.charge("key")
+
+@task
+def with_lambda():
+    fakes.charge("key")
+    (lambda: fakes.charge("key"))()
+    (lambda: fakes.charge(fakes.keys.copy().pop()))()  # Lambda.
+
+@task(max_attempts=1)
+def fragile():
+    fakes.cache.remove("once")
 
 @task
 def fill(name: str):
@@ -365,17 +416,17 @@ def test_library_task(run, quorate_cluster):
 def test_typo(run):
     run(job)
 
-@crashes(exclude=fakes)
+@crashes(exclude=fakes, skip_cleanup=False)
 @LOCKS
 def test_cleanup(run, name):
     assert run(getattr(tasks, f"with_{name}")) == [13]
 
-@crashes(exclude=fakes, skip_cleanup=True)
+@crashes(exclude=fakes)
 @LOCKS
 def test_skipped(run, name):
     assert run(getattr(tasks, f"with_{name}")) == [13]
 
-@crashes(skip_cleanup=True)
+@crashes
 def test_rollback(run, tmp_path):
     with closing(sqlite3.connect(tmp_path / "db")) as database:
         database.execute("CREATE TABLE rows (number)")
@@ -402,7 +453,7 @@ def test_logged(quorate_cluster, caplog, monkeypatch):
     tasks.chatty.submit()
     quorate_cluster.run_until_idle(timeout=20)
 
-@crashes(exclude=fakes, skip_cleanup=True)
+@crashes(exclude=fakes)
 def test_library_lock(run):
     run(tasks.with_library)
 
@@ -412,9 +463,20 @@ def test_rounds(run, name):
     assert run(tasks.fill, name) == [0, 1, 2]
 
 @crashes(exclude=fakes)
-@pytest.mark.parametrize("name", ["as_argument", "as_keyword", "as_starred"])
+@pytest.mark.parametrize(
+    "name", "argument keyword starred chain operands condition tuple item class".split()
+)
 def test_arguments(run, name):
-    assert run(tasks.fill, name).count(0) == 1
+    assert run(tasks.fill, f"as_{name}").count(0) == 1
+
+@crashes(exclude=fakes)
+def test_lambda(run):
+    run(tasks.with_lambda)
+
+@crashes(exclude=fakes)
+def test_fragile(run):
+    fakes.cache.add("once")
+    run(tasks.fragile)
 
 @crashes
 def test_files(run, tmp_path):
@@ -496,20 +558,32 @@ def test_an_excluded_module_must_exist(results):
 def test_the_summary_names_the_cleanup_that_a_kill_would_skip(results, name, comment):
     summary = results.summary(f"test_cleanup[{name}]")
 
-    assert f"would skip it, as skip_cleanup=True does: {place_of(FILES, comment)}" in summary
+    assert f"would skip it: {place_of(FILES, comment)}" in summary
 
 
 @pytest.mark.parametrize("name", dict(LOCKS))
 def test_a_lock_stays_if_the_cleanup_is_skipped(results, name):
     assert "assert [] == [13]" in results.errors[f"test_shop.test_skipped[{name}]"]
-    assert "cleanup" not in results.summary(f"test_skipped[{name}]")
+    assert "this cleanup did not run: shop/" in results.errors[f"test_shop.test_skipped[{name}]"]
+    assert "\n" not in results.summary(f"test_skipped[{name}]")
 
 
-def test_the_summary_names_a_lock_that_a_library_has_freed(results):
-    assert f"would leave taken: {place_of(FILES, 'Library')}" in results.summary(
-        "test_library_lock"
-    )
-    assert "lock" not in results.summary("test_rollback")
+def test_the_summary_names_only_the_blocks_whose_exit_a_kill_would_skip(results):
+    assert results.summary("test_library_lock").endswith(f"holds: {place_of(FILES, 'Library')}")
+    assert "\n" not in results.summary("test_rollback")
+
+
+def test_the_summary_names_a_lambda_with_several_calls(results):
+    assert results.summary("test_lambda").endswith(f"`def`: {place_of(FILES, 'Lambda')}")
+
+
+def test_no_frame_of_quorate_comes_before_the_explanation(project):
+    _, output = run_pytest(project, "test_shop.py::test_fragile")
+
+    before, explanation, _ = output.partition("the worker died")
+    assert explanation
+    assert 'fakes.cache.remove("once")' in before
+    assert not re.search(r"quorate/\S+\.py:\d", before), output
 
 
 @pytest.mark.parametrize(
@@ -522,11 +596,15 @@ def test_a_crash_comes_between_the_rounds_of_a_comprehension(results, name, comm
     assert f"before a round of the comprehension at {place_of(FILES, comment)} " in error
 
 
-@pytest.mark.parametrize("comment", ["Argument", "Keyword", "Starred"])
+@pytest.mark.parametrize(
+    "comment",
+    ["Argument", "Keyword", "Starred", "Chain", "Operands", "Condition", "Tuple", "Item", "Class"],
+)
 def test_a_crash_comes_between_two_calls_of_one_statement(results, comment):
-    error = results.errors[f"test_shop.test_arguments[as_{comment.lower()}]"]
+    error = results.errors[f"test_shop.test_arguments[{comment.lower()}]"]
 
-    assert f"the call that takes its result, in {place_of(FILES, comment)}\n" in error
+    assert f"` in {place_of(FILES, comment)}\n" in error
+    assert "just after the call of `" in error
 
 
 def test_only_a_comprehension_that_calls_something_has_points(results):
@@ -542,7 +620,9 @@ def test_an_excerpt_says_that_it_goes_back_to_an_earlier_line(results):
 
 
 def test_the_summary_names_the_writes_that_a_kill_could_cut_short(results):
-    places = [place_of(FILES, each) for each in ("Text", "Bytes", "Copy", "Open", "Append")]
+    places = [
+        place_of(FILES, each) for each in ("Text", "Bytes", "Copy", "Open", "Append", "Export")
+    ]
     numbers = ",".join(place.partition(":")[2] for place in places)
 
     assert results.errors["test_shop.test_files"] is None

@@ -31,7 +31,7 @@ def engine(tmp_path):
 
 def mails_by_point(handler, engine, mails):
     """How many mails a crash at each commit leaves."""
-    scope = Scope(Sources(HERE, HERE.parent), skip_cleanup=True)
+    scope = Scope(Sources(HERE, HERE.parent))
 
     def run(point):
         mails.clear()
@@ -104,3 +104,32 @@ def test_an_async_session_has_these_points_too(engine):
 
     assert mails_by_point(notify, engine, mails) == {"commit": (1, 1), "committed": (1, 0)}
     asyncio.run(async_engine.dispose())
+
+
+def test_sqlalchemy_can_analyse_the_lambdas_and_functions_of_a_handler(engine):
+    class Base(orm.DeclarativeBase):
+        pass
+
+    class Notified(Base):
+        __tablename__ = "notified"
+        id = sa.Column(sa.Integer, primary_key=True)
+
+    @task("find")
+    def find():
+        def is_small(cls):
+            return sa.and_(cls.id.is_not(None), cls.id.between(0, 99))
+
+        options = [
+            orm.with_loader_criteria(
+                Notified, lambda cls: sa.and_(cls.id.is_not(None), cls.id > 1)
+            ),
+            orm.with_loader_criteria(Notified, is_small),
+        ]
+        with orm.Session(engine) as session:
+            session.execute(NOTIFY)
+            return [row.id for row in session.scalars(sa.select(Notified).options(*options))]
+
+    with Trial(Scope(Sources(HERE, HERE.parent))), MemoryCluster() as cluster:
+        cluster.serve(find)
+
+        assert find.using(max_attempts=1).submit().result() == [13]

@@ -14,6 +14,7 @@ from quorate import Handler, Worker, WorkerSettings
 from tests.testing.crashes import pairs
 
 HANDLERS = [each for each in vars(pairs).values() if isinstance(each, Handler)]
+PROPERTIES = ("task_id", "step_key")
 
 
 def place_of(frame, event):
@@ -30,7 +31,18 @@ def place_of(frame, event):
     return None
 
 
+def trace_call(frame, event, _argument):
+    """No line of `pairs.py` has more than two calls, so the point is after the first."""
+    if event == "return" and frame.f_code.co_name not in PROPERTIES:
+        os.kill(os.getpid(), signal.SIGKILL)
+    return trace_call
+
+
 def trace(frame, event, _argument):
+    caller = frame.f_back
+    if event == "call" and caller and caller.f_code.co_filename == pairs.__file__:  # noqa: SIM102
+        if f"pairs.py:{caller.f_lineno}:call1" == sys.argv[1]:
+            return trace_call
     if frame.f_code.co_filename != pairs.__file__ and "completed" not in frame.f_code.co_name:
         return None
     if place_of(frame, event) == sys.argv[1]:
