@@ -9,6 +9,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import select
+import shutil
 import signal
 import subprocess
 import sys
@@ -47,13 +49,46 @@ async def start_python(
     return await _start(options)
 
 
-async def start_program(
+def start_program(
     command: Sequence[str], variables: Mapping[str, str], streams: tuple[int, int, int]
 ) -> Process:
     """Start an isolated program, whose standard input, output and error are *streams*."""
     options = popen_options((), variables, ())
     options.update(zip(("stdin", "stdout", "stderr"), streams, strict=True))
-    return await _start(options | {"args": command, "env": {**os.environ, **variables}})
+    if sys.platform == "win32":  # By itself, Windows finds `node.exe` but not `npm.cmd`.
+        command = [shutil.which(command[0]) or command[0], *command[1:]]
+    return _Process(options | {"args": command, "env": {**os.environ, **variables}})
+
+
+class _Process:
+    """Unlike a process of asyncio, it starts without an `await`, and works on any loop."""
+
+    def __init__(self, options: dict[str, Any]) -> None:
+        self._status: asyncio.Future[int] = asyncio.get_running_loop().create_future()
+        self._popen = subprocess.Popen(**options)
+        self.pid = self._popen.pid
+        try:
+            if sys.platform == "win32":
+                self._job = windows.Job(self.pid)
+            threading.Thread(target=self._watch, name=f"process {self.pid}", daemon=True).start()
+        except BaseException:
+            self._popen.kill()
+            raise
+
+    @property
+    def returncode(self) -> int | None:
+        return self._status.result() if self._status.done() else None
+
+    async def wait(self) -> int:
+        return await asyncio.shield(self._status)
+
+    def _watch(self) -> None:
+        status = self._popen.wait()
+        if sys.platform == "win32":
+            self._job.close()
+            status = _SIGNALLED.get(status, status)
+        with contextlib.suppress(RuntimeError):  # The loop is closed.
+            self._status.get_loop().call_soon_threadsafe(self._status.set_result, status)
 
 
 if sys.platform != "win32":
@@ -79,6 +114,12 @@ if sys.platform != "win32":
 
     async def _start(options: dict[str, Any]) -> Process:
         return await asyncio.create_subprocess_exec(*options.pop("args"), **options)
+
+    def has_input(pipe: int, seconds: float) -> bool:
+        """Wait up to *seconds* until a child's pipe has bytes to read, or is closed."""
+        poll = select.poll()
+        poll.register(pipe, select.POLLIN)
+        return bool(poll.poll(seconds * 1000))
 
 else:
     from quorate.cluster.system import windows
@@ -116,26 +157,6 @@ else:
     async def _start(options: dict[str, Any]) -> Process:
         return _Process(options)
 
-    class _Process:
-        """Unlike a process of asyncio, it also works on the selector loop that psycopg needs."""
-
-        def __init__(self, options: dict[str, Any]) -> None:
-            self._popen = subprocess.Popen(**options)
-            self.pid = self._popen.pid
-            self._job = windows.Job(self.pid)
-            self._status: asyncio.Future[int] = asyncio.get_running_loop().create_future()
-            threading.Thread(target=self._watch, name=f"process {self.pid}", daemon=True).start()
-
-        @property
-        def returncode(self) -> int | None:
-            return self._status.result() if self._status.done() else None
-
-        async def wait(self) -> int:
-            return await asyncio.shield(self._status)
-
-        def _watch(self) -> None:
-            status = self._popen.wait()
-            self._job.close()
-            with contextlib.suppress(RuntimeError):  # The loop is closed.
-                loop = self._status.get_loop()
-                loop.call_soon_threadsafe(self._status.set_result, _SIGNALLED.get(status, status))
+    def has_input(_pipe: int, _seconds: float) -> bool:
+        """Windows cannot poll a pipe, so the read waits."""
+        return True

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import signal
 import sys
 from collections.abc import Collection, Iterable
 
@@ -56,6 +57,21 @@ def suspend_descendants(roots: Collection[int], *, spared: Collection[int] = ())
         suspended |= new
     sys.setswitchinterval(switch_seconds)
     return suspended
+
+
+def terminate(leader: int) -> None:
+    """Send SIGTERM once to each process of the session that *leader* leads, or has led."""
+    if sys.platform == "win32":
+        signals.send(leader, signal.SIGTERM)
+    else:
+        groups = {leader}  # A signal to a group also reaches a process that is just being forked.
+        for pid in descendants_of([leader]):
+            with contextlib.suppress(OSError):
+                group = os.getpgid(pid)
+                if os.getsid(pid) == leader:  # It may have detached itself meanwhile.
+                    groups.add(group)
+        for group in groups:
+            signals.send(-group, signal.SIGTERM)
 
 
 def kill(pids: Iterable[int]) -> None:

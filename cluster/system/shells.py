@@ -10,6 +10,8 @@ from subprocess import list2cmdline
 # A comment, a word in single quotes, or else a word by the rules of Windows. A comment needs two
 # spaces before it, because PowerShell passes the argument '#' without its quotes.
 _WORD = r"""(  +# .*)|(--[\w-]+=|)'([^']*)'(?!\S)|(?:\\[\\"]|"(?:\\.|[^"])*"?|\S)+"""
+_QUOTED = r"""\\.|'[^']*'|"(?:\\.|[^"\\])*\""""
+_OPERATORS = r"[|&;<>]+"
 
 
 def with_double_quotes(line: str) -> str:
@@ -24,11 +26,13 @@ def with_double_quotes(line: str) -> str:
     return re.sub(_WORD, rewritten, line)
 
 
-def operator_in(line: str) -> str | None:
-    """The first word of *line* that a shell would take for a pipe, a list or a redirection."""
-    # Escaped characters and quoted texts are no operators, so replace each by a neutral character.
-    unquoted = re.sub(r"""\\.|'[^']*'|"(?:\\.|[^"])*\"""", "_", line)
-    return next((word for word in unquoted.split() if re.match(r"\d?[|&;<>]", word)), None)
+def _refuse_outside_quotes(line: str, signs: str) -> None:
+    # Escaped characters and quoted texts mean nothing to a shell, so replace each by a letter.
+    if found := re.search(signs, re.sub(_QUOTED, "x", line, flags=re.DOTALL)):
+        raise ValueError(
+            f"{found[0]!r} needs a shell, but the command runs without one: write sh -c '…', or"
+            " put it into quotes if it is a part of an argument"
+        )
 
 
 if sys.platform != "win32":
@@ -36,8 +40,19 @@ if sys.platform != "win32":
     LOST_QUOTES_HINT = ""
 
     def split(line: str) -> list[str]:
-        """The words of a command, without expanding any. Raises `ValueError` for open quotes."""
-        return shlex.split(line)
+        """The words of a command, as a shell splits it. Nothing in double quotes is expanded.
+
+        Raises:
+            ValueError: a quote is open, or a shell would read *line* differently.
+        """
+        words = shlex.split(line)
+        _refuse_outside_quotes(line, rf"{_OPERATORS}|[()`$*?\[\r\n]|(?<!\S)[#~]")
+        for quoted in re.findall(_QUOTED, line, flags=re.DOTALL):
+            escapes = [] if quoted[0] == "'" else re.findall(r"\\(.)", quoted, flags=re.DOTALL)
+            # A shell would remove these backslashes, and `shlex` keeps them.
+            if kept := set(escapes) & set("$`\n" if quoted[0] == '"' else "\n"):
+                raise ValueError(f"remove the backslash before {min(kept)!r}")
+        return words
 
     def read_single_quotes() -> None:
         """Make `sys.argv` respect single quotes and comments. Here, the shell has done so."""
@@ -61,6 +76,7 @@ else:
     LOST_QUOTES_HINT = '; PowerShell before 7.3 drops each " unless you write \\"'
 
     def split(line: str) -> list[str]:
+        _refuse_outside_quotes(line, _OPERATORS)
         return windows.split_command_line(with_double_quotes(line))
 
     def read_single_quotes() -> None:

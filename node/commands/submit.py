@@ -13,7 +13,7 @@ from typing import IO, TYPE_CHECKING, Any
 import click
 
 from quorate.client.client import Client
-from quorate.client.errors import InvalidRequest, RequestRefused
+from quorate.client.errors import InvalidRequest, RequestRefused, readable
 from quorate.client.failover import Object
 from quorate.client.submissions import Submission, requested
 from quorate.node.commands.batches import Batch, PlacedTask, batches, tasks_of_type, whole_tasks
@@ -281,7 +281,7 @@ def _print_outcome(task: types.Task, *, wants_json: bool) -> int:
         for text in task.get("warnings", ()):
             echo(f"quorate: warning: {text}", err=True)
         if is_completed:
-            echo(as_json(task["result"]))
+            echo(as_json(readable(task["result"])))
         else:
             echo(f"quorate: task {task['id']} {task['status']}: {task['error']}", err=True)
     return 0 if is_completed else 1

@@ -233,7 +233,7 @@ def worker(
     """
     process = ProcessOptions(*map(options.pop, ProcessOptions._fields))
     settings = settings_of(process, **options)
-    programs = programs_of(commands)
+    programs = programs_of(commands, options["url"])
     configure_logging(settings.name, level=process.log_level)
     mark_all_records()
     number_single_worker()

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypedDict, TypeVar, Unpack, over
 
 from quorate.client.callers import Callers, DefaultCallers
 from quorate.client.current_run import begin_effect
-from quorate.client.errors import TaskUnknown
+from quorate.client.errors import TaskUnknown, readable
 from quorate.client.failover import REPLY_SECONDS, Caller
 from quorate.client.large_values import download
 from quorate.client.repeatable_calls import READS
@@ -307,7 +307,7 @@ class Pages(Calls):
             TaskUnknown: there is no task with this id, or it is no longer kept.
             RequestRefused: there is no result, or none yet (`result_unknown`).
         """
-        return await download(self._caller, task_id, "result", step)
+        return readable(await download(self._caller, task_id, "result", step))
 
     async def tasks_page(
         self, *, limit: int = 50, cursor: str | None = None, **filters: Unpack[ListFilters]

@@ -36,6 +36,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from quorate.cluster.errors import QuorateError
 from quorate.protocol.wire.encoding import Undecodable
+from quorate.protocol.wire.unreadable import why_unreadable
 
 if TYPE_CHECKING:
     from quorate.protocol.types import Task
@@ -161,6 +162,13 @@ _BY_CODE: Mapping[str, type[RequestRefused]] = {
 def refusal(status: int, problem: Mapping[str, Any]) -> RequestRefused:
     """Return the exception for an error response."""
     return _BY_CODE.get(str(problem.get("code")), RequestRefused)(status, problem)
+
+
+def readable(result: Any) -> Any:
+    """Return a task's *result*. Raises `RequestRefused` if the real one could not be stored."""
+    if reason := why_unreadable(result):
+        raise refusal(404, {"code": "result_unknown", "detail": reason})
+    return result
 
 
 def may_blame_value(error: Exception) -> bool:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Generic, NoReturn, TypeVar, Unpack, cast,
 
 from quorate.client.calls import ResumeOptions
 from quorate.client.current_run import waits
-from quorate.client.errors import NO_RESULTS
+from quorate.client.errors import NO_RESULTS, readable
 from quorate.client.following import FINAL, OnGap, OnRestart, OnRewind, Page, changes, output_pages
 from quorate.client.signals import Signal
 from quorate.cluster.errors import NotCommitted, OutcomeUnknown
@@ -120,6 +120,7 @@ class Handle(Generic[R]):
 
         Raises:
             TaskFailed, TaskCancelled, TaskExpired: the task ended without a result.
+            RequestRefused: a script has completed, but its output could not be stored.
             EncryptionError: the result is encrypted, and cannot be decrypted.
             TimeoutError: the task has not ended yet, or no node could be reached.
             TaskUnknown: there is no task with this id, or it is no longer kept.
@@ -145,6 +146,7 @@ class Handle(Generic[R]):
 
     def _typed(self, result: Any) -> Any:
         """Convert *result* to the annotated type, or return it unchanged if it does not fit."""
+        readable(result)
         if self._returns is None:
             return result
         if type(result) is dict and not self._returns.is_encrypted:

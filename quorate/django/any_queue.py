@@ -19,7 +19,8 @@ from quorate.protocol.validation.task_options import SECONDS_MAX
 from quorate.worker.handler import Handler
 from quorate.worker.loading.handlers import Surroundings
 from quorate.worker.resources import Resource
-from quorate.worker.worker import Worker, WorkerSettings, stop_requested
+from quorate.worker.runs.open_resources import stop_requested
+from quorate.worker.worker import Worker, WorkerSettings
 
 POLL_SECONDS = 1.0
 QUEUES_MAX = 64  # A worker cannot register more. The queues that were found first are dropped.

@@ -432,7 +432,8 @@ class HandlerRun:
                 outcome = self._check_child_result(outcome)
         if self.context.cancelled.reason == "timeout" and type(outcome) is not Suspended:
             has_seen_stop = isinstance(work, asyncio.Task) or self.context.cancelled.was_noticed
-            outcome = STOPPED if has_seen_stop else outcome
+            gives_up = self._handler.is_program and type(outcome) is Failed and not outcome.retry
+            outcome = STOPPED if has_seen_stop and not gives_up else outcome
         if isinstance(outcome, Completed) and outcome.size > PAYLOAD_BYTES_MAX and self._large:
             self._is_uploading = True
             self._work = self._large.upload_result(self.context.task_id, outcome.result)

@@ -50,7 +50,7 @@ from quorate.worker.runs.blocked_runs import BlockedRuns
 from quorate.worker.runs.contexts import RunListener
 from quorate.worker.runs.handler_threads import HandlerThreads
 from quorate.worker.runs.large_values import LargeValues, has_large_results, without_steps
-from quorate.worker.runs.open_resources import Resources, WorkerResources
+from quorate.worker.runs.open_resources import Resources, WorkerResources, stop_requested
 from quorate.worker.runs.run_logs import LOGGER_HANDLE, log_end
 from quorate.worker.runs.run_variables import copy_decimal_context, has_decimal_context
 from quorate.worker.runs.sentry_scopes import in_own_scopes, modules_that_set_up
@@ -68,8 +68,6 @@ from quorate.worker.steps.running.saving import Shared
 from quorate.worker.tasks import options_of, queues_of
 
 log = logging.getLogger(__name__)
-# For the resources of a worker: an event that `Worker.stop` sets.
-stop_requested: contextvars.ContextVar[asyncio.Event] = contextvars.ContextVar("stop_requested")
 
 
 def default_name() -> str:

@@ -104,6 +104,13 @@ def test_a_call_is_repeated_and_takes_effect_once(connect, client, proxy, kind):
 
 
 @everywhere
+def test_a_result_that_could_not_be_stored_is_an_error(connect, client):
+    handle = client.submit(handlers.anything, {"$unreadable": "too large", "output": None})
+
+    assert connect()("task", "anything", handle.id) == "result_unknown"
+
+
+@everywhere
 def test_a_submission_is_no_duplicate_of_its_own_first_attempt(connect, proxy):
     proxy.faults["submit"] = PASSING["lost-response"]
 

@@ -117,6 +117,10 @@ export class Handle<T extends TaskTypes = AnyTask> {
 		const result = isLeftOut
 			? await this.#call("task_value", { of: "result" }, { signal })
 			: task.result;
+		// A script has completed, but its output could not be stored.
+		const detail = (result as { $unreadable?: unknown } | null)?.$unreadable;
+		if (typeof detail === "string")
+			throw new RequestRefused(404, { code: "result_unknown", detail });
 		return this.#type.read("result", result);
 	}
 

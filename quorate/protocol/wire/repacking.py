@@ -91,7 +91,7 @@ def _numbers(inner: memoryview, around: int) -> list[bytes]:
     while start <= len(inner):
         comma = _COMMA.search(inner, start + PIECE_BYTES)
         end = comma.start() if comma else len(inner)
-        values = _decoded(b"[%b]" % inner[start:end], around)
+        values = _decoded(b"[" + inner[start:end] + b"]", around)
         if not values and (start or comma):
             raise Undecodable("not JSON: a comma lacks its value")
         parts.append(_without_header(values))

@@ -9,30 +9,42 @@ import asyncio
 import contextlib
 import os
 import shutil
-import signal
-from collections.abc import Container, Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
+from quorate.client.defaults import URL_VARIABLE
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.system import shells, signals
-from quorate.cluster.system.children import Process, start_program
-from quorate.cluster.system.descendants import descendants_of, kill, suspend_descendants
 from quorate.cluster.system.files import memory_file
 from quorate.cluster.system.support import IS_POSIX
 from quorate.conversion.encryption.child_data import is_sealed
 from quorate.protocol.validation.field_types import Invalid, format_value
 from quorate.protocol.validation.task_options import check_type
 from quorate.protocol.wire.encoding import Format, encode
+from quorate.protocol.wire.offload import INLINE_BYTES_MAX
 from quorate.worker.context import Context, GiveUp, NotStarted
 from quorate.worker.handler import Handler
-from quorate.worker.outcomes import ProcessFailedError, is_stopped
+from quorate.worker.outcomes import (
+    STOP_SIGNAL_SECONDS,
+    Completed,
+    GivenBack,
+    ProcessFailedError,
+    is_stopped,
+)
+from quorate.worker.processes.program_group import ProgramGroup
 from quorate.worker.processes.program_output import ProgramOutput
-from quorate.worker.session import watch_board
+from quorate.worker.processes.program_results import result_of
+from quorate.worker.runs.open_resources import stop_requested
 
 GIVE_UP_STATUS = 65  # `EX_DATAERR` of sysexits.h: the input is wrong, so a retry cannot help.
-STOP_SECONDS = 2.0  # How long a program may clean up after SIGTERM. A run has 3 s to end.
-OUTPUT_SECONDS = 1.0  # How long the output may stay open after the program has exited.
+OUTPUT_SECONDS = 0.5  # How long to wait for the last output of a program that has failed.
+_POLL_SECONDS = 0.25
+_SIGNALLING_SECONDS = 0.1  # A service manager signals the processes one after another.
+_LEFT_BEHIND = (
+    "exited with status 0, but a background process kept its output open until the timeout: end"
+    " the script with `wait` if that is a part of the work, or else start it with `setsid`"
+)
 
 
 class Program(Handler[..., Any]):
@@ -40,9 +52,9 @@ class Program(Handler[..., Any]):
 
     is_program = True
 
-    def __init__(self, type_: str, command: Sequence[str]) -> None:
+    def __init__(self, type_: str, command: Sequence[str], url: str) -> None:
         async def run_program(context: Context, data: Any) -> Any:
-            return await _run(command, context, data)
+            return await _run(command, url, context, data)
 
         super().__init__(type_, run_program, {})
 
@@ -51,8 +63,8 @@ class Program(Handler[..., Any]):
         return {"data": self._unsealed(payload)[0] if is_sealed(payload) else payload}
 
 
-def programs_of(entries: Iterable[str]) -> dict[str, Program]:
-    """The handlers for entries of the form `TYPE=COMMAND`, by task type.
+def programs_of(entries: Iterable[str], url: str) -> dict[str, Program]:
+    """The handlers for entries of the form `TYPE=COMMAND`, by task type. *url* is the worker's.
 
     Raises:
         ConfigurationError: an entry is invalid, or its command cannot be run.
@@ -63,7 +75,7 @@ def programs_of(entries: Iterable[str]) -> dict[str, Program]:
             type_, command = _parse_entry(entry, programs)
         except ValueError as error:
             raise ConfigurationError(f"--exec {format_value(entry)}: {error}") from None
-        programs[type_] = Program(type_, command)
+        programs[type_] = Program(type_, command, url)
     return programs
 
 
@@ -78,11 +90,6 @@ def _parse_entry(entry: str, taken: Container[str]) -> tuple[str, list[str]]:
     if type_ in taken:
         raise ValueError(f"the type {type_!r} has another command already")
     command = shells.split(line)
-    if operator := shells.operator_in(line):
-        raise ValueError(
-            f"{operator!r} needs a shell, but the command runs without one: put it into a script,"
-            " or write sh -c '…'"
-        )
     if (path := shutil.which(command[0])) is None:
         raise ValueError(_why_not_runnable(command[0]))
     if IS_POSIX:
@@ -99,8 +106,18 @@ def _check_first_line(path: str) -> None:
         return
     if not beginning.startswith(b"#!") and b"\0" not in beginning:
         raise ValueError(f"the first line of {path} must name an interpreter, such as #!/bin/sh")
-    if beginning.startswith(b"#!") and beginning.partition(b"\n")[0].endswith(b"\r"):
+    if not beginning.startswith(b"#!"):
+        return
+    line = os.fsdecode(beginning[2:].partition(b"\n")[0])
+    if line.endswith("\r"):
         raise ValueError(f"{path} has the line endings of Windows: save it with those of Unix")
+    interpreter, *arguments = line.split() or [""]
+    needed = [str(Path(interpreter).absolute())]  # The system does not search the PATH for it.
+    if Path(interpreter).name == "env":
+        needed += [word for word in arguments if word != "-S"][:1]
+    for name in needed:
+        if not (name.startswith("-") or "=" in name or shutil.which(name)):
+            raise ValueError(f"the interpreter {name!r} in the first line of {path} was not found")
 
 
 def _why_not_runnable(name: str) -> str:
@@ -115,25 +132,31 @@ class _GaveUp(ProcessFailedError, GiveUp):
     """The task fails for good. As with any failed process, the worker's traceback is left out."""
 
 
-async def _run(command: Sequence[str], context: Context, data: Any) -> Any:
+async def _run(command: Sequence[str], url: str, context: Context, data: Any) -> Completed:
     """Run *command* for one task, and return its result. Cancelling this ends its processes."""
-    with ProgramOutput(context.log) as output:
-        process = await _start(command, context, data, output)
-        with _watched(process):
+    with ProgramOutput(context) as output:
+        with _start(command, url, context, data, output) as group:
             try:
-                await _wait(process, output, context)
-            except BaseException:
-                await _end(process)
+                status = await _wait(command[0], group, output, context)
+            except asyncio.CancelledError:
+                is_left_behind = group.leader.returncode == 0 and group.is_running
+                await _stop(group, output)
+                if is_left_behind and context.cancelled.reason == "timeout":
+                    # A retry would repeat the work, and then time out again.
+                    raise _GaveUp(f"{command[0]} {_LEFT_BEHIND}") from None
                 raise
-            if process.returncode != 0:  # Nothing of this attempt may run beside the next one.
-                await _end(process)
-    return _result(command[0], process.returncode or 0, output)
+        if status != 0:
+            raise _failure(command[0], status, output)
+        if len(output.content or b"") <= INLINE_BYTES_MAX:
+            return result_of(output.content, context)
+        return await asyncio.to_thread(result_of, output.content, context)
 
 
-async def _start(
-    command: Sequence[str], context: Context, data: Any, output: ProgramOutput
-) -> Process:
+def _start(
+    command: Sequence[str], url: str, context: Context, data: Any, output: ProgramOutput
+) -> ProgramGroup:
     variables = {
+        URL_VARIABLE: url,
         "QUORATE_TASK_ID": context.task_id,
         "QUORATE_TASK_TYPE": context.type,
         "QUORATE_TASK_ATTEMPT": str(context.attempt),
@@ -143,66 +166,67 @@ async def _start(
         stdin.write(encode(data, Format.JSON) + b"\n")
         stdin.seek(0)
         try:
-            return await start_program(command, variables, (stdin.fileno(), *ends))
+            return ProgramGroup(command, variables, (stdin.fileno(), *ends))
         except OSError as error:
             raise NotStarted(f"cannot start {command[0]}: {error.strerror}") from None
 
 
-@contextlib.contextmanager
-def _watched(process: Process) -> Iterator[None]:
-    """Let the watchdog kill the program if the worker dies meanwhile."""
-    board = watch_board.current
-    if board is not None:
-        board.programs.add(process.pid)
-    try:
-        yield
-    finally:
-        if board is not None:
-            board.programs.discard(process.pid)
-
-
-async def _wait(process: Process, output: ProgramOutput, context: Context) -> None:
-    """Wait until the program has exited and, as in a shell's `$(…)`, its output is closed.
+async def _wait(name: str, group: ProgramGroup, output: ProgramOutput, context: Context) -> int:
+    """Wait until the program has ended and its output has been read. Returns the exit status.
 
     Raises:
-        GiveUp: the output is too large for a result.
+        GivenBack: the worker's stop signal has reached the program too.
     """
-    exited = asyncio.ensure_future(process.wait())
-    try:
-        await asyncio.wait((exited, output.overflowed), return_when=asyncio.FIRST_COMPLETED)
-    finally:
-        exited.cancel()
-    if not await output.is_closed_within(OUTPUT_SECONDS) and process.returncode == 0:
-        context.log.warning(
-            "the command has exited; waiting for the processes that hold its output"
-        )
-        await output.is_closed_within(None)
-    if output.overflowed.done():
-        raise _GaveUp(output.overflowed.result())
-
-
-async def _end(process: Process) -> None:
-    """Send SIGTERM to the program and its descendants, and then kill those that are left."""
-    try:
-        if process.returncode is None:
-            for pid in (process.pid, *descendants_of([process.pid])):
-                signals.send(pid, signal.SIGTERM)
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(STOP_SECONDS):
-                    await process.wait()
-    finally:
-        running = [process.pid] if process.returncode is None else []
-        kill([*running, *suspend_descendants([process.pid])])
-    await process.wait()
-
-
-def _result(name: str, status: int, output: ProgramOutput) -> Any:
+    status = await group.leader.wait()
     if status == 0:
-        return output.result
+        await _wait_for_background(group, output, context)
+    else:
+        await output.is_closed_within(OUTPUT_SECONDS)
+    is_interrupted = await _is_interrupted(group)
+    if status != 0 or is_interrupted:  # Nothing of this attempt may run beside the next one.
+        await _stop(group, output)
+    if is_interrupted:
+        raise GivenBack(f"the worker's stop signal has reached {name} too")
+    await output.finish()
+    return status
+
+
+async def _wait_for_background(
+    group: ProgramGroup, output: ProgramOutput, context: Context
+) -> None:
+    """Wait as a shell's `$(…)` does, until the output is closed, but not for detached processes."""
+    polls = empty_polls = 0
+    # One search can miss a process that forks and exits meanwhile.
+    while empty_polls < 2 and not await output.is_closed_within(_POLL_SECONDS):
+        polls, empty_polls = polls + 1, 0 if group.is_running else empty_polls + 1
+        if polls == 4 and not empty_polls:
+            context.log.warning(
+                "the command has exited; waiting for the processes that hold its output"
+            )
+
+
+async def _is_interrupted(group: ProgramGroup) -> bool:
+    stopping = stop_requested.get()
+    if stopping.is_set():
+        await asyncio.sleep(_SIGNALLING_SECONDS)
+    if not await group.was_signalled():
+        return False
+    with contextlib.suppress(TimeoutError):  # The signal may be about to reach the worker.
+        async with asyncio.timeout(STOP_SIGNAL_SECONDS):
+            await stopping.wait()
+    return stopping.is_set()
+
+
+async def _stop(group: ProgramGroup, output: ProgramOutput) -> None:
+    await group.stop()
+    await output.finish(OUTPUT_SECONDS)  # The log gets the lines of the cleanup.
+
+
+def _failure(name: str, status: int, output: ProgramOutput) -> ProcessFailedError:
     ending = f"exited with status {status}"
     if status < 0:
         ending = f"was killed by {signals.name_of(-status)}"
     error = f"{name} {ending}{output.explanation()}"
     if status == GIVE_UP_STATUS:
-        raise _GaveUp(error)
-    raise ProcessFailedError(error, interrupted=is_stopped(status))
+        return _GaveUp(error)
+    return ProcessFailedError(error, interrupted=is_stopped(status))

@@ -133,7 +133,7 @@ def _forget_cancels() -> None:
 
 def completed(result: Any, context: Context, bytes_max: int = LARGE_BYTES_MAX) -> Returned:
     """The outcome of a run whose handler has returned *result*."""
-    if type(result) is Suspended:
+    if type(result) is Suspended or type(result) is Completed:  # A program makes its own outcome.
         return result
     try:
         returns = context._returns

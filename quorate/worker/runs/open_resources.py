@@ -30,6 +30,8 @@ _UNNEEDED = (
 Resources = Iterable[OffersResource] | Mapping[Resource[Any], object]
 
 log = logging.getLogger(__name__)
+# For the resources and runs of a worker: an event that `Worker.stop` sets.
+stop_requested: contextvars.ContextVar[asyncio.Event] = contextvars.ContextVar("stop_requested")
 
 
 class WorkerResources:

@@ -191,7 +191,9 @@ class Single(Part):
 
     def settle(self, replay: Replay) -> None:
         saved = replay.saved[self.name]
-        if saved.status == "completed":
+        if saved.unreadable is not None:
+            self.error = ValueError(f"step {self.name!r} has completed, but {saved.unreadable}")
+        elif saved.status == "completed":
             try:
                 self.value = replay.result_of(self.name, self.returns)
             except Misfit as error:

@@ -1,17 +1,24 @@
 """`quorate worker --exec` runs real scripts, on a real node."""
 
+import asyncio
+import json
 import os
+import random
 import shutil
 import signal
+import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
-from quorate import Client, Submission, TaskFailed
+from quorate import Client, Context, RequestRefused, Submission, TaskFailed, task
 from quorate.cluster.errors import ConfigurationError
+from quorate.cluster.system import shells
 from quorate.worker.processes.programs import programs_of
 from tests.conftest import CommandLine
+from tests.processes import children_of, is_running
 from tests.waiting import until, wait_until
 from tests.worker.hosts import END_SECONDS, running_host, until_ended
 
@@ -89,31 +96,113 @@ def test_a_failed_attempt_is_retried_with_the_task_in_its_variables(shared):
     assert handle.result(END_SECONDS) == f"sh {handle.id}"
 
 
-@slow
-def test_the_standard_error_is_the_log_and_its_end_the_error(shared):
-    task = failure_of(shared, "seq 2000 >&2; echo 'no such %s file' >&2; exit 3")
+def log_of(host, task_id):
+    return [line["message"] for line in host.client.call("task_logs", {"id": task_id})["lines"]]
 
-    assert task["error"].startswith(f"{sys.executable} exited with status 3: no such %s file\n\n")
-    assert task["error"].endswith("\n1999\n2000\nno such %s file")
-    assert len(task["error"]) < 2_200
-    lines = shared.client.call("task_logs", {"id": task["id"]})["lines"]
-    assert [line["message"] for line in lines[-2:]] == ["2000", "no such %s file"]
+
+@slow
+def test_a_script_finds_the_cluster_of_its_worker(shared):
+    assert shared.run("sh", "echo $QUORATE_URL") == shared.url
+
+
+@slow
+def test_the_standard_error_is_the_log_and_its_two_ends_are_the_error(shared):
+    task = failure_of(shared, "seq 5000 >&2; printf 'no such %%s file' >&2; exit 3")
+
+    lines = [*map(str, range(1, 5001)), "no such %s file"]
+    head, tail = task["error"].split("\n…\n")
+    assert head.startswith(f"{sys.executable} exited with status 3\n\n1\n2\n")
+    assert tail.split("\n") == lines[-len(tail.split("\n")) :]
+    assert len(task["error"]) < 8_200
+    log = log_of(shared, task["id"])
+    assert "\n".join(log).split("\n") == lines
+    assert log[:100] == lines[:100]
+    assert len(log) < 1_000
 
 
 @slow
 @pytest.mark.parametrize(
-    "trace",
+    "script",
     [
-        pytest.param("Stack trace:\n#0 {main}\n  thrown in /e.php on line 1", id="php"),
-        pytest.param("\tfrom e.rb:3:in main", id="ruby"),
-        pytest.param("    at main (/e.js:1:7)\n\nNode.js v20.1.0", id="node"),
+        pytest.param(
+            """node -e 'throw Object.assign(new Error("db" + " down"), {code: 7})'""",
+            marks=pytest.mark.skipif(not shutil.which("node"), reason="Node.js is missing"),
+            id="node",
+        ),
+        pytest.param(
+            r"{ echo Error: db down; seq -f '\tat A.b(A.java:%g)' 1024; } >&2; exit 1", id="java"
+        ),
     ],
 )
-def test_an_error_begins_with_the_exception_and_not_with_its_stack_trace(shared, trace):
-    task = failure_of(shared, f"echo 'starting\nError: db down\n{trace}' >&2; exit 1")
+def test_an_error_has_its_message_whatever_follows_it(shared, script):
+    assert "Error: db down" in failure_of(shared, script)["error"]
 
-    assert task["error"].splitlines()[0].endswith("exited with status 1: Error: db down")
-    assert task["error"].endswith(trace)
+
+@slow
+def test_a_long_line_is_logged_in_whole_characters(shared):
+    handle = shared.client.submit("sh", f"echo x{'€' * 15_000} >&2")
+    handle.result(END_SECONDS)
+
+    assert "".join(log_of(shared, handle.id)) == "x" + "€" * 15_000
+
+
+@slow
+def test_a_program_finishes_although_its_output_is_too_large(shared):
+    handle = shared.client.submit("sh", "head -c 70000000 /dev/zero && touch finished")
+
+    assert handle.ended(END_SECONDS)["status"] == "completed"
+    assert (shared.directory / "finished").exists()
+    for read in (handle.result, lambda: shared.client.result(handle.id)):
+        with pytest.raises(RequestRefused, match="limit of a result, which is 67,108,864 bytes"):
+            read()
+
+
+@slow
+@pytest.mark.parametrize(
+    ("output", "reason"),
+    [('{"id": 123456789012345678901234567890}', "64 bits"), ("[NaN]", "NaN")],
+)
+def test_json_that_cannot_be_stored_does_not_pass_as_text(shared, output, reason):
+    handle = shared.client.submit("sh", f"echo '{output}'")
+
+    with pytest.raises(RequestRefused, match=reason):
+        handle.result(END_SECONDS)
+    assert handle.task()["result"]["output"] == output
+
+
+@slow
+def test_a_workflow_gets_an_error_for_a_result_that_was_not_stored(quorate_cluster):
+    @task("flow")
+    async def flow(context: Context):
+        try:
+            return await context.step("script", Submission("nan"))
+        except ValueError as error:
+            return f"raised: {error}"
+
+    quorate_cluster.serve(flow, *programs_of(["nan=echo '[NaN]'"], "").values())
+
+    assert flow.submit().result(END_SECONDS).startswith("raised: step 'script#1' has completed")
+
+
+@slow
+def test_a_large_result_arrives_whole_but_for_the_secrets_of_the_worker(host):
+    own = "a-token-of-the-worker-that-is-long-enough"
+    rows = [{"id": number, "note": "é" * 50} for number in range(12_000)]
+    (host.directory / "rows").write_text(json.dumps({"rows": rows, "token": own}))
+    host.command.remove("unruly")
+    host.start("--exec", "rows=cat rows", QUORATE_TOKEN=own)
+
+    assert host.run("rows") == {"rows": rows, "token": "*" * len(own)}
+
+
+@integration
+def test_output_is_progress(shared):
+    handle = shared.client.submit("sh", "while echo . >&2; do sleep 0.2; done")
+
+    progress = until(lambda: handle.task()["progress"])
+
+    handle.cancel()
+    assert progress["output_bytes"] > 0
 
 
 @slow
@@ -123,7 +212,7 @@ def test_an_error_begins_with_the_exception_and_not_with_its_stack_trace(shared,
         ("echo no such month >&2; exit 65", 1, "exited with status 65: no such month"),
         ("echo Fatal error; exit 255", 2, "exited with status 255: Fatal error"),
         ("kill -KILL $$", 2, "was killed by SIGKILL"),
-        ("yes", 1, "exceeds the limit of a result, which is 67,108,864 bytes"),
+        ("head -c 70000000 /dev/zero; echo full >&2; exit 3", 2, "exited with status 3: full"),
     ],
 )
 def test_the_exit_status_decides_on_a_retry(shared, script, attempts, ending):
@@ -153,6 +242,124 @@ def test_a_stop_ends_the_command_and_its_descendants(shared, end):
     assert handle.ended(END_SECONDS)["status"] == ("failed" if end == "timeout" else "cancelled")
     until_ended(command, descendant)
     assert shared.pid_in(f"cleaned-{end}") == command
+
+
+# It needs time to clean up, and a shell that starts it dies of SIGTERM at once.
+CAREFUL = """
+trap 'sleep 0.1; echo cleaning >&2; touch cleaned-$QUORATE_TASK_ID; exit 0' TERM
+echo $$ > started-$QUORATE_TASK_ID
+sleep 600 & wait
+"""
+
+
+def processes_in(directory):
+    """The processes of tasks that run in this directory."""
+    found = []
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            is_here = (process / "cwd").readlink() == directory
+            if is_here and b"QUORATE_TASK_ID" in (process / "environ").read_bytes():
+                found.append(int(process.name))
+    return found
+
+
+@slow
+def test_a_program_behind_a_shell_may_clean_up(shared):
+    (shared.directory / "careful.sh").write_text(CAREFUL)
+    handle = shared.client.submit("sh", "sh careful.sh; echo more")
+    shared.pid_in(f"started-{handle.id}")
+
+    handle.cancel()
+
+    assert handle.ended(END_SECONDS)["status"] == "cancelled"
+    assert (shared.directory / f"cleaned-{handle.id}").exists()
+    assert "cleaning" in log_of(shared, handle.id)
+
+
+@slow
+@pytest.mark.parametrize("turns", [1, 2, 3])
+async def test_a_cancel_at_the_start_leaves_no_process(turns, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    program = programs_of(["a=sh -c 'sleep 20; true'"], "")["a"]
+    running = asyncio.create_task(program(Context(), None))
+    for _ in range(turns):
+        await asyncio.sleep(0)
+
+    running.cancel()
+
+    await asyncio.wait([running])
+    await wait_until(lambda: not processes_in(tmp_path), timeout_seconds=5)
+    assert running.cancelled()
+
+
+@pytest.mark.faults
+async def test_500_scripts_that_are_cancelled_at_random_moments_clean_up_and_end(host):
+    (host.directory / "careful.sh").write_text(CAREFUL)
+    commands = ("--exec", "plain=sh careful.sh", "--exec", "behind=sh -c 'sh careful.sh; true'")
+    start(host, "--slots", "8", *commands)
+    host.workers(1)
+    rng, ids = random.Random(1), []
+
+    async def cancel_some(client):
+        for _ in range(125):
+            handle = await client.submit(rng.choice(("plain", "behind")))
+            await asyncio.sleep(rng.choice((0, 0.005, 0.05)) * rng.random())
+            await handle.cancel()
+            assert (await handle.ended(END_SECONDS))["status"] == "cancelled"
+            ids.append(handle.id)
+
+    async with Client(host.url) as client:
+        await asyncio.gather(*(cancel_some(client) for _ in range(4)))
+
+    started, cleaned = (
+        {each for each in ids if (host.directory / f"{what}-{each}").exists()}
+        for what in ("started", "cleaned")
+    )
+    assert processes_in(host.directory) == []
+    assert started
+    assert started <= cleaned
+
+
+@integration
+def test_a_timeout_that_only_a_background_process_causes_is_final(shared):
+    task = failure_of(shared, "sleep 600 & echo $! > background", timeout=2, max_attempts=4)
+
+    assert task["attempts"] == 1
+    assert "`wait`" in task["error"]
+    assert "`setsid`" in task["error"]
+    until_ended(shared.pid_in("background"))
+
+
+@slow
+def test_a_detached_process_neither_holds_the_task_nor_dies_of_its_output(shared):
+    os.mkfifo(shared.directory / "go")
+    daemon = "echo $$ > daemon; cat go; echo late >&2; echo $$ > alive; exec sleep 600"
+
+    assert shared.run("sh", f"setsid sh -c '{daemon}' & echo done") == "done"
+
+    (shared.directory / "go").write_text("late")
+    assert is_running(shared.pid_in("alive"))
+
+
+@integration
+@pytest.mark.parametrize("status", [0, 1, 65])
+@pytest.mark.parametrize("order", [1, -1])
+def test_a_program_that_the_stop_signal_reaches_is_interrupted(host, status, order):
+    worker = start(host)
+    script = f"trap 'exit {status}' TERM; echo $$ > command; sleep 600 & wait"
+    handle = host.client.submit("sh", script, max_attempts=1)
+    command = host.pid_in("command")
+    until(lambda: children_of(command))
+    processes = [worker.pid]
+    for pid in processes:
+        processes += children_of(pid)
+
+    for pid in processes[::order]:
+        with suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGTERM)
+
+    assert worker.wait(END_SECONDS) == 0
+    assert (handle.status(), handle.task()["attempts"]) == ("pending", 0)
 
 
 @integration
@@ -276,25 +483,49 @@ async def test_500_tasks_complete_through_a_killed_worker_and_a_killed_leader(
         ("a=./windows.sh", "./windows.sh has the line endings of Windows"),
         ("a=echo 'open", "No closing quotation"),
         ("a=sort | wc", "'|' needs a shell"),
-        ("a=cat 2>&1", "'2>&1' needs a shell"),
+        ("a=cat 2>&1", "'>&' needs a shell"),
+        ("a=echo one; echo two", "';' needs a shell"),
+        ("a=echo one>out.txt", "'>' needs a shell"),
+        ("a=cat $HOME/x", "'$' needs a shell"),
+        (r'a=sh -c "echo \$QUORATE_TASK_ID"', "remove the backslash before '$'"),
+        ("a=./lost.sh", "the interpreter '/no/such/sh' in the first line of ./lost.sh was not"),
+        ("a=./env.sh", "the interpreter 'no-such-sh' in the first line of ./env.sh was not"),
         ("cat=sort", "the type 'cat' has another command already"),
     ],
 )
 def test_a_wrong_entry_is_named_with_the_reason(entry, reason, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "backup.sh").touch()
-    for name, content in {"bare.sh": b"echo 1\n", "windows.sh": b"#!/bin/sh\r\n"}.items():
+    scripts = {"bare.sh": b"echo 1\n", "windows.sh": b"#!/bin/sh\r\n"}
+    scripts |= {"lost.sh": b"#!/no/such/sh\n", "env.sh": b"#!/usr/bin/env -S no-such-sh -e\n"}
+    for name, content in scripts.items():
         (tmp_path / name).write_bytes(content)
         (tmp_path / name).chmod(0o755)
 
     with pytest.raises(ConfigurationError) as raised:
-        programs_of(["cat=cat", entry])
+        programs_of(["cat=cat", entry], "")
 
     assert str(raised.value).startswith(f"--exec {entry!r}: {reason}")
 
 
 def test_quoted_operators_are_arguments():
-    assert programs_of(["""a = sh -c 'sort | wc' "a > b" \\; x=1&y=2"""]).keys() == {"a"}
+    assert programs_of(["""a = sh -c 'sort | wc' "a > $b" \\; 'x=1&y=2'"""], "").keys() == {"a"}
+
+
+def test_an_accepted_command_has_the_words_that_a_shell_gives_it(tmp_path):
+    rng, accepted = random.Random(1), {}
+    for _ in range(3_000):
+        line = "".join(rng.choices("aa  \\\\''\"\";>#~*?(=\n\t", k=rng.randint(1, 8)))
+        with suppress(ValueError):
+            accepted[line] = shells.split(f"x {line}")
+    (tmp_path / "a").touch()
+    script = "".join(f"printf '%s|' x {line}\nprintf @\n" for line in accepted)
+
+    printed = subprocess.check_output(["sh", "-c", script], cwd=tmp_path, text=True)
+
+    assert len(accepted) > 200
+    words = [each.split("|")[:-1] for each in printed.split("@")[:-1]]
+    assert dict(zip(accepted, words, strict=True)) == accepted
 
 
 @slow

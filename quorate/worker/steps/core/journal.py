@@ -19,6 +19,7 @@ from quorate.cluster.state_machine.step_values import (
     SIGNAL_PREFIX,
     TIMER_PREFIX,
 )
+from quorate.protocol.wire.unreadable import why_unreadable
 from quorate.worker.session.actions import Object
 from quorate.worker.steps.errors import INVALID_PREFIX, StepFailed
 
@@ -57,7 +58,8 @@ class Saved:
 
     __slots__ = (
         "_is_packed", "_outcome", "added", "compensates", "failed_attempts", "inputs",
-        "is_backing_off", "kind", "marks", "position", "size", "starts_in", "status", "until",
+        "is_backing_off", "kind", "marks", "position", "size", "starts_in", "status", "unreadable",
+        "until",
     )  # fmt: skip
 
     def __init__(self, step: Object) -> None:
@@ -74,6 +76,7 @@ class Saved:
         self.is_backing_off = self.kind == "function" and self.until is not None
         self.starts_in: float | None = step.get("starts_in")
         outcome: Any = step.get("result")
+        self.unreadable = None if self.kind == "function" else why_unreadable(outcome)
         if self.status in ("failed", "cancelled"):
             outcome = [step.get("error"), step.get("exception")]
         # A handler may change a list that it gets, and the next replay must not see that.
