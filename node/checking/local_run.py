@@ -135,12 +135,13 @@ class _Resources(dict[Resource[Any], Any]):
     """Notes which resources a handler has missed, because it may catch the error."""
 
     def __init__(self, values: Mapping[Resource[Any], Any], missing: list[str]) -> None:
+        super().__init__(values)
         self._values = values  # It may open a resource at its first use.
         self._missing = missing
 
     def __missing__(self, resource: Resource[Any]) -> Any:
         try:
-            return self._values[resource]
+            return self.setdefault(resource, self._values[resource])
         except KeyError:
             self._missing.append(resource.name)
             raise

@@ -201,6 +201,25 @@ def test_variables_and_resources_that_outlive_the_run_are_not_compared(quorate_c
     assert (handle.status(), calls, count) == ("completed", ["1"], 1)
 
 
+@pytest.mark.parametrize("value", [None, 7, True])
+def test_a_new_resource_does_not_change_the_inputs_that_equal_its_value(quorate_cluster, value):
+    @resource
+    def added():
+        yield value
+
+    @task("flow")
+    async def flow(context):
+        await context.step("note", str, value)
+        await context.signal("go")
+
+    handle = started(quorate_cluster, flow)
+    deployed(quorate_cluster, flow, resources=[added])
+    handle.signal("go")
+    quorate_cluster.run_until_idle()
+
+    assert handle.status() == "completed"
+
+
 def test_an_alert_of_another_error_does_not_stop_a_retry(quorate_cluster):
     def pay(context):
         raise GiveUp(f"down in run {context.deliveries}")

@@ -62,7 +62,9 @@ class Marked:
 
     def __init__(self, salt: str, step: Single) -> None:
         values, outer = _values_of(step.call)
-        resources = set(map(id, list(step.workflow.context.resources.values())))
+        opened = list(step.workflow.context.resources.values())
+        # Any code may have the same None or small number as a resource.
+        resources = {id(each) for each in opened if not (each is None or isinstance(each, int))}
         serializer = _Serializer(is_exact=False)
         fixed, changeable, number = [], [], len(values)
         self.changeable: list[Any] = []
