@@ -51,7 +51,8 @@ LEVELS: dict[Kind, Level] = {
 _DEFAULT = "If you have added a parameter or a field, give it a default."
 _PATCH = "If you have changed the steps, put the change behind context.patched."
 _REMEDIES: dict[Kind, str] = {
-    "no_handler": "If you have renamed or moved the handler, add this type to its former_names.",
+    "no_handler": "If you have renamed or moved the handler, add this type to its former_names."
+    " To delete the schedules of a removed module, apply with --prune --take-over MODULE.",
     "misfit": f"{_DEFAULT} If you have renamed or removed one, keep the old one with a default.",
     "dropped_field": "If you have renamed the field, let its class read both names.",
     "stops": f"{_PATCH} If you have added a field to a result, give it a default.",

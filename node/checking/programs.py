@@ -20,6 +20,8 @@ class Code(NamedTuple):
     handlers: Mapping[str, Handler[..., Any]]
     modules: Modules
     middleware: Sequence[RunMiddleware] = ()  # What every run needs, also without resources.
+    # The tasks in the program's outbox, as they will be submitted. None if it cannot be read.
+    unsent: Sequence[Mapping[str, Any]] | None = ()
 
 
 def load_code(modules: Sequence[str]) -> Code:

@@ -8,8 +8,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections import Counter
-from collections.abc import Collection
+from collections.abc import Collection, Mapping, Sequence
 from itertools import chain, product
+from typing import Any
 
 from quorate.client.calls import TaskFilters
 from quorate.client.client import Client
@@ -110,6 +111,19 @@ class Survey:
                             self._add(task, self._judge_data(task))
         except ExceptionGroup as errors:
             raise errors.exceptions[0] from None
+
+    def check_unsent(self, tasks: Sequence[Mapping[str, Any]] | None) -> None:
+        """Check the tasks of an outbox, which the cluster does not have yet."""
+        if tasks is None:
+            self.leftovers.add_unseen("the outbox could not be read")
+        for task in map(dict, tasks or ()):
+            if self._queues and self._queue_of(task) not in self._queues:
+                self.leftovers.add_unseen(_OTHER_QUEUES)
+                continue
+            self.findings.add(judge_data(self._program, task), task["type"], "task", task["id"])
+            self.leftovers.add_task(task, task["id"])
+            self.counts["tasks"] += 1
+            self.total += 1
 
     def _count(self, queues: list[types.Queue]) -> None:
         """Count the tasks to check, and note which ones the check leaves out."""

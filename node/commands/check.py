@@ -103,6 +103,7 @@ def check_code(
             open_program(code, with_resources=with_resources) as program,
         ):
             survey = Survey(client, program, modules=code.modules, **scope)
+            survey.check_unsent(code.unsent)
             with _progress_bar(survey):
                 await survey.run()
         return survey

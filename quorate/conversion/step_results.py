@@ -77,7 +77,8 @@ def restored(saved: Any, returns: ResultType, read: Callable[[Any], Any]) -> Any
     if _VALUE not in saved and returns.annotation.hint is not NoneType:
         raise Misfit(
             f"lacks its value, because this {saved[_TYPES]} had no form in JSON. The step has"
-            " completed: to go on without its result, give it a `def` that is annotated `-> None`"
+            " completed: to go on without its result, give it a `def` that is annotated `-> None`."
+            " For new workflows, let the step return an id"
         )
     value = read(saved.get(_VALUE))
     return _of_types(value, saved[_TYPES]) if returns.is_loose else value

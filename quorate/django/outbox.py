@@ -89,6 +89,10 @@ class Outbox:
             rows: list[OutboxRow] = list(self._rows().filter(id=task_id)) or list(chosen)
         return next((row for row in rows if from_text(row.submission)["id"] == task_id), None)
 
+    def submissions(self) -> list[dict[str, Any]]:
+        """Return the tasks of all rows, as they will be submitted."""
+        return [from_text(text) for text in self._rows().values_list("submission", flat=True)]
+
     def deliver(self, task_id: str) -> None:
         """Submit a task if its row is committed and still waits. The thread must not be Django's.
 

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from functools import lru_cache
 from typing import Any, Literal, Self, cast, get_args
+from uuid import UUID
 
 from django.utils import timezone
 
@@ -36,7 +37,7 @@ from quorate.protocol.validation.fields import Shape
 from quorate.protocol.validation.task_options import OF_TYPE, OF_USERS
 from quorate.protocol.wire.timestamps import Duration, PointInTime
 from quorate.runtime import once
-from quorate.runtime.mistakes import warn
+from quorate.runtime.mistakes import suggestion, warn
 
 # Django has its own fields for these, and its backends choose the origin.
 _NOT_OFFERED = {"queue", "priority", "delay", "run_at", "origin"}
@@ -99,6 +100,10 @@ class QuorateTask(Task):  # type: ignore[type-arg]  # Django's own class has no 
 
     def using(self, *, run_after: datetime | timedelta | None = None, **options: Any) -> Self:
         """Return a copy with the given options changed, which may be Django's or Quorate's."""
+        if unknown := options.keys() - OPTIONS - {"priority", "queue_name", "backend"}:
+            raise TypeError(_mistake_of_using(min(unknown)))
+        if isinstance(options.get("id"), UUID):
+            options["id"] = str(options["id"])
         if isinstance(run_after, timedelta):
             run_after = timezone.now() + run_after
         changes = without_none({"run_after": run_after, **options})
@@ -124,6 +129,14 @@ class QuorateTask(Task):  # type: ignore[type-arg]  # Django's own class has no 
         if not hasattr(backend, "submission_of"):
             raise InvalidTask(f"{self.module_path}: a child task needs a QuorateBackend")
         return cast("Submission[Any]", backend.submission_of(self, args, kwargs))
+
+
+def _mistake_of_using(name: str) -> str:
+    if name in QuorateTask.__dataclass_fields__:
+        return f"{name} belongs to the task's definition: set it there, with @options or @task"
+    in_django = {"delay": "run_after", "run_at": "run_after", "queue": "queue_name"}
+    hint = f": write {in_django[name]}" if name in in_django else suggestion([name], OPTIONS)
+    return f"`using` has no option {name}{hint}"
 
 
 def options_of(task: Task[..., Any], defaults: Mapping[str, Any]) -> SubmitOptions:

@@ -68,6 +68,8 @@ def schedule(
 
     def decorate(handler: H) -> H:
         if not isinstance(handler, Handler):
+            if hasattr(handler, "aenqueue"):
+                raise TypeError("for a task of Django, import `schedule` from quorate.django")
             raise TypeError(f"{handler!r} is not a handler: write @schedule above @task")
         added = HandlerSchedule(name or handler.name, arguments or {}, options)
         if any(added.name == other.name for other in handler.schedules):

@@ -6,9 +6,14 @@ import sys
 from pathlib import Path
 
 import pytest
+from django.db import connection, transaction
+from django.db.models import Value
+from django.db.models.functions import Replace
+from shop import tasks
 from shop.models import Order
 
 from quorate import BlockingClient
+from quorate.django.models import OutboxRow
 
 pytestmark = pytest.mark.integration
 
@@ -31,8 +36,12 @@ def pay(cents: int) -> int:
     return cents
 
 @task
+def wrap(): ...
+
+@task
 def order(cents):
     context = current_context()
+    context.step("wrap", wrap).result()
     paid = context.step("pay", pay, cents).result()
     context.signal("shipped").result()
     return paid
@@ -91,6 +100,17 @@ def test_check_and_replay_try_new_code_on_a_waiting_workflow(project, client):
     assert (renamed[0], "former_names" in renamed[1]) == (1, True), renamed
     assert project.run("django", "quorate_check")[0] == 0
     assert Order.objects.count() == runs
+
+
+def test_check_judges_the_tasks_that_wait_in_the_outbox(project):
+    with transaction.atomic():
+        tasks.pack.enqueue("tea")
+        connection.run_on_commit.clear()  # As if the process died right after the commit.
+    OutboxRow.objects.update(submission=Replace("submission", Value(".pack"), Value(".gone")))
+
+    status, output = project.run("django", "quorate_check")
+
+    assert (status, "shop.tasks.gone: no_handler, 1 task" in output) == (1, True), output
 
 
 def test_the_plain_command_names_the_one_for_django(project):

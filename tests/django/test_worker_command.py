@@ -150,7 +150,7 @@ def test_it_names_a_handler_that_is_no_task_of_django(environment, tmp_path):
         first = next(line for line in worker.stderr if "stray" in line or "task types" in line)
         worker.kill()
 
-    assert "does not serve shop.tasks.stray: import `task` from django.tasks" in first
+    assert "does not serve shop.tasks.stray: import `task` from django" in first
 
 
 def test_it_reloads_changed_code(environment, finish, tmp_path):

@@ -139,3 +139,17 @@ def test_an_async_step_sees_the_state_of_its_task_without_a_worker():
 
     with translation.override("de"):
         assert current_context().step("language", language).result() == "de"
+
+
+def test_a_step_cannot_be_the_method_that_enqueues():
+    with pytest.raises(TypeError, match=r"pass the task itself, without `\.enqueue`"):
+        current_context().step("pack", tasks.pack.enqueue, "tea")
+
+
+@pytest.mark.parametrize(
+    ("option", "advice"),
+    [("process", "with @options"), ("delay", "write run_after"), ("timout", "timeout")],
+)
+def test_using_names_the_remedy_for_an_option_that_it_lacks(option, advice):
+    with pytest.raises(TypeError, match=advice):
+        tasks.pack.using(**{option: 1})

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from argparse import ArgumentParser
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
 import click
 from django.core.management.base import BaseCommand, CommandError
+from django.db import Error
 
 from quorate.client.urls import parse_urls
 from quorate.cluster.errors import QuorateError
@@ -52,4 +54,8 @@ class TryingCommand(BaseCommand):
 
 
 def _code_of(backend: QuorateBackend) -> Code:
-    return Code(by_type(project_handlers(backend)), project_objects(backend), [own_connections])
+    unsent = None
+    with suppress(Error):  # The rows come first, because they may move to the cluster meanwhile.
+        unsent = [] if (outbox := backend.outbox) is None else outbox.submissions()
+    handlers = by_type(project_handlers(backend))
+    return Code(handlers, project_objects(backend), [own_connections], unsent)

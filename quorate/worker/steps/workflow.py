@@ -10,7 +10,7 @@ from contextvars import ContextVar
 from copy import copy
 from datetime import datetime
 from functools import cached_property
-from types import FunctionType
+from types import FunctionType, MethodType
 from typing import TYPE_CHECKING, Any, NoReturn, Protocol, TypeVar
 
 from quorate.client.before_submit import prepared
@@ -149,6 +149,8 @@ class Workflow:
             type(work) is Submission or hasattr(type(work), "submission")
         ):
             step = self._child(name, work, args, kwargs)
+        elif _enqueues(work):  # Its result could not be saved, after it has had its effect.
+            raise TypeError(f"step {name!r}: pass the task itself, without `.{work.__name__}`")
         elif callable(work):
             step = Single(self, self._number(name), "function", results.of_function(work))
             step.call = (work, args, kwargs)
@@ -402,6 +404,12 @@ class Workflow:
         group = kind(self, members)
         self.replay.unawaited[group] = None
         return group
+
+
+def _enqueues(work: Any) -> bool:
+    """Whether *work* is the method with which a task of Django is enqueued."""
+    is_method = type(work) is MethodType and hasattr(type(work.__self__), "submission")
+    return is_method and work.__name__ in ("enqueue", "aenqueue")
 
 
 def checked_options(what: str, options: Object) -> Object:

@@ -22,6 +22,7 @@ from quorate.django.handlers import (
     project_modules,
     project_tasks,
 )
+from quorate.django.interface import Task
 from quorate.django.log_levels import follow_log_level
 from quorate.django.management.backends import add_backend_option, backend_of
 from quorate.django.management.parameters import Parameters
@@ -107,6 +108,7 @@ def _warn_of_unserved(types: Collection[str], queues: Collection[str] | None) ->
     expected = {handler.name for handler in others if queues is None or queue_of(handler) in queues}
     if unserved := expected.difference(types):
         log.warning(
-            "this worker does not serve %s: import `task` from django.tasks, not from quorate",
+            "this worker does not serve %s: import `task` from %s, not from quorate",
             listed(unserved),
+            Task.__module__.rpartition(".")[0],
         )
