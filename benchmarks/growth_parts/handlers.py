@@ -86,13 +86,13 @@ async def sleeper(context: Context) -> None:
     await context.sleep("a day", 86_400)
 
 
-@task("growth.overdue", timeout=0.2, backoff=0.01)
+@task("growth.overdue", timeout=0.2, backoff={"initial": 0.01})
 async def overdue(context: Context) -> None:
     if context.attempt == 1:
         await asyncio.sleep(60)
 
 
-@task("growth.fragile", max_attempts=100, backoff=0.01)
+@task("growth.fragile", max_attempts=100, backoff={"initial": 0.01})
 async def fragile() -> None:
     if "IS_BROKEN" in os.environ:
         raise OSError("this host has no database")
