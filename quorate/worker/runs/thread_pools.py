@@ -17,16 +17,13 @@ from quorate.worker.steps.running.functions import running_function
 
 # These clean up on the thread of a pool, after each job that a run has given to it.
 after_each_job: set[Callable[[], None]] = set()
-# For each unfinished job: the `Context` of its run, and the `Attempt` of its step, if it has one.
-_owners_by_job: dict[Future[Any], tuple[object, object]] = {}
+_runs_by_job: dict[Future[Any], object] = {}  # For each unfinished job, the `Context` of its run.
 
 
-def unfinished_job(owner: object) -> Future[Any] | None:
-    """A job of a run or an attempt, such as a call of `asyncio.to_thread`, that has not ended."""
-    for job, (run, attempt) in _owners_by_job.copy().items():  # Other threads change the table.
-        if (owner is run or owner is attempt) and not job.done():
-            return job
-    return None
+def unfinished_job(context: object) -> Future[Any] | None:
+    """A job of the run of *context*, such as a call of `asyncio.to_thread`, that has not ended."""
+    jobs = _runs_by_job.copy().items()  # Other threads change the table.
+    return next((job for job, run in jobs if run is context and not job.done()), None)
 
 
 def _wrap(original: Callable[..., Future[Any]]) -> Method:
@@ -39,8 +36,11 @@ def _wrap(original: Callable[..., Future[Any]]) -> Method:
             work = functools.partial(_call, origin, work)
         job = original(pool, work, *args, **kwargs)
         if (run := current_run.get()) is not None:
-            _owners_by_job[job] = run, running_function.get()
-            job.add_done_callback(_owners_by_job.pop)
+            _runs_by_job[job] = run
+            job.add_done_callback(_runs_by_job.pop)
+        if (attempt := running_function.get()) is not None:
+            attempt.jobs.add(job)
+            job.add_done_callback(attempt.jobs.discard)
         return job
 
     return submit

@@ -25,7 +25,6 @@ from quorate.worker.outcomes import (
     is_interruption,
 )
 from quorate.worker.retry import Retry
-from quorate.worker.runs.thread_pools import unfinished_job
 from quorate.worker.session.actions import Object
 from quorate.worker.steps.core.journal import base_of
 from quorate.worker.steps.interpreter import blocks
@@ -301,7 +300,8 @@ class Attempts:
         if self._in_process or isinstance(ended, Completed):
             return False
         with self._lock:
-            if (job := unfinished_job(function.view)) is None:
+            jobs = function.view.jobs.copy()  # Other threads change the set.
+            if (job := next((job for job in jobs if not job.done()), None)) is None:
                 return False
             function.job = job
             self._timed_out.setdefault(function, monotonic_seconds())

@@ -46,12 +46,13 @@ class Around(Protocol):
 class Attempt:
     """What one call of a function sees in the `Context`."""
 
-    __slots__ = ("attempt", "cancelled", "context", "max_attempts")
+    __slots__ = ("attempt", "cancelled", "context", "jobs", "max_attempts")
 
     def __init__(self, context: object) -> None:
         self.context = context
         self.attempt = self.max_attempts = 1
         self.cancelled = Cancellation()
+        self.jobs: set[Future[Any]] = set()  # Its unfinished jobs in thread pools.
 
 
 def _of_function(name: str) -> Any:
