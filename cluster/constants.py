@@ -9,6 +9,8 @@ from typing import Final
 DEFAULT_QUEUE: Final = "default"
 PRIORITY_MAX: Final = 9
 WORKER_QUEUES_MAX: Final = 1_000
+WORKER_TYPES_MAX: Final = 1_000
+BATCH_TASKS_MAX: Final = 1_000  # In one request.
 BATCH_SIZE_MAX: Final = 1_000
 BATCH_WAIT_SECONDS_MAX: Final = 3_600
 

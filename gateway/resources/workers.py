@@ -6,7 +6,12 @@ from typing import NamedTuple, TypeVar
 
 from prometheus_client.core import Metric
 
-from quorate.cluster.constants import DEFAULT_QUEUE, OVERRUN_SECONDS_MAX, WORKER_QUEUES_MAX
+from quorate.cluster.constants import (
+    DEFAULT_QUEUE,
+    OVERRUN_SECONDS_MAX,
+    WORKER_QUEUES_MAX,
+    WORKER_TYPES_MAX,
+)
 from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.problems.remaining import CountRemaining, Remaining
 from quorate.cluster.state_machine.rule_versions import ALL_TYPES_PREFETCHED_FROM
@@ -86,17 +91,16 @@ _SESSION_PROBLEMS = ("worker_unknown", "worker_lost")
 _check_tokens = field_types.list_of(check_token, items_max=LEASES_NAMED_MAX)
 _check_names = field_types.list_of(check_name, items_max=WORKER_QUEUES_MAX, items_min=1)
 _check_options = field_types.object_of(
-    check_type, field_types.or_null(OPTIONS_OF_TYPE.nested()), entries_max=1_000
+    check_type, field_types.or_null(OPTIONS_OF_TYPE.nested()), entries_max=WORKER_TYPES_MAX
 )
 
 WORKER_ID = Field(
     "id", field_types.uuid, "A UUID of your choice; with it, the request can be repeated safely."
 )
 QUEUES = Field("queues", _check_names, "Queues that the worker serves.", default=[DEFAULT_QUEUE])
-TYPES_MAX = 1_000
 TYPES = Field(
     "types",
-    field_types.list_of(check_type, items_max=TYPES_MAX),
+    field_types.list_of(check_type, items_max=WORKER_TYPES_MAX),
     "Task types that the worker can run; all if omitted.",
     default=[],
 )
@@ -234,7 +238,9 @@ OFFERED_SLOTS = Field(
 )
 PREFETCH = Field(
     "ahead",
-    field_types.object_of(check_type, field_types.integer(1, SLOTS_MAX), entries_max=TYPES_MAX),
+    field_types.object_of(
+        check_type, field_types.integer(1, SLOTS_MAX), entries_max=WORKER_TYPES_MAX
+    ),
     "For each task type, how many tasks the worker prefetches while its slots are busy.",
 )
 PREFETCH_TIMEOUTS = Field(
@@ -246,7 +252,7 @@ PREFETCH_TIMEOUTS = Field(
 )
 BATCHES = Field(
     "batches",
-    field_types.object_of(check_type, BATCHING.check, entries_max=TYPES_MAX),
+    field_types.object_of(check_type, BATCHING.check, entries_max=WORKER_TYPES_MAX),
     "The task types that the worker runs in batches. A batch uses one slot.",
 )
 OFFER = Shape(
@@ -382,7 +388,7 @@ async def register(call: Call, registration: Registration) -> Reply[types.Sessio
         "heartbeat_seconds": number(lease_ms // HEARTBEATS_PER_LEASE),
     }
     if call.service.rules >= ALL_TYPES_PREFETCHED_FROM:  # Only then do all nodes take so many.
-        registered["ahead_types"] = TYPES_MAX
+        registered["ahead_types"] = WORKER_TYPES_MAX
     if options and allowed != options and (ignored := not_in_effect(call, options.options)):
         registered["ignored_options"] = ignored
     headers = write_headers(committed) | {"Location": f"/workers/{committed.reply.worker_id}"}

@@ -14,12 +14,12 @@ from itertools import islice
 
 import msgpack
 
+from quorate.cluster.constants import BATCH_TASKS_MAX
 from quorate.gateway.schema.problems import Problem
 from quorate.protocol.wire import c_encoding, pieces
 from quorate.protocol.wire.encoding import DEPTH_MAX, Format, Undecodable, decode
 
 LINES = "application/x-ndjson"
-BATCH_TASKS_MAX = 1_000
 VALUES_MAX = 1_000_000
 _LINE = re.compile(rb"[^\s][^\n]*")  # A line that is not blank.
 _LEVELS_MAX = DEPTH_MAX + 1  # A frame adds one level to its body.

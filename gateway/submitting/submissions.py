@@ -17,7 +17,7 @@ from functools import lru_cache
 from hashlib import blake2b
 from typing import Any
 
-from quorate.cluster.constants import PAYLOAD_BYTES_MAX
+from quorate.cluster.constants import BATCH_TASKS_MAX, PAYLOAD_BYTES_MAX
 from quorate.cluster.state_machine.new_task import (
     DIGEST_BYTES,
     EXTRAS_COMPARED_FROM,
@@ -39,7 +39,6 @@ from quorate.cluster.state_machine.payloads import read_ticket
 from quorate.cluster.state_machine.rule_versions import SCOPED_KEYS_FROM
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.gateway.schema import problems
-from quorate.gateway.schema.bulk import BATCH_TASKS_MAX
 from quorate.gateway.schema.problems import FieldError, Problem, invalid
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.protocol.validation import field_types

@@ -6,8 +6,8 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 
 from quorate.client.submissions import ALL_ARGUMENTS, Submission
+from quorate.cluster.constants import BATCH_TASKS_MAX
 from quorate.cluster.state_machine.step_values import DEPENDENCIES_MAX
-from quorate.gateway.schema.bulk import BATCH_TASKS_MAX
 from quorate.node.commands.output import as_json
 from quorate.node.commands.records import Unreadable, json_records, rows_or_json_records
 from quorate.protocol.wire.encoding import Format, encode

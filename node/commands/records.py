@@ -12,13 +12,15 @@ import re
 from codecs import BOM_UTF8
 from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import chain, islice
-from typing import Any, NamedTuple
+from typing import IO, Any, NamedTuple
 
-from quorate.cluster.constants import PAYLOAD_BYTES_MAX
+from quorate.cluster.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
 from quorate.protocol.wire.encoding import Format, Undecodable, decode
 
 SEPARATORS = ",;\t|"  # Spreadsheets use semicolons in locales with a decimal comma.
 TITLE_LINES_MAX = 20
+TEXT_BYTES_MAX = 4 * LARGE_BYTES_MAX  # For one task. This allows for whitespace and escapes.
+_PIECE_BYTES = 1 << 20
 _SNIFFED_BYTES = 4  # The encoding is detected from this many bytes at the start.
 # A line such as `sep=;` before the header tells Excel the separator.
 _STATED_SEPARATOR = re.compile(r'"?sep=([,;\t|])"?\s*$')
@@ -40,6 +42,28 @@ class Unreadable(Exception):
 class Line(NamedTuple):
     number: int
     content: bytes
+
+
+def bounded_lines(file: IO[bytes]) -> Iterator[bytes]:
+    """Yield the lines of *file*.
+
+    Raises:
+        Unreadable: a line is too long. The rest of it is not read.
+    """
+    number, size, pieces = 1, 0, []
+    while piece := file.readline(_PIECE_BYTES):
+        pieces.append(piece)
+        size += len(piece)
+        if size > TEXT_BYTES_MAX:
+            raise Unreadable(
+                f"line {number} has more than {TEXT_BYTES_MAX:,} bytes, which is the limit: write"
+                " one task on each line"
+            )
+        if piece.endswith(b"\n"):
+            line, number, size, pieces = b"".join(pieces), number + 1, 0, []
+            yield line
+    if pieces:
+        yield b"".join(pieces)
 
 
 def json_records(file: Iterable[bytes]) -> Iterator[Record]:
@@ -213,11 +237,13 @@ def _column_names(cells: list[str], number: int) -> list[str]:
     while names and not names[-1]:
         # Drop empty trailing columns, which spreadsheets save after their cells were deleted.
         names.pop()
+    seen: set[str] = set()
     for place, name in enumerate(names, start=1):
         if not name:
             raise Unreadable(f"line {number}: column {place} has no name")
-        if name in names[: place - 1]:
+        if name in seen:
             raise Unreadable(f"line {number}: two columns are called {name!r}")
+        seen.add(name)
     return names
 
 

@@ -16,12 +16,13 @@ from quorate.client.client import Client
 from quorate.client.errors import InvalidRequest, RequestRefused, readable
 from quorate.client.failover import Object
 from quorate.client.submissions import Submission, requested
+from quorate.cluster.constants import LARGE_BYTES_MAX
 from quorate.node.commands.batches import Batch, PlacedTask, batches, tasks_of_type, whole_tasks
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.cells import DATE_ORDERS, Notation
 from quorate.node.commands.options import client_options, json_value
 from quorate.node.commands.output import as_json
-from quorate.node.commands.records import Unreadable
+from quorate.node.commands.records import TEXT_BYTES_MAX, Unreadable, bounded_lines
 from quorate.node.commands.task_flags import chosen_options, task_flags
 from quorate.node.commands.waiting import wait_for_end, wait_options
 from quorate.protocol import types
@@ -144,12 +145,12 @@ def submit(
             raise click.UsageError(
                 "--batch cannot be combined with JSON, --id, --idempotency-key or --wait"
             )
-        tasks = _tasks_in(batch, type_, chosen, modules, notation, skipped)
+        tasks = _tasks_in(bounded_lines(batch), type_, chosen, modules, notation, skipped)
         return _submit_all(batches(tasks), url, patience, wants_json=wants_json)
     if type_ is None:
         raise click.UsageError("give a task TYPE or --batch FILE")
     if data == "-":
-        data = as_utf8(sys.stdin.buffer.read()).decode(errors="surrogateescape")
+        data = _standard_input()
     body = Submission(type_, json_value(data), **chosen).body()
     if modules:
         with _application(modules) as application:
@@ -158,6 +159,16 @@ def submit(
     return _submit_one(
         body, url, patience, waits=waits, timeout=wait_timeout, wants_json=wants_json
     )
+
+
+def _standard_input() -> str:
+    content = sys.stdin.buffer.read(TEXT_BYTES_MAX + 1)
+    if len(content) > TEXT_BYTES_MAX:
+        raise click.ClickException(
+            f"the input has more than {TEXT_BYTES_MAX:,} bytes, and the limit for a task's data is"
+            f" {LARGE_BYTES_MAX:,}"
+        )
+    return as_utf8(content).decode(errors="surrogateescape")
 
 
 def _explain_duplicate(body: Object, task: Object) -> str:
@@ -192,7 +203,7 @@ def _submit_one(
 
 
 def _tasks_in(
-    file: IO[bytes],
+    file: Iterable[bytes],
     type_: str | None,
     chosen: Object,
     modules: tuple[str, ...],

@@ -75,7 +75,7 @@ from quorate.worker.processes.watched_process import (
 )
 from quorate.worker.runs.hung_runs import Restarter, restarter
 from quorate.worker.runs.run_logs import log_thread, mark_all_records
-from quorate.worker.worker import Worker, WorkerSettings, default_name
+from quorate.worker.worker import Worker, WorkerSettings, default_name, describe
 
 WORKERS_MAX = 256
 RUNS_MAX = 1_000_000_000
@@ -249,6 +249,7 @@ def worker(
     surroundings = surroundings_in(modules, handlers.values(), queues=settings.queues)
     apply_command = shlex.join(("quorate", "apply", *modules))
     if wants_check:
+        describe(handlers, settings)
         Declarations(handlers.values(), surroundings.declarations, apply_command).log_unchecked()
         limit_wait_for_threads(partial(exit_now, 0))
         return 0

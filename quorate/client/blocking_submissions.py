@@ -27,6 +27,7 @@ from quorate.client.connection import Connection, Reply, ReplyLost
 from quorate.client.credentials import Credentials
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.system.clocks import monotonic_seconds
+from quorate.conversion.sizes import check_size
 from quorate.conversion.values import simplified
 
 WAIT_SECONDS = 0.1  # How long the caller's thread waits for a response by itself.
@@ -164,6 +165,7 @@ class DirectConnection:
             if type(text) is not str or len(text) > HEADER_CHARACTERS_MAX or not text.isprintable():
                 return None
         try:
+            check_size(task, BODY_BYTES_MAX)
             body = self._packer.pack(task)
             headers = f"{self._head}{_header_lines(extras)}Content-Length: {len(body)}\r\n\r\n"
             head = headers.encode("ascii")

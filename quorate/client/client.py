@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager, aclosing
 from copy import copy
+from itertools import islice
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, ParamSpec, Self, TypeVar, Unpack, overload
@@ -18,6 +19,7 @@ from quorate.client.connection import Reply
 from quorate.client.copies import Copies
 from quorate.client.current_run import begin_effect
 from quorate.client.defaults import ClientOptions, ClientSettings
+from quorate.client.errors import refusal
 from quorate.client.flow_control import FlowControl
 from quorate.client.handles import Handle
 from quorate.client.items import AnyIterable, AsyncItems
@@ -43,6 +45,7 @@ from quorate.client.submissions import (
 from quorate.client.topics import Topics
 from quorate.client.urls import parse_urls
 from quorate.client.work import Work
+from quorate.cluster.constants import BATCH_TASKS_MAX
 from quorate.conversion.annotations import short_repr
 from quorate.conversion.reports import UNDECLARED
 from quorate.protocol.wire.ids import new_id
@@ -391,7 +394,11 @@ def one_task(submission: Submission[Any]) -> Outgoing:
 
 def many_tasks(submissions: Iterable[Submission[Any]]) -> Outgoing:
     """Return the request for `submit_many`."""
-    submissions = list(submissions)
+    submissions = list(islice(submissions, BATCH_TASKS_MAX + 1))  # There may be no end.
+    if len(submissions) > BATCH_TASKS_MAX:
+        reason = f"must have at most {BATCH_TASKS_MAX:,} items: for more, use submit_each"
+        errors = [{"field": "tasks", "message": reason}]
+        raise refusal(422, {"code": "invalid", "detail": f"tasks {reason}", "errors": errors})
     return Outgoing(submissions, [submission.body() for submission in submissions], {})
 
 

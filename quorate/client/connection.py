@@ -26,6 +26,7 @@ from quorate.client.known_cluster import KnownCluster, OtherCluster
 from quorate.client.send_once import AnswerNotReceived, SentOnce, is_unauthorized, why_not
 from quorate.client.urls import without_password
 from quorate.cluster.errors import NotCommitted, OutcomeUnknown
+from quorate.conversion.sizes import Oversized
 from quorate.conversion.values import simplified
 from quorate.protocol.wire import frames
 from quorate.protocol.wire.frames import (
@@ -58,10 +59,6 @@ READ_BYTES_MAX = 64 << 10
 
 
 OnPushed = Callable[[PushFrame], None]
-
-
-class Oversized(ValueError):
-    """A call is too large, and was not sent."""
 
 
 class Unreachable(NotCommitted):

@@ -17,7 +17,7 @@ from msgspec import Struct
 
 from quorate.client import large_values, read_only
 from quorate.client.blocking_submissions import DirectCall, submit_direct
-from quorate.client.connection import Connection, Oversized, Reply, ReplyLost, Unreachable
+from quorate.client.connection import Connection, Reply, ReplyLost, Unreachable
 from quorate.client.credentials import Credentials
 from quorate.client.errors import may_blame_value, refusal
 from quorate.client.leader_route import WRITES, LeaderRoute
@@ -29,6 +29,7 @@ from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.errors import NoQuorum, OutcomeUnknown, Overloaded, QuorateError
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS
 from quorate.conversion.refusals import explained
+from quorate.conversion.sizes import Oversized, check_size
 from quorate.protocol.wire.frames import FRAME_BYTES_MAX
 from quorate.protocol.wire.preferences import preferring_wait
 
@@ -207,6 +208,7 @@ class Caller:
             # If retries are turned off, the only attempt may take the full `answer_seconds`.
             call = _Call(name, body, extras, answer_seconds, began + patience, patience > 0)
             call.may_upload, call.sent = may_upload and name in large_values.CALLS, sent
+            check_size(body, PAYLOAD_BYTES_MAX if call.may_upload else FRAME_BYTES_MAX, "the call")
             if wait:
                 call = self._as_long_poll(call, lane, wait, now + patience)
             while True:

@@ -15,12 +15,13 @@ from typing import Any
 import msgpack
 
 from quorate.client.submissions import Submission, Submittable, check_data, submission_of
+from quorate.cluster.constants import BATCH_TASKS_MAX
 from quorate.cluster.system.clocks import monotonic_seconds
 from quorate.conversion.annotations import short_repr
 from quorate.conversion.refusals import UNSENDABLE
+from quorate.conversion.sizes import check_size
 from quorate.conversion.values import simplified
 
-BATCH_TASKS_MAX = 1_000
 BATCH_BYTES = 512 << 10  # A batch ends with the item that reaches this size.
 BATCH_SECONDS = 0.1  # A batch also ends after this time, so a slow generator's items start soon.
 # An async iterable that has not ended its batch after this time has *paused*.
@@ -115,6 +116,7 @@ class Items:
         """Add a submission to the next batch. Returns whether the batch is now full."""
         try:
             submission = submission_of(self._task, arguments, {})
+            check_size(submission.data, what="data")
         except UNSENDABLE as error:
             error.add_note(_INDEX.format(self.taken + len(self._next)))
             raise

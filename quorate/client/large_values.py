@@ -12,6 +12,7 @@ import msgpack
 from quorate.client.errors import RequestRefused, refusal
 from quorate.cluster.constants import CHUNK_BYTES, LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
 from quorate.cluster.errors import QuorateError
+from quorate.conversion.sizes import Oversized, check_size
 from quorate.conversion.values import simplified
 from quorate.protocol.wire.encoding import Format, decode, decode_stored
 from quorate.protocol.wire.ids import new_id
@@ -72,11 +73,12 @@ class Uploads:
         self, body: Body, field: str = "data", result_of: str | None = None
     ) -> Body:
         """Return *body*, with an upload in place of its *field* if that value is large."""
+        check_size(body.get(field), what=field)
         packed = msgpack.packb(body.get(field), default=simplified)
         if len(packed) <= PAYLOAD_BYTES_MAX:
             return body
         if len(packed) > LARGE_BYTES_MAX:
-            raise ValueError(f"{field} has {len(packed):,} bytes, the limit is {LARGE_BYTES_MAX:,}")
+            raise Oversized(f"{field} has {len(packed):,} bytes, the limit is {LARGE_BYTES_MAX:,}")
         await asyncio.to_thread(_decoded, packed, Format.MSGPACK)  # Nodes do not check chunks.
         upload = await self.send(packed, result_of=result_of)
         return {**body, field: None, "upload": upload}

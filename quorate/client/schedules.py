@@ -10,7 +10,9 @@ from quorate.client.calls import Calls
 from quorate.client.failover import Object
 from quorate.client.portal import Portal
 from quorate.client.submissions import Submission, requested
+from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.conversion.encryption.envelopes import deterministic
+from quorate.conversion.sizes import check_size
 from quorate.protocol import types
 from quorate.protocol.wire.ids import new_id
 from quorate.protocol.wire.timestamps import Duration, PointInTime, of_caller
@@ -77,6 +79,7 @@ class Schedules(Calls):
             ```
         """
         body = schedule_body(name, task, options)
+        check_size(body, PAYLOAD_BYTES_MAX, "the schedule")
         return await self.call("put_schedule", body | {"dry_run": True} if dry_run else body)
 
     set_schedule = put_schedule  # The name that matches `set_queue` and `set_limit`.

@@ -8,9 +8,11 @@ from __future__ import annotations
 from types import GenericAlias, NoneType
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
+from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.conversion import results
 from quorate.conversion.annotations import Annotation, Misfit, short_repr
 from quorate.conversion.refusals import placed_plain
+from quorate.conversion.sizes import check_size
 
 T = TypeVar("T")
 
@@ -81,6 +83,7 @@ def as_sent(signal: Signal[Any] | str, data: Any) -> tuple[str, Any]:
     Raises:
         TypeError: the data do not fit the declared type.
     """
+    check_size(data, PAYLOAD_BYTES_MAX, "the data of the signal")
     if not isinstance(signal, Signal):
         return signal, data
     try:

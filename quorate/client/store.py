@@ -11,6 +11,8 @@ from typing import TYPE_CHECKING, Any
 from quorate.client.blocking_methods import blocking, iterating
 from quorate.client.calls import PAGE_LIMIT, Calls
 from quorate.client.following import WAIT_SECONDS
+from quorate.cluster.constants import PAYLOAD_BYTES_MAX
+from quorate.conversion.sizes import check_size
 from quorate.protocol import types
 from quorate.protocol.wire.ids import new_id
 from quorate.protocol.wire.timestamps import Duration, as_datetime, in_seconds, seconds_to_wait
@@ -127,6 +129,7 @@ class Bucket:
                 print("The cursor exists, and stays as it is.")
             ```
         """
+        check_size(value, PAYLOAD_BYTES_MAX)
         options = {
             "ttl": in_seconds(ttl),
             "if_version": if_version,

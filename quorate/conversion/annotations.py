@@ -31,6 +31,7 @@ from quorate.conversion.shapes.base import SCALARS, Changed, Shape
 from quorate.conversion.shapes.losses import Losses, LostBehaviour
 from quorate.conversion.shapes.making import shape_of
 from quorate.conversion.shapes.members import has_pydantic_fields
+from quorate.conversion.sizes import Oversized, check_size
 from quorate.conversion.union_members import doubts
 from quorate.conversion.values import Ambiguous, advice_for, are_equal, plain, will_encrypt
 from quorate.runtime import once
@@ -172,10 +173,20 @@ class Annotation:
         """
         if type(value) in self.exact_types:
             return value
+        self.check_size(value)
         if self.is_encrypted:
             self._places.check(value)
             return self.encrypted(self.privately(self._write_clear, value))
         return self._write_clear(value)
+
+    def check_size(self, value: Any) -> None:
+        """Raise `Oversized` if *value* is far too large for a task, whatever its form."""
+        try:
+            check_size(value)
+        except Oversized:
+            conversion = None if self._is_of_json else self._conversion
+            if conversion is None or not conversion.has_serializers:  # One might compress it.
+                raise
 
     def result_form(self, value: Any, owner: str | None = None) -> Any:
         """What to store for a result, which need not fit. Usually that is *value* itself."""
@@ -287,6 +298,7 @@ class Annotation:
 
     def encrypted(self, value: Any) -> Any:
         """The plain form of *value*, encrypted where the annotation says so. It need not fit."""
+        self.check_size(value)
         if type(value) is not str:
             self._places.check(value)
             value = self.privately(self._clear_result if self._is_result else placed_plain, value)

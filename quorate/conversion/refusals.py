@@ -9,6 +9,7 @@ import math
 from collections.abc import Sequence
 from typing import Any
 
+from quorate.conversion.sizes import Oversized
 from quorate.conversion.values import plain, simplified, will_encrypt, with_text_keys
 from quorate.protocol.wire.encoding import DEPTH_MAX, INTEGER_MAX, INTEGER_MIN
 
@@ -25,6 +26,8 @@ def explained(
 
     The error keeps its class, which programs may catch. None if there is no such part.
     """
+    if isinstance(error, Oversized):  # The search would take long, and find nothing.
+        return None
     path: list[object] = []
     try:
         _check(value, path, [], converts_keys=converts_keys)

@@ -24,6 +24,7 @@ from uuid import UUID
 from quorate.conversion import non_finite
 from quorate.conversion.annotations import Misfit
 from quorate.conversion.results import ResultType, of_hint
+from quorate.conversion.sizes import check_size
 from quorate.conversion.values import plain
 
 _VALUE, _TYPES = "$value", "$types"
@@ -53,6 +54,7 @@ def with_types(result: Any, returns: ResultType) -> dict[str, Any] | None:
     looks_saved = isinstance(result, dict) and _TYPES in result
     if type(result) in _UNCHANGED or not (returns.is_loose or looks_saved):
         return None
+    check_size(result)
     try:
         form = plain(result)  # It comes first, because it refuses a value that contains itself.
     except TypeError:

@@ -37,6 +37,7 @@ import msgpack
 from quorate.cluster.constants import LARGE_BYTES_MAX
 from quorate.conversion.encryption.places import NOWHERE, encrypted_fields, is_in_use
 from quorate.conversion.shapes.members import has_members
+from quorate.conversion.sizes import check_size
 
 # What msgpack itself supports.
 _PLAIN = (NoneType, int, float, str, bytes, bytearray, memoryview, list, tuple, dict)
@@ -72,6 +73,7 @@ def to_text(value: object) -> str:
     Raises:
         TypeError, ValueError, OverflowError: a part of *value* cannot be converted.
     """
+    check_size(value)
     packed = msgpack.packb(value, default=simplified)
     escaped = msgpack.unpackb(packed, strict_map_key=False, object_pairs_hook=_escaped)
     return _ENCODER.encode(escaped)

@@ -518,7 +518,7 @@ class Handler(ManyItems[R], Generic[P, R]):
         try:
             return self.returns.encrypted(result)
         except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
-            raise GiveUp(f"the result cannot be reported: {error}") from None
+            raise GiveUp(f"the result cannot be reported: {str(error) or repr(error)}") from None
 
     async def _encrypted_later(self, work: Coroutine[Any, Any, Any]) -> Any:
         return self._encrypted(await work)

@@ -11,6 +11,7 @@ from quorate.conversion.annotations import Annotation
 from quorate.conversion.encryption.envelopes import encrypt
 from quorate.conversion.refusals import UNSENDABLE, explained
 from quorate.conversion.scrubbing import OWN, RunSecrets
+from quorate.conversion.sizes import Oversized, check_size
 from quorate.conversion.values import plain, simplified
 from quorate.protocol.wire.encoding import INTEGER_MAX, INTEGER_MIN, Format, Undecodable, decode
 
@@ -41,6 +42,7 @@ def kept_with_size(value: Any, bytes_max: int = PAYLOAD_BYTES_MAX) -> tuple[Any,
     """Like `kept`, but also return the serialized size in bytes (0 for None and for integers)."""
     if value is None or (type(value) is int and INTEGER_MIN <= value <= INTEGER_MAX):
         return value, 0
+    check_size(value, bytes_max)
     try:
         packed = OWN.overwritten(msgpack.packb(value, default=simplified))
         # The message to the cluster nests the value one level deeper, so `around` allows for that.
@@ -53,7 +55,7 @@ def kept_with_size(value: Any, bytes_max: int = PAYLOAD_BYTES_MAX) -> tuple[Any,
             return decode(packed, Format.MSGPACK, around=-1), len(packed)
     except UNSENDABLE as error:
         raise explained(error, value) or error from None
-    raise ValueError(f"the value has {len(packed):,} bytes, the limit is {bytes_max:,}")
+    raise Oversized(f"the value has {len(packed):,} bytes, the limit is {bytes_max:,}")
 
 
 def kept_encrypted(copy: Any, secrets: RunSecrets, bytes_max: int) -> tuple[Any, int]:
@@ -71,7 +73,10 @@ def kept_result(
     kind = type(result)
     is_exact = result is None or kind in returns.exact_types or returns.is_encrypted
     is_checked = is_exact or (owner, kind) in returns.checked
-    form = result if is_checked else returns.result_form(result, owner)
+    form = result
+    if not is_checked:
+        returns.check_size(result)
+        form = returns.result_form(result, owner)
     try:
         copy = kept_with_size(form, bytes_max)
     except Undecodable:  # Work that is done must not fail for a NaN.

@@ -133,7 +133,7 @@ class UnreportableError(GiveUp):
     """The handler's result cannot be sent. Another attempt would not help."""
 
     def __init__(self, reason: Exception | str) -> None:
-        super().__init__(f"the result cannot be reported: {reason}")
+        super().__init__(f"the result cannot be reported: {str(reason) or repr(reason)}")
 
 
 def failure(error: BaseException, *, advises: bool = False) -> Failed:

@@ -233,7 +233,7 @@ class _Runner(SessionDriver):
             settings.token_file,
         )
         credentials.mask_as_own()
-        super().__init__(_describe(self._handlers, settings), urls, credentials)
+        super().__init__(describe(self._handlers, settings), urls, credentials)
         self._resources = WorkerResources(resources, on_failure=self.stop_by_itself)
         self._user_middleware = in_running_order(middleware)
         self._processes = Processes(
@@ -595,7 +595,8 @@ class _Runner(SessionDriver):
         run.start()
 
 
-def _describe(handlers: Mapping[str, Handler[..., Any]], settings: WorkerSettings) -> Description:
+def describe(handlers: Mapping[str, Handler[..., Any]], settings: WorkerSettings) -> Description:
+    """The worker's registration. Raises `ConfigurationError` if it exceeds a limit."""
     # A program declares no options, so its type keeps those that are stored.
     declaring = {type_: handler for type_, handler in handlers.items() if not handler.is_program}
     programs = dict.fromkeys(handlers.keys() - declaring.keys())  # Older nodes need the null.

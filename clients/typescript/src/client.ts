@@ -9,7 +9,7 @@ import {
 	TaskType,
 } from "./declarations.js";
 import { Keys, type Method } from "./encryption.js";
-import { InvalidValue, OutcomeUnknown } from "./errors.js";
+import { InvalidValue, OutcomeUnknown, RequestRefused } from "./errors.js";
 import { Caller } from "./failover.js";
 import { type Abortable, Handle } from "./handle.js";
 import { newId, newMoment } from "./ids.js";
@@ -45,6 +45,7 @@ type Handles<T extends TasksOf<T>, List> = {
 
 type Given = SubmitOptions & { type: string; data?: unknown };
 
+const BATCH_TASKS_MAX = 1000;
 const PATIENCE_SECONDS = 30; // Longer than an election, a restart and a slow disk together.
 
 export class Client<T extends TasksOf<T> = AnyTasks> {
@@ -83,6 +84,11 @@ export class Client<T extends TasksOf<T> = AnyTasks> {
 		const { signal } = only(options, "signal");
 		const list = submissions as readonly unknown[] as Given[];
 		if (list.length === 0) return [] as Handles<T, List>;
+		if (list.length > BATCH_TASKS_MAX) {
+			const message = `must have 1 to ${BATCH_TASKS_MAX} items, has ${list.length}`;
+			const errors = [{ field: "tasks", message }];
+			throw new RequestRefused(422, { code: "invalid", detail: `tasks ${message}`, errors });
+		}
 		const tasks = await Promise.all(
 			list.map((given, at) =>
 				this.#body(given).catch((error) => {

@@ -6,6 +6,7 @@ import { type Bounds, brokenBound } from "./bounds.js";
 import { isWhole, type Places, placesAt } from "./encryption.js";
 import { InvalidValue } from "./errors.js";
 import { isMembers, type Members, type Plain, put } from "./msgpack.js";
+import { checkSize } from "./sizes.js";
 import { gettersOf, type Located, Rival, type Surplus, warnOf, warnOnce } from "./undeclared.js";
 
 /** The part of JSON Schema that `quorate codegen` writes into a TypeScript file. */
@@ -86,6 +87,7 @@ export function plain(value: unknown, place: string): Plain {
 }
 
 export function converted(value: unknown, schema: Schema, place: string, setting: Setting): Plain {
+	if (setting.isSent) checkSize(value, place);
 	const checksBounds = setting.isSent || setting.isForHandler === true;
 	const walk: Walk = { setting, checksBounds, surplus: [], unknown: 0, defaults: 0, recast: 0 };
 	try {

@@ -61,3 +61,11 @@ test("values at the limits of each form in MessagePack come back equal", () => {
 	values.push([2 ** 32 - 1, 2n ** 64n - 1n, JSON.parse('{ "__proto__": { "a": 1 } }')]);
 	assert.deepEqual(unpack(pack(values)), values);
 });
+
+test("a value far past the limit is refused before it is converted", () => {
+	const rows = new Array(20_000_000).fill({ id: 1_000_000, name: "Ann" });
+	for (const value of [rows, { image: new Uint8Array(500_000_000) }]) {
+		const send = () => converted(value, {}, "data", { definitions: {}, isSent: true });
+		assert.throws(send, /data has more than 83886080 bytes, the limit is 67108864/);
+	}
+});

@@ -14,6 +14,7 @@ from quorate.client.defaults import sources
 from quorate.client.read_only import check_call
 from quorate.client.submissions import Submission, check_data
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
+from quorate.conversion.sizes import Oversized, check_size
 from quorate.conversion.values import plain, to_text
 from quorate.protocol.validation.task_options import SUBMISSION
 from quorate.protocol.wire.debounce import ordering_key
@@ -27,7 +28,7 @@ ID_CHARACTERS = 36
 rows_of_tests: set[str] = set()
 
 
-class TooLarge(ValueError):
+class TooLarge(Oversized):
     """A task's data is too large for an outbox."""
 
 
@@ -101,6 +102,10 @@ def new_row(submission: Submission[Any], client: Client) -> tuple[str, Row]:
         (body,) = outgoing.tasks
         # An id that the application has chosen may be repeated, so it cannot be the table's key.
         row_id = new_id() if "id" in submission.options else body["id"]
+        try:
+            check_size(body["data"], PAYLOAD_BYTES_MAX, f"{body['type']}: data")
+        except Oversized as error:
+            raise TooLarge(*error.args) from None
         try:
             if "debounce" not in body:  # Otherwise its time identifies a repetition.
                 body.setdefault("idempotency_key", key_of(row_id))

@@ -6,6 +6,8 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
+from quorate.cluster.constants import WORKER_QUEUES_MAX, WORKER_TYPES_MAX
+from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.state_machine.step_values import NEWEST_REPLAY
 from quorate.worker.session.actions import Object
 
@@ -27,6 +29,17 @@ class Description:
     lease_ahead: bool = True  # Whether to prefetch tasks. This is not sent with the registration.
     batches: Mapping[str, Object] | None = None  # By task type. It is sent with each offer.
     replay: int = NEWEST_REPLAY
+
+    def __post_init__(self) -> None:
+        for what, count, count_max in (
+            ("task types", len(self.types), WORKER_TYPES_MAX),
+            ("queues", len(self.queues), WORKER_QUEUES_MAX),
+        ):
+            if count > count_max:
+                raise ConfigurationError(
+                    f"the worker has {count:,} {what}, the limit is {count_max:,}: divide them"
+                    " among several workers"
+                )
 
     def registration(self, worker_id: str) -> Object:
         """The body of the `register` call."""

@@ -30,6 +30,7 @@ LIMITS = {
     "Workers": {
         "slots of a worker": f"{MACHINE}.model:SLOTS_MAX",
         "queues of a worker": "cluster.constants:WORKER_QUEUES_MAX",
+        "task types of a worker": "cluster.constants:WORKER_TYPES_MAX",
     },
     "The cluster": {
         "idempotency keys that are not yet on disk": f"{MACHINE}.idempotency.records:KEYS_MAX",
@@ -44,12 +45,13 @@ LIMITS = {
         "queue patterns in a token's grant": "gateway.access.grants:PATTERNS_MAX",
     },
     "HTTP requests": {
-        "tasks in a batch request": "gateway.schema.bulk:BATCH_TASKS_MAX",
+        "tasks in a batch request": "cluster.constants:BATCH_TASKS_MAX",
         "values in a batch request, including nested ones": "gateway.schema.bulk:VALUES_MAX",
         "dependencies in one request": "gateway.submitting.submissions:REQUEST_DEPENDENCIES_MAX",
         "body with a batch of tasks or steps": "gateway.server.bodies:BODY_BYTES_MAX",
         "streamed body with a large value": "gateway.server.bodies:STREAMED_BYTES_MAX",
         "any other body, without whitespace and escapes": "gateway.routing.calls:CONTENT_BYTES_MAX",
+        "input of `submit -`, or a line of `--batch`": "node.commands.records:TEXT_BYTES_MAX",
         "levels of nesting": "protocol.wire.encoding:DEPTH_MAX",
         "time to send a body or a WebSocket message": "gateway.server.bodies:BODY_SECONDS_MAX",
         "a node's memory for bodies and messages": "gateway.server.bodies:HELD_BYTES_MAX",

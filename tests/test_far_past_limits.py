@@ -1,0 +1,190 @@
+"""Input far past a limit is refused with that limit, under a cap on memory."""
+
+import itertools
+import subprocess
+import sys
+import zlib
+from typing import Annotated
+
+import pytest
+from pydantic import BaseModel, Field, PlainSerializer, PlainValidator
+
+from quorate import BlockingClient, InvalidRequest, Submission, task
+from quorate.conversion.sizes import check_size
+
+on_linux = pytest.mark.skipif(sys.platform != "linux", reason="other systems ignore the cap")
+
+CAP = """
+import resource
+def cap():
+    pages = int(open("/proc/self/statm").read().split()[0])
+    limit = pages * resource.getpagesize() + 400_000_000
+    resource.setrlimit(resource.RLIMIT_AS, (limit, limit))
+"""
+PROGRAM = f"""{CAP}
+import asyncio, dataclasses, sys, time
+import numpy, pydantic
+from quorate import *
+
+@dataclasses.dataclass
+class Row:
+    id: int
+    name: str
+
+class Table(pydantic.BaseModel):
+    rows: list[Row]
+
+@task("typed")
+def typed(rows: list[Row]): ...
+@task("loose")
+def loose(rows: list[dict]): ...
+@task("model")
+def model(table: Table): ...
+@task("blob")
+def blob(): return BLOB
+@task("rows")
+def rows() -> list[Row]: return RECORDS
+@task("flow")
+def flow(context): context.step("load", lambda: ROWS).result()
+@task("progress")
+def progress(context): context.progress(ROWS)
+
+BLOB = bytes(600_000_000)
+ROWS = [{{"id": 1_000_000, "name": "Ann"}}] * 20_000_000
+RECORDS = [Row(1_000_000, "Ann")] * 20_000_000
+ARRAY = numpy.zeros(60_000_000)
+client = BlockingClient(sys.argv[1])
+for _ in range(12):  # Later submissions take the direct connection.
+    waiting = client.submit("unserved")
+
+async def main():
+    worker = Worker([blob, rows, flow, progress], WorkerSettings(urls=sys.argv[1], slots=1))
+    running = asyncio.create_task(worker.run())
+    await worker.joined()
+    await asyncio.to_thread(attempt_all)
+    worker.stop()
+    await running
+
+def attempt_all():
+    cap()
+    for call in sys.argv[2:]:
+        began = time.process_time()
+        try:
+            eval(call)
+        except Exception as error:
+            print(f"{{time.process_time() - began:.2f}} s:", repr(str(error)))
+
+asyncio.run(main())
+"""
+LARGE, SMALL = "the limit is 67,108,864", "the limit is 1,048,576"
+CALLS = {
+    "client.submit('t', BLOB)": LARGE,
+    "client.submit('t', ROWS)": LARGE,
+    "client.submit('t', {'a': ARRAY})": LARGE,
+    "client.submit(typed, RECORDS)": LARGE,
+    "client.submit(loose, ROWS)": LARGE,
+    "client.submit(model, Table.model_construct(rows=RECORDS))": LARGE,
+    "client.submit_many([Submission('t', BLOB)])": LARGE,
+    "client.submit_each('t', [BLOB])": LARGE,
+    "Submission('t', ROWS).to_json()": LARGE,
+    "client.signal(waiting.id, 's', ROWS)": SMALL,
+    "client.bucket('b').put('k', BLOB)": SMALL,
+    "client.submit(blob).result()": LARGE,
+    "client.submit(rows).result()": LARGE,
+    "client.submit(flow).result()": LARGE,
+    "client.submit(progress.using(max_attempts=1)).result()": SMALL,
+}
+
+
+def quorate(*arguments, **options):
+    program = f"{CAP}\ncap()\nimport runpy\nrunpy.run_module('quorate', run_name='__main__')"
+    command = [sys.executable, "-c", program, *map(str, arguments)]
+    return subprocess.run(command, capture_output=True, text=True, check=False, **options)
+
+
+@on_linux
+@pytest.mark.integration
+def test_clients_and_workers_name_the_limit_of_a_huge_value(quorate_cluster):
+    command = [sys.executable, "-c", PROGRAM, quorate_cluster.url, *CALLS]
+
+    ended = subprocess.run(command, capture_output=True, text=True, check=False)
+
+    assert ended.returncode == 0, ended.stderr
+    print(ended.stdout)  # noqa: T201 - With `-rP`, this shows the CPU time of each refusal.
+    for (call, limit), line in zip(CALLS.items(), ended.stdout.splitlines(), strict=True):
+        assert limit in line, call
+
+
+@on_linux
+@pytest.mark.integration
+@pytest.mark.parametrize("arguments", [["t", "-"], ["--batch", "-"], ["t", "--batch", "-"]])
+def test_the_command_stops_reading_huge_input(quorate_cluster, tmp_path, arguments):
+    with (tmp_path / "input").open("w+b") as file:
+        file.write(b'{"data": "')
+        file.truncate(600_000_000)
+        file.seek(0)
+        ended = quorate("submit", *arguments, "--url", quorate_cluster.url, stdin=file)
+
+    assert ended.returncode == 1
+    assert "has more than 268,435,456 bytes" in ended.stderr
+    assert "Traceback" not in ended.stderr
+
+
+@on_linux
+@pytest.mark.integration
+def test_a_file_may_have_100_000_columns(quorate_cluster):
+    names = [f"c{number}" for number in range(100_000)]
+    text = ",".join(names) + "\n" + ",".join("1" * len(names))
+
+    ended = quorate("submit", "t", "--batch", "-", "--url", quorate_cluster.url, input=text)
+
+    with BlockingClient(quorate_cluster.url) as client:
+        assert client.data(ended.stdout.strip()) == dict.fromkeys(names, "1")
+
+
+@on_linux
+@pytest.mark.integration
+def test_the_check_of_a_worker_counts_its_types(tmp_path):
+    handlers = (f"@task('t{number}')\ndef t{number}(): pass\n" for number in range(1_001))
+    (tmp_path / "many.py").write_text("from quorate import task\n" + "".join(handlers))
+
+    ended = quorate("worker", "many", "--check", cwd=tmp_path)
+
+    assert ended.returncode != 0
+    assert "the worker has 1,001 task types, the limit is 1,000" in ended.stderr
+
+
+@pytest.mark.slow
+def test_submit_many_stops_reading_after_the_limit(quorate_cluster):
+    numbers = itertools.count()
+
+    with (
+        BlockingClient(quorate_cluster.url) as client,
+        pytest.raises(InvalidRequest, match="at most 1,000 items"),
+    ):
+        client.submit_many(Submission("t", number) for number in numbers)
+
+    assert next(numbers) == 1_001
+
+
+@pytest.mark.slow
+def test_what_is_not_sent_does_not_count():
+    class Report(BaseModel):
+        cache: bytes = Field(exclude=True)
+
+    packed = Annotated[
+        bytes,
+        PlainValidator(lambda value: value if len(value) > 1 << 20 else zlib.decompress(value)),
+        PlainSerializer(lambda value: zlib.compress(value, 1)),
+    ]
+
+    class Archive(BaseModel):
+        content: packed
+
+    @task("store")
+    def store(archive: Archive): ...
+
+    huge = bytes(90 << 20)
+
+    check_size(Report(cache=huge))
+    assert len(store.submission(Archive(content=huge)).data["content"]) < 1 << 20
