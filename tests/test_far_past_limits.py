@@ -48,7 +48,10 @@ def rows() -> list[Row]: return RECORDS
 def flow(context): context.step("load", lambda: ROWS).result()
 @task("progress")
 def progress(context): context.progress(ROWS)
+@task("error", max_attempts=1)
+def error(): raise ValueError(TEXT)
 
+TEXT = "x" * 500_000_000
 BLOB = bytes(600_000_000)
 ROWS = [{{"id": 1_000_000, "name": "Ann"}}] * 20_000_000
 RECORDS = [Row(1_000_000, "Ann")] * 20_000_000
@@ -58,7 +61,8 @@ for _ in range(12):  # Later submissions take the direct connection.
     waiting = client.submit("unserved")
 
 async def main():
-    worker = Worker([blob, rows, flow, progress], WorkerSettings(urls=sys.argv[1], slots=1))
+    settings = WorkerSettings(urls=sys.argv[1], slots=1)
+    worker = Worker([blob, rows, flow, progress, error], settings)
     running = asyncio.create_task(worker.run())
     await worker.joined()
     await asyncio.to_thread(attempt_all)
@@ -71,8 +75,8 @@ def attempt_all():
         began = time.process_time()
         try:
             eval(call)
-        except Exception as error:
-            print(f"{{time.process_time() - began:.2f}} s:", repr(str(error)))
+        except Exception as raised:
+            print(f"{{time.process_time() - began:.2f}} s:", repr(str(raised)[:300]))
 
 asyncio.run(main())
 """
@@ -93,6 +97,7 @@ CALLS = {
     "client.submit(rows).result()": LARGE,
     "client.submit(flow).result()": LARGE,
     "client.submit(progress.using(max_attempts=1)).result()": SMALL,
+    "client.submit(error).result()": "failed: ValueError: xxx",
 }
 
 
@@ -104,6 +109,7 @@ def quorate(*arguments, **options):
 
 @on_linux
 @pytest.mark.integration
+@pytest.mark.timeout(120)
 def test_clients_and_workers_name_the_limit_of_a_huge_value(quorate_cluster):
     command = [sys.executable, "-c", PROGRAM, quorate_cluster.url, *CALLS]
 

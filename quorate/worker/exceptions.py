@@ -17,6 +17,7 @@ from typing import Any
 
 import msgpack
 
+from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.conversion.scrubbing import run_secrets, scrubbed
 from quorate.exception_names import released_name
 from quorate.protocol.wire.encoding import INTEGER_MAX, INTEGER_MIN, Format, decode
@@ -71,9 +72,9 @@ def describe(error: BaseException) -> Description:
 
 
 def message_of(error: BaseException) -> str:
-    """The exception's message, scrubbed."""
+    """The exception's message, scrubbed. It is cut, because callers copy it several times."""
     try:
-        return scrubbed(str(error))
+        return scrubbed(str(error))[:PAYLOAD_BYTES_MAX]
     except Exception as another:  # noqa: BLE001 - A user's exception class may have a broken `__str__`.
         return f"no message, because the exception's __str__ raised {type(another).__name__}"
 
