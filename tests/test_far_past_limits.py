@@ -194,3 +194,14 @@ def test_what_is_not_sent_does_not_count():
 
     check_size(Report(cache=huge))
     assert len(store.submission(Archive(content=huge)).data["content"]) < 1 << 20
+
+
+@pytest.mark.slow
+def test_an_endless_group_of_steps_is_refused(quorate_cluster):
+    @task("endless")
+    def endless(context):
+        context.all(context.step("item", int, number) for number in itertools.count()).result()
+
+    quorate_cluster.serve(endless)
+
+    assert "the limit is 20,000" in endless.submit().ended(60)["error"]

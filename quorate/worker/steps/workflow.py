@@ -25,6 +25,7 @@ from quorate.cluster.state_machine.step_values import (
     CLEANUP,
     DEPENDENCY_PREFIX,
     PATCH_PREFIX,
+    STEPS_MAX,
 )
 from quorate.conversion import results
 from quorate.conversion.annotations import short_repr, tolerates_changes
@@ -75,6 +76,13 @@ _SHIELD_WARNING = (
 # What the innermost `scope` puts before names. A child that a test calls inline has other steps.
 _scope: ContextVar[tuple[Workflow | None, str]] = ContextVar("quorate.scope", default=(None, ""))
 
+# Reading a group ends here, so that an endless generator is refused too.
+_MEMBERS_MAX = 2 * STEPS_MAX
+_TOO_MANY = (
+    f"steps_full: the task would have more than {_MEMBERS_MAX:,} steps, the limit is"
+    f" {STEPS_MAX:,}; submit independent items as separate tasks, or use restart between"
+    " smaller groups"
+)
 # Each returns why the caller may not begin a step now, as the rest of a sentence about that step.
 step_checks: set[Callable[[], str | None]] = set()
 
@@ -401,6 +409,8 @@ class Workflow:
                 self.reject(GiveUp(mistake))
             self.replay.unawaited.pop(step, None)
             members.append(step)
+            if len(members) > _MEMBERS_MAX:
+                self.reject(GiveUp(_TOO_MANY))
         group = kind(self, members)
         self.replay.unawaited[group] = None
         return group
