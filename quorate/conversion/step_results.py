@@ -6,6 +6,9 @@ Such a result is saved as `{"$value": plain form, "$types": types}`. The *types*
 - for a list or a dict, an object with the types of those parts that need any, by index or key;
 - for a dict whose keys are not strings, a list of their class's name and that object.
 
+A result with an annotation has that form if its models have unset fields. It then has no *types*,
+and `"$unset"` has the marks of `unset_fields.py`.
+
 Workflows in flight depend on this format, so it must never change.
 """
 
@@ -21,13 +24,14 @@ from types import NoneType
 from typing import Any
 from uuid import UUID
 
-from quorate.conversion import non_finite
+from quorate.conversion import non_finite, unset_fields
 from quorate.conversion.annotations import Misfit
+from quorate.conversion.encryption.envelopes import encrypt
 from quorate.conversion.results import ResultType, of_hint
 from quorate.conversion.sizes import check_size
 from quorate.conversion.values import plain
 
-_VALUE, _TYPES = "$value", "$types"
+_VALUE, _TYPES, _UNSET = "$value", "$types", "$unset"
 _UNCHANGED = frozenset({NoneType, bool, int, str, bytes})
 _KEPT = (Decimal, UUID, datetime, date, time, timedelta)  # A datetime is a date too.
 _READERS: dict[str, Callable[[Any], Any]] = {
@@ -67,6 +71,15 @@ def with_types(result: Any, returns: ResultType) -> dict[str, Any] | None:
     return {_VALUE: non_finite.as_text(form), _TYPES: types or {}}
 
 
+def with_unset(form: Any, result: Any, returns: ResultType) -> dict[str, Any] | None:
+    """What to save in place of the plain *form* of *result*, or None if no field is unset."""
+    shape = returns.annotation.shape
+    if shape is None or not shape.has_models or not (marks := unset_fields.marks_of(result)):
+        return None
+    is_secret = returns.annotation.is_encrypted
+    return {_VALUE: form, _TYPES: {}, _UNSET: encrypt(marks) if is_secret else marks}
+
+
 def without_types(saved: Any) -> Any:
     """The plain form of a *saved* result."""
     return saved.get(_VALUE) if _has_types(saved) else saved
@@ -83,6 +96,9 @@ def restored(saved: Any, returns: ResultType, read: Callable[[Any], Any]) -> Any
             " For new workflows, let the step return an id"
         )
     value = read(saved.get(_VALUE))
+    if _UNSET in saved:
+        unset_fields.unset(value, saved[_UNSET])
+        return value
     return _of_types(value, saved[_TYPES]) if returns.is_loose else value
 
 

@@ -255,3 +255,40 @@ def test_a_key_that_the_model_ignores_is_not_sent():
 
     assert accepting(Reviewed).submission([given]).data == [{"review": True}]
     assert "note" in given
+
+
+class Address(pydantic.BaseModel):
+    city: str | None = None
+    zip_code: str | None = pydantic.Field(None, alias="zip")
+
+
+class Patch(pydantic.BaseModel):
+    email: str | None = None
+    plan: str = "free"
+    address: Address | None = None
+
+
+@dataclasses.dataclass
+class Patches:
+    by_customer: dict[int, list[Patch]]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("hint", [Patches, Encrypted[Patches]])
+def test_the_unset_fields_in_the_result_of_a_step_stay_unset(quorate_cluster, monkeypatch, hint):
+    monkeypatch.setenv(VARIABLE, KEY)
+
+    def read_form() -> hint:
+        return Patches({7: [Patch(email=None), Patch(address=Address(zip="1")), Patch()]})
+
+    @task("flow")
+    def flow(context) -> list[dict]:
+        patches = context.step("read", read_form).result().by_customer[7]
+        context.step("pause", lambda: None).result()
+        return [patch.model_dump(exclude_unset=True) for patch in patches]
+
+    quorate_cluster.serve(flow, replay=True)
+    handle = flow.submit()
+
+    assert handle.result(timeout=60) == [{"email": None}, {"address": {"zip_code": "1"}}, {}]
+    assert ("plan" in str(list(handle.steps()))) == (hint is Patches)

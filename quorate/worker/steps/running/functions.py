@@ -258,10 +258,12 @@ def _completed(step: Single, result: Any) -> Ended:
         if typed := keeps_types and step_results.with_types(result, step.returns):
             copy, size = kept_with_size(typed, bytes_max)
         else:
-            if annotation.is_encrypted and step.kind == "function":
-                result = annotation.encrypted(result)
-            copy, size = kept_result(result, annotation, bytes_max, _owner(step))
+            is_secret = annotation.is_encrypted and step.kind == "function"
+            form = annotation.encrypted(result) if is_secret else result
+            copy, size = kept_result(form, annotation, bytes_max, _owner(step))
             step.returns.read(copy)  # Once it is saved, no replay could get past it.
+            if marked := keeps_types and step_results.with_unset(copy, result, step.returns):
+                copy, size = kept_with_size(marked, bytes_max)
         if (typed and annotation.is_encrypted) or _must_encrypt(step, copy):
             copy, size = kept_encrypted(copy, replay.secrets, bytes_max)
     except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
