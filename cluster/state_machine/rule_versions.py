@@ -324,7 +324,7 @@ OVERDUE_FROM: Final = 11
 EXACT_SCHEDULES_FROM: Final = 11
 # The key of a task that was deleted before it completed is refused (`idempotency_keys.py`).
 DELETED_KEYS_FROM: Final = 11
-# A request without steps can restart a task's timeout (`workflows/adding.py`).
+# A request that adds no step can restart a task's timeout (`workflows/adding.py`).
 STAYS_FROM: Final = 11
 # A worker may prefetch as many types as it can register (`gateway/resources/workers.py`).
 ALL_TYPES_PREFETCHED_FROM: Final = 11

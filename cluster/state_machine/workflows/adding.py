@@ -129,7 +129,8 @@ def add_steps(state: State, command: AddSteps) -> Accepted | Refused:
         ]
     if new_steps and (reply := _save(state, task, command, new_steps, plan)):
         return reply
-    if command.untimed_ms and not command.steps and state.machine_version >= STAYS_FROM:
+    stays = command.untimed_ms > 0 and all(new.cancel for new in command.steps)
+    if stays and state.machine_version >= STAYS_FROM:
         leases.restart_timeout(state, task, run, command.untimed_ms)
     names = [new.name for new in command.steps if new.cancel]
     cancelled = _cancel(state, task, names) if names else 0

@@ -11,6 +11,7 @@ from quorate.cluster.state_machine.records.settings import LimitSettings
 from quorate.cluster.state_machine.tasks import step_failures, steps
 from quorate.cluster.state_machine.tasks.commands import Cancel, Fail, Release
 from quorate.cluster.state_machine.workflows import adding
+from quorate.cluster.state_machine.workflows.commands import NewStep
 from tests.cluster.state_machine.test_new_cluster import restored
 from tests.cluster.state_machine.workflows.conftest import LEASE_MS, failed, saved, sleep
 from tests.cluster.state_machine.workflows.functions import (
@@ -361,6 +362,16 @@ def test_the_timeout_of_the_task_waits_for_the_untimed_seconds(driver, steps):
     driver.time_out(1)
 
     assert (before, driver.status("a")) == ("processing", "retrying")
+
+
+def test_a_request_that_only_cancels_a_step_can_put_off_the_timeout(driver):
+    driver.run()
+    driver.add("a", NewStep("nap", sleep_ms=900_000))
+    driver.add("a", NewStep("nap", cancel=True), untimed_ms=5_000)
+
+    driver.time_out(5_000 + TIMEOUT_MS - 1)
+
+    assert driver.status("a") == "processing"
 
 
 def test_the_next_run_has_the_ordinary_timeout_again(driver):
