@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import sys
-from collections.abc import AsyncGenerator, Callable, Iterable, Mapping
+from collections.abc import AsyncGenerator, Iterable, Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta
-from functools import wraps
-from typing import TYPE_CHECKING, Any, ParamSpec
+from typing import TYPE_CHECKING, Any
 
 from quorate.client.blocking_methods import blocking, iterating
 from quorate.client.calls import PAGE_LIMIT, Calls
-from quorate.client.discarding import discards_result
 from quorate.client.following import WAIT_SECONDS
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.conversion.sizes import check_size
@@ -23,8 +20,6 @@ from quorate.protocol.wire.timestamps import Duration, as_datetime, in_seconds, 
 if TYPE_CHECKING:
     from quorate.client.portal import Portal
     from quorate.client.sendable import Sendable
-
-P = ParamSpec("P")
 
 # A write is not repeated for longer, because the cluster remembers its id for a minute.
 WRITE_PATIENCE_SECONDS = 45.0
@@ -126,7 +121,6 @@ class Bucket:
         Raises:
             TypeError: the key is not a text, or the value cannot be serialized.
             ClusterFull: there is no space for the value.
-            RuntimeError: *if_version* is above 0 and outdated, and you discard the result.
 
         Examples:
             ```python
@@ -144,10 +138,7 @@ class Bucket:
             "linger": linger,
         }
         reply = await self._write("put_key", key=_checked(key), value=value, **options)
-        value = reply.get("value", value)
-        written = Written(reply["stored"], reply["version"], reply["count"], value)
-        _refuse_unnoticed(written, if_version, is_awaited=True)
-        return written
+        return Written(reply["stored"], reply["version"], reply["count"], reply.get("value", value))
 
     async def delete(self, key: str, *, if_version: int | None = None) -> bool:
         """Delete a key. Returns False if it is missing, or does not have *if_version*.
@@ -266,30 +257,6 @@ class Bucket:
         return (await caller.call(name, body, patience_seconds=patience)).value
 
 
-def _refuse_unnoticed(written: Written, if_version: object, *, is_awaited: bool) -> None:
-    """Raise if an update is lost, and the caller of the `put` that calls this cannot notice.
-
-    Version 0 is no update: it asks to keep a value that exists.
-    """
-    if if_version and not written and discards_result(sys._getframe(2), is_awaited=is_awaited):
-        raise RuntimeError(
-            f"put has stored nothing, because the key has version {written.version} and not"
-            f" {if_version}. Check its result, as in `if not bucket.put(…)`, and read the key again"
-        )
-
-
-def _noticed(put: Callable[P, Written]) -> Callable[P, Written]:
-    """Give the blocking *put* its own check, because the async one runs on another thread."""
-
-    @wraps(put)
-    def call(*args: P.args, **kwargs: P.kwargs) -> Written:
-        written = put(*args, **kwargs)
-        _refuse_unnoticed(written, kwargs.get("if_version"), is_awaited=False)
-        return written
-
-    return call
-
-
 class BlockingBucket:
     """`Bucket` with blocking methods."""
 
@@ -302,7 +269,7 @@ class BlockingBucket:
     def __repr__(self) -> str:
         return repr(self._original)
 
-    put = _noticed(blocking(Bucket.put))
+    put = blocking(Bucket.put)
     delete = blocking(Bucket.delete)
     clear = blocking(Bucket.clear)
     get = blocking(Bucket.get)

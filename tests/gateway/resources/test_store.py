@@ -211,31 +211,3 @@ async def test_each_method_names_a_key_that_is_no_text(bucket, key):
     for each in (*reads, bucket.put(key, 1), bucket.delete(key)):
         with pytest.raises(TypeError, match="a key must be a text, not"):
             await each
-
-
-async def test_an_outdated_put_raises_only_if_its_result_is_discarded(bucket):
-    old = (await bucket.put("cursor", 1)).version
-    await bucket.put("cursor", 2, if_version=old)
-
-    await bucket.put("cursor", 3, if_version=0)
-    assert not await bucket.put("cursor", 4, if_version=old)
-    assert not await asyncio.create_task(bucket.put("cursor", 5, if_version=old))
-    with pytest.raises(RuntimeError, match=rf"stored nothing, .* and not {old}\. Check its result"):
-        await bucket.put("cursor", 6, if_version=old)
-
-    assert (await bucket.get("cursor")).value == 2
-
-
-async def test_a_blocking_put_raises_only_if_its_result_is_discarded(url, queue):
-    def update():
-        with BlockingClient(url) as client:
-            bucket = client.bucket(queue)
-            old = bucket.put("cursor", 1).version
-            bucket.put("cursor", 2, if_version=old)
-            bucket.put("cursor", 3, if_version=0)
-            assert not bucket.put("cursor", 4, if_version=old)
-            with pytest.raises(RuntimeError, match="stored nothing"):
-                bucket.put("cursor", 5, if_version=old)
-            return bucket.get("cursor").value
-
-    assert await asyncio.to_thread(update) == 2
