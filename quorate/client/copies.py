@@ -100,6 +100,7 @@ class Copies(Pages):
             yield tasks
             return
         query: Any = {**filters, "status": filters.get("status") or "completed"}
+        query["sort"] = "oldest"  # Copies with one ordering key must keep their order.
         page = await self.tasks_page(limit=_PAGE_TASKS, **query)
         yield page["tasks"]
         while page["next"] is not None:
@@ -116,7 +117,9 @@ class Copies(Pages):
                 small.append(_submission(id_, task, task["data"]))
             elif await self._is_unknown(id_):
                 data = await self.data(task["id"])
+                copied += await self._submit_copies(small) if small else 0
                 copied += await self._submit_copies([_submission(id_, task, data)])
+                small = []
         return copied + await self._submit_copies(small) if small else copied
 
     async def _is_unknown(self, task_id: str) -> bool:

@@ -123,6 +123,16 @@ def test_an_interrupted_copy_is_finished_even_if_its_first_copies_have_completed
     assert client.copy_tasks(type="mail", round=2, dry_run=True) == (120, 0, 0)
 
 
+def test_copies_with_one_ordering_key_keep_their_order(client):
+    for data in (1, "x" * 2**21, 3):
+        client.submit("mail", data, key="ann").cancel()
+
+    client.copy_tasks(status="cancelled")
+
+    copies = list(client.tasks(sort="oldest"))[3:]
+    assert [copy.get("data") for copy in copies] == [1, None, 3]
+
+
 def test_a_copy_that_differs_from_its_original_does_not_hold_back_the_others(client):
     originals = [client.submit("mail", number).id for number in range(5)]
     work(client)
