@@ -172,7 +172,7 @@ def test_a_sleep_takes_no_options():
 def test_a_function_whose_result_cannot_be_stored_keeps_its_key_for_a_retry(quorate_cluster):
     keys = []
 
-    def charge(context):
+    def charge(context) -> str:
         keys.append(context.step_key)
         return object() if len(keys) == 1 else "receipt"
 

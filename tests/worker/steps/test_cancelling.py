@@ -7,9 +7,7 @@ import contextlib
 
 import pytest
 
-from quorate import (
-    task,
-)
+from quorate import GiveUp, task
 from tests.waiting import until
 from tests.worker.steps.flows import double
 from tests.worker.steps.trail import settle, started, statuses
@@ -131,8 +129,12 @@ def test_the_result_of_a_function_that_has_noticed_its_stop_is_not_saved(quorate
     assert statuses(handle).get("export#1") != "completed"
 
 
+def give_up():
+    raise GiveUp("the refund is declined")
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize(("undo", "status"), [(int, "completed"), (object, "failed")])
+@pytest.mark.parametrize(("undo", "status"), [(int, "completed"), (give_up, "failed")])
 def test_the_compensation_decides_how_the_task_ends(quorate_cluster, undo, status):
     @task("flow")
     async def flow(context):
