@@ -3,6 +3,7 @@ services:
     image: ${QUORATE_IMAGE:-quorate}
     command: [node]
     restart: unless-stopped
+    logging: &logging {driver: json-file, options: {max-size: 20m, max-file: "5"}}
     environment:
       QUORATE_DATA: ${QUORATE_NODE_DATA:-/data/node}
       QUORATE_BACKUP_DIR: /backups
@@ -17,6 +18,7 @@ services:
     entrypoint: [quorate]
     command: [worker, tasks]
     restart: unless-stopped
+    logging: *logging
     stop_grace_period: 30s
     depends_on: [node]
     working_dir: /app
