@@ -31,6 +31,7 @@ from quorate.gateway.access.permits import current_caller, renewed_caller
 from quorate.gateway.access.roles import READ, Role
 from quorate.gateway.access.shared_settings import DEFAULT_SHARED, SharedSettings
 from quorate.gateway.schema.problems import Problem
+from quorate.gateway.schema.queries import dotted
 from quorate.protocol.types.values import Id, Time
 from quorate.protocol.validation.fields import Shape
 
@@ -66,7 +67,7 @@ def searched_content(shape: Shape, query: Iterable[str], shared: SharedSettings)
     """The first parameter that the role `monitor` may not use."""
     refused = {field.name for field in shape.fields} - harmless.PARAMETERS
     listed = [f"meta.{name}" for name in shared.monitor_meta]
-    for name in query:
+    for name in map(dotted, query):
         if name.partition(".")[0] in refused and name not in listed:
             return name
     return None

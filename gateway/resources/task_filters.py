@@ -13,7 +13,7 @@ from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.gateway.resources import workers
 from quorate.gateway.responses.steps import check_signal_name
 from quorate.gateway.schema import problems
-from quorate.gateway.schema.queries import QueryParser, query_shape
+from quorate.gateway.schema.queries import QueryParser, dotted, query_shape
 from quorate.protocol.types.values import STATUS_ALIASES
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import Check
@@ -58,8 +58,8 @@ def _check_parameters(field: str) -> Check[tuple[tuple[str, str], ...]]:
     text = {"type": "string", "maxLength": 1_024}
     schema = {
         "type": "object",
-        "patternProperties": {rf"^{field}\.[A-Za-z0-9_.-]{{1,256}}$": text},
-        "additionalProperties": False,
+        "propertyNames": {"pattern": "^[A-Za-z0-9_.-]{1,256}$"},
+        "additionalProperties": text,
         "maxProperties": META_ENTRIES_MAX,
     }
     return Check(read, schema)
@@ -199,7 +199,7 @@ def _nest_parameters(query: Mapping[str, object]) -> dict[str, object]:
     others = {}
     objects: dict[str, dict[str, object]] = {}
     for name, text in query.items():
-        field, dot, inner_name = name.partition(".")
+        field, dot, inner_name = dotted(name).partition(".")
         if dot and field in (META.name, ARGUMENTS.name):
             objects.setdefault(field, {})[inner_name] = text
         else:

@@ -195,6 +195,8 @@ def parameter(field: Field[Any], place: str) -> dict[str, Any]:
     schema = dict(field.schema)
     description = schema.pop("description")
     described = {"name": field.name, "in": place, "description": description, "schema": schema}
+    if schema.get("type") == "object":  # By default, each member would be a parameter of its own.
+        described |= {"style": "deepObject", "explode": True}
     return described | {"required": True} if field.is_required else described
 
 

@@ -163,3 +163,9 @@ def paging_by_text(prefix: str, *, characters_max: int) -> Paging[str]:
         lambda text: text.encode().hex(),
         LIST_LIMIT,
     )
+
+
+def dotted(name: str) -> str:
+    """`meta.NAME` for the parameter `meta[NAME]`, which generated clients send. Others stay."""
+    field, bracket, member = name.partition("[")
+    return f"{field}.{member[:-1]}" if bracket and member.endswith("]") else name

@@ -18,6 +18,9 @@ $tasks = new TasksApi(null, (new Configuration())->setHost($argv[1]));
 
 $submitted = $tasks->submit(new Submission(['type' => 'reports.build', 'data' => ['month' => '2030-01'], 'meta' => []]));
 $ended = $tasks->task($submitted->getId(), wait: 30);
-$later = $tasks->submit(new Submission(['type' => 'reports.build', 'run_at' => new DateTime('+1 day')]));
+$later = $tasks->submit(new Submission(['type' => 'reports.build', 'run_at' => new DateTime('+1 day'), 'meta' => ['type' => 'php']]));
+if (count($tasks->tasks(meta: ['type' => 'php'])->getTasks()) != 1) {
+    exit('the filter meta has not found exactly one task');
+}
 
 echo json_encode([$ended->getQueue(), $ended->getResult(), $tasks->cancel($later->getId())->getStatus()]);

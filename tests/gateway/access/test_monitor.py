@@ -135,7 +135,9 @@ async def test_prometheus_gets_every_metric(web, tokens):
 
 @pytest.mark.usefixtures("marked")
 @pytest.mark.parametrize("call", ["tasks", "failures"])
-@pytest.mark.parametrize("name", ["text", "error", "key", "signal", "meta.a"])
+@pytest.mark.parametrize(
+    "name", ["text", "error", "key", "signal", "meta.a", "meta[a]", "arguments[a]"]
+)
 async def test_a_search_for_content_is_refused(guarded, web, tokens, call, name):
     query = {name: marker("data")}
 

@@ -82,6 +82,22 @@ async def test_tasks_are_found_by_all_their_metadata(
     assert await found(client, meta={"customer": queue}) == [other, one]
 
 
+async def test_a_generated_client_searches_for_metadata_called_type(
+    http: aiohttp.ClientSession, queue: str
+) -> None:
+    wanted = await submit(http, queue, meta={"type": queue})
+    _, document = await call(http, "GET", "/openapi.json")
+
+    _, page = await call(http, "GET", f"/tasks?meta[type]={queue}")
+
+    parameters = document["paths"]["/tasks"]["get"]["parameters"]
+    assert {each["name"] for each in parameters if each.get("style") == "deepObject"} == {
+        "meta",
+        "arguments",
+    }
+    assert [task["id"] for task in page["tasks"]] == [wanted]
+
+
 @pytest.mark.parametrize(
     ("data", "text"),
     [
