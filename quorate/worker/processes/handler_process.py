@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+import faulthandler
 import logging
 import os
 import socket
@@ -67,6 +68,7 @@ def main(descriptor: int, process_name: str, level: str) -> None:
     ignore_sigterm()
     hold_on_to_parent()
     prepare_log_output()
+    faulthandler.enable(2)  # Otherwise a segmentation fault leaves no trace.
     adopt_parent_cluster()
     configure_logging(f"{process_name}/{os.getpid()}", level=level)
     mark_all_records()

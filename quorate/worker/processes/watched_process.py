@@ -6,6 +6,7 @@ A `Worker` inside another program does not use it.
 from __future__ import annotations
 
 import asyncio
+import faulthandler
 import os
 import signal
 from pathlib import Path
@@ -36,6 +37,7 @@ def create_liveness_file(path: Path) -> str:
 
 def watch_process(name: str, *, kills_when_frozen: bool, liveness_file: str | None) -> None:
     """Give each later heartbeat process a watchdog. Call this before handlers are imported."""
+    faulthandler.enable(2)  # Otherwise a segmentation fault leaves no trace.
     end_descendants_at_exit()
     watch = Watch(
         descriptor=memory_file("quorate-watch"),
