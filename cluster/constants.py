@@ -29,6 +29,8 @@ CLEAR_PLACES_MAX: Final = 1_000  # Of a task type that requires encryption.
 PAUSED_TENANTS_MAX: Final = 20  # How many paused tenants the view of a limit names.
 
 OVERRUN_SECONDS_MAX: Final = 365 * 86_400  # How long a worker may put off a timeout.
+PLACES_MAX = 5  # How many lines of code a heartbeat may name.
+PLACE_CHARACTERS_MAX = 255
 
 DEBOUNCE_AHEAD_US: Final = 10_000_000  # How far a submitter's clock may be ahead of the cluster's.
 DEBOUNCE_TAIL: Final = 12  # How many digits the id from an outbox shares with its debounced key.

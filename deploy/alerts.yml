@@ -257,12 +257,7 @@ groups:
         annotations:
           summary: "{{ with $labels.quorate_cluster }}[{{ . }}] {{ end }}A task has waited in the queue {{ $labels.queue }} for {{ $value | humanizeDuration }}"
       - alert: QuorateTasksFail
-        # The counter has no type, and the gauge has no series before a type's first dead letter.
-        expr: >-
-          max by (quorate_cluster, type) (
-          quorate_symptoms{kind="dead_letters"} > min_over_time(quorate_symptoms{kind="dead_letters"}[10m])
-          or quorate_symptoms{kind="dead_letters"} > 0 unless quorate_symptoms{kind="dead_letters"} offset 10m)
-          and on (quorate_cluster) increase(quorate_dead_letters_total[10m]) > 0
+        expr: max by (quorate_cluster, type) (quorate_recent_dead_letters) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ with $labels.quorate_cluster }}[{{ . }}] {{ end }}Tasks of {{ $labels.type }} have failed permanently in the last ten minutes"
@@ -302,16 +297,18 @@ groups:
         annotations:
           summary: "{{ with $labels.quorate_cluster }}[{{ . }}] {{ end }}The queue {{ $labels.queue }} has {{ $value | humanizePercentage }} of its maximum length"
       - alert: QuorateSlotsBlocked
-        expr: max by (quorate_cluster) (quorate_worker_slots_blocked) > 0
+        # A worker restarts to end such handlers, and is then blocked again.
+        expr: max by (quorate_cluster, type) (max_over_time(quorate_work_problems{kind="blocked_slots"}[2m])) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ with $labels.quorate_cluster }}[{{ . }}] {{ end }}Handlers that do not stop block {{ $value }} slots of workers"
+          summary: "{{ with $labels.quorate_cluster }}[{{ . }}] {{ end }}Handlers of {{ $labels.type }} do not stop, and block slots of workers"
       - alert: QuorateWorkIsStuck
         expr: >-
           max by (quorate_cluster, kind, queue, type) (
           quorate_work_problems{kind=~"crashing_tasks|failing_tasks|failing_worker|no_worker", level="error"}
-          or quorate_work_problems{kind=~"stalled|long_runs|slow_runs|held_key|small_limit|unknown_limit"}) > 0
+          or quorate_work_problems{kind=~"backlog|skipped_occurrences", level="warning"}
+          or quorate_work_problems{kind=~"stalled|long_runs|slow_runs|repeating_tasks|unread_signals|held_key|small_limit|unknown_limit"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:

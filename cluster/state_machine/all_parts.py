@@ -26,7 +26,12 @@ from quorate.cluster.state_machine.owners.part import OWNERS
 from quorate.cluster.state_machine.parts import Parts
 from quorate.cluster.state_machine.schedules.part import SCHEDULES
 from quorate.cluster.state_machine.scheduling.part import QUEUES, SCHEDULER, WORKERS
-from quorate.cluster.state_machine.statistics.part import LAPSES, REFUSED_STARTS, STATISTICS
+from quorate.cluster.state_machine.statistics.part import (
+    KNOWN_SIGNALS,
+    LAPSES,
+    REFUSED_STARTS,
+    STATISTICS,
+)
 from quorate.cluster.state_machine.store.part import STORE
 from quorate.cluster.state_machine.tasks.part import EVICTION, TASKS
 from quorate.cluster.state_machine.tasks.required_encryption import REQUIRED_ENCRYPTION
@@ -76,4 +81,5 @@ PARTS = Parts(
     DECLARED_TYPES,
     DELETED_TASKS,
     PROTECTION,
+    KNOWN_SIGNALS,
 )

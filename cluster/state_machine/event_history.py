@@ -233,6 +233,21 @@ def newest_ms(timeline: Packed) -> int:
     return int(timeline[_TIME - FIELDS])
 
 
+def newest_row(timeline: Packed) -> tuple[list[int], bool]:
+    """The cluster times of the newest snoozes and interruptions in a row, the newest first.
+
+    The second value says whether the row may have begun in entries that were dropped.
+    """
+    times = []
+    for at in range(len(timeline) - FIELDS, 0, -FIELDS):
+        kind = timeline[at + _KIND]
+        if kind in ("snoozed", "released"):
+            times.append(timeline[at + _TIME])
+        elif kind not in ("ready", "leased", "retrying"):
+            return times, False
+    return times, dropped(timeline) > 0
+
+
 def dropped(timeline: Packed) -> int:
     """How many entries were dropped between the submission and the oldest one kept."""
     return int(timeline[0])

@@ -328,3 +328,6 @@ DELETED_KEYS_FROM: Final = 11
 STAYS_FROM: Final = 11
 # A worker may prefetch as many types as it can register (`gateway/resources/workers.py`).
 ALL_TYPES_PREFETCHED_FROM: Final = 11
+# The state has what the list of problems needs to name hung lines, unread signals, endless snoozes
+# and stopped schedules. No other rule reads these values.
+DIAGNOSES_FROM: Final = 11

@@ -166,6 +166,7 @@ class StepPage(NamedTuple):
     has_lost_worker: bool = False  # Whether a worker was lost since the task last made progress.
     # The name and the digest of each discarded step whose child waits. Only on the first page.
     resumable: tuple[tuple[str, str], ...] = ()
+    unread: tuple[int, ...] = ()  # The `added` of the signals that are known to be unread.
 
 
 def newest_replay(rules: int) -> int:

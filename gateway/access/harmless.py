@@ -182,9 +182,15 @@ def _add_to_waits(copy: Any, group: types.WaitGroup, shared: SharedSettings) -> 
         copy["step"] = group["step"]
 
 
+def _add_to_problem(copy: Any, problem: types.WorkProblem, shared: SharedSettings) -> None:
+    if problem["signal"] and shared.shows_steps(problem["types"][0]["name"]):
+        copy.update(signal=problem["signal"], awaited_signal=problem["awaited_signal"])
+
+
 # Each puts what the operator has listed back into the redacted copy of a record.
 ADDITIONS: Mapping[type, Callable[[Any, Any, SharedSettings], None]] = {
     types.Task: _add_to_task,
     types.StepPage: _add_to_steps,
     types.WaitGroup: _add_to_waits,
+    types.WorkProblem: _add_to_problem,
 }

@@ -17,6 +17,7 @@ const SIGNS = {
 	open: ["play", "busy"],
 	retrying: ["again", "warn"],
 	completed: ["check", "good"],
+	unread: ["dots", "warn"],
 	failed: ["cross", "bad"],
 	cancelled: ["slash", "quiet"],
 	expired: ["minus", "warn"],

@@ -14,7 +14,14 @@ export const COLOURS = { error: "bad", warning: "warn", notice: "accent" };
 const UNPACED_MAX = 100; // By default, a repair of more tasks is spread over a minute.
 const STATUSES = { retrying: "Retrying tasks", blocked: "Workflows", failed: "Failed tasks" };
 // The subjects of these kinds are long, so they get a line of their own.
-const TWO_LINES = new Set(["stalled", "long_runs", "slow_runs", "failing_worker"]);
+const TWO_LINES = new Set([
+	"stalled",
+	"long_runs",
+	"slow_runs",
+	"failing_worker",
+	"repeating_tasks",
+	"blocked_slots",
+]);
 // For each filter that this tab has repaired, the incident's count at the time of the repair.
 const repaired = new Map();
 
@@ -72,6 +79,7 @@ export function problemCard(problem) {
 			isIncident && p(`${sentence(summary)} The first failed `, age(since), "."),
 			isLong &&
 				p(brief(subject, 600), problem.key && [": ", h("code", brief(problem.key, 80))], "."),
+			problem.signal && signalNames(problem),
 			(isIncident || problem.type_count > 1) &&
 				nameList("Types", problem.types, problem.type_count),
 			nameList("Tenants", problem.tenants, problem.tenant_count),
@@ -92,6 +100,9 @@ export function problemCard(problem) {
 		kind === "failing_worker" && actionButton("Drain…", () => drain(problem), { queue: SOME }),
 	);
 }
+
+const signalNames = ({ signal, awaited_signal: awaited }) =>
+	p("Got the signal ", h("code", signal), ", but waits for ", h("code", awaited), ".");
 
 /** A link for each status among the `filters`, to the tasks of the first such filter. */
 const statusLinks = (filters) =>

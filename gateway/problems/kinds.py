@@ -33,7 +33,7 @@ KINDS: Mapping[types.WorkProblemKind, Kind] = {
         "error",
         "task seems to kill its workers",
         "tasks seem to kill their workers",
-        "Cancel them, and look for a crash or a lack of memory in the handler.",
+        "Cancel them, and look for a crash or a lack of memory in the logs of the lost workers.",
     ),
     "no_worker": Kind(
         "error",
@@ -83,6 +83,21 @@ KINDS: Mapping[types.WorkProblemKind, Kind] = {
         " handler that reports progress is not listed.",
         "processing",
     ),
+    "repeating_tasks": Kind(
+        "warning",
+        "task has snoozed or was interrupted again and again",
+        "tasks have snoozed or were interrupted again and again",
+        "That uses no attempts, so it may never end. `quorate task ID` shows the reason. Mend the"
+        " cause, or cancel the tasks. A ttl limits how long a task snoozes.",
+    ),
+    "unread_signals": Kind(
+        "warning",
+        "workflow waits for a signal, but has got one that its type does not read",
+        "workflows wait for a signal, but have got one that their type does not read",
+        "If the name is misspelt, correct the sender, and send the right signal with"
+        " `quorate signal`.",
+        "blocked",
+    ),
     "slow_runs": Kind(
         "warning",
         "run took",
@@ -100,10 +115,9 @@ KINDS: Mapping[types.WorkProblemKind, Kind] = {
         "warning",
         "slot is blocked",
         "slots are blocked",
-        "A handler ignores its timeout, or blocks its whole worker. If this lasts, restart the"
-        " worker, and use process=True or --restart-when-blocked.",
+        "A handler goes on after its timeout, or blocks its whole worker. More workers would be"
+        " blocked too. Mend what the handler waits for, and give that call a timeout of its own.",
         "processing",
-        "the worker {}",
     ),
     "lost_worker": Kind(
         "warning",
@@ -114,8 +128,8 @@ KINDS: Mapping[types.WorkProblemKind, Kind] = {
     ),
     "backlog": Kind(
         "warning",
-        "task waits for a free slot",
-        "tasks wait for a free slot",
+        "task waits",
+        "tasks wait",
         "Start more workers. To let other tasks pass, give the queue a tenant_concurrency, or"
         " submit them with a higher priority.",
         "pending",

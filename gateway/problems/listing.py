@@ -10,9 +10,13 @@ from typing import Any, NamedTuple, cast
 from prometheus_client.core import GaugeMetricFamily, Metric
 
 from quorate.cluster.state_machine.problems.census import Problems, Subject, Tally
+from quorate.cluster.state_machine.problems.endless import REPEATING_TASKS, Skips
 from quorate.cluster.state_machine.problems.progress import Backlog, LongRuns, SlowRuns, Stall
 from quorate.cluster.state_machine.problems.stuck import Unserved
+from quorate.cluster.state_machine.problems.troubled_workers import Blocked
+from quorate.cluster.state_machine.problems.unread_signals import Unread
 from quorate.cluster.state_machine.records.durations import OTHER
+from quorate.cluster.state_machine.statistics.lapses import SKIPPED
 from quorate.cluster.state_machine.statistics.symptoms import Symptoms
 from quorate.gateway import time_slices
 from quorate.gateway.problems import wording
@@ -103,9 +107,13 @@ def most_common(counts: Counter[str]) -> list[types.NamedCount]:
 
 
 def _rate_problems(counts: Counts) -> Iterator[_RatedProblem]:
+    # A schedule's skipped runs are not listed beside the task that causes them.
+    causes = [tally for tally in counts.found.values() if isinstance(tally, LongRuns)]
+    held_up = {name for tally in causes for name in tally.schedules}
     for subject, tally in counts.found.items():
         kind = cast("types.WorkProblemKind", subject.kind)
-        yield _RatedProblem(kind, _level_of(kind, tally, counts.now_ms), subject, tally)
+        if kind != SKIPPED or subject.name not in held_up:
+            yield _RatedProblem(kind, _level_of(kind, tally, counts.now_ms), subject, tally)
     for incident in counts.incidents.by_cause.values():
         if level := incident.level(counts.now_ms):
             yield _RatedProblem("failing_tasks", level, Subject("", name=incident.error), incident)
@@ -114,7 +122,7 @@ def _rate_problems(counts: Counts) -> Iterator[_RatedProblem]:
         tally = Tally()
         # Failed tasks that belong to an incident are listed there, and must not count twice.
         tally.count = count - counts.incidents.failed[group.kind, group.queue, group.type]
-        if tally.count > 0:
+        if tally.count > 0 and Subject(*group) not in counts.found:
             yield _RatedProblem(kind, KINDS[kind].level, Subject(*group), tally)
 
 
@@ -126,6 +134,8 @@ def _level_of(kind: types.WorkProblemKind, tally: Tally, now_ms: int) -> types.W
             return "error" if tally.is_error(now_ms) else "warning"
         case Backlog():
             return "warning" if tally.is_growing else "notice"
+        case Skips():
+            return "warning" if tally.is_warning(now_ms) else "notice"
     return KINDS[kind].level
 
 
@@ -153,6 +163,8 @@ def _serialize_problem(counts: Counts, rated: _RatedProblem) -> types.WorkProble
         "failed": 0,
         "failed_children": 0,
         "key": None,
+        "signal": None,
+        "awaited_signal": None,
     }
     if isinstance(tally, Incident):
         _add_incident(problem, tally, counts)
@@ -160,16 +172,28 @@ def _serialize_problem(counts: Counts, rated: _RatedProblem) -> types.WorkProble
         problem["filters"] = [_filter_of(kind, subject)]
     name = KINDS[kind].name.format(subject.name, subject.worker_id) if subject.name else ""
     problem["subject"] = _subject_of(problem, name)
+    _add_details(problem, subject, tally, counts.now_ms)
+    return problem
+
+
+def _add_details(problem: types.WorkProblem, subject: Subject, tally: Tally, now_ms: int) -> None:
     match tally:
         case Stall():
             wording.add_stall(problem, tally)
+        case LongRuns() if subject.kind == REPEATING_TASKS:
+            wording.add_repeats(problem, tally, now_ms)
         case LongRuns():
-            wording.add_long_runs(problem, tally, counts.now_ms)
+            wording.add_long_runs(problem, tally, now_ms)
+        case Blocked():
+            wording.add_blocked(problem, tally, subject.name)
+        case Skips():
+            wording.add_skips(problem, tally)
+        case Unread():
+            problem["signal"], problem["awaited_signal"] = tally.signal, tally.awaited
         case SlowRuns():
             wording.add_slow_runs(problem, tally)
         case Backlog():
             wording.add_backlog(problem, tally)
-    return problem
 
 
 def _subject_of(problem: types.WorkProblem, name: str) -> str:

@@ -1,6 +1,7 @@
-"""Adds durations and rates to the texts of stalls, long runs, slow runs and backlogs.
+"""Adds durations, rates and causes to the texts of problems.
 
-As in `kinds.py`, a summary names nothing. No text has an ordering key, because that is user data.
+As in `kinds.py`, a summary names nothing. No text has an ordering key or a signal's name, because
+these are user data.
 """
 
 from __future__ import annotations
@@ -8,6 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable
 
+from quorate.cluster.state_machine.problems.endless import Skips
 from quorate.cluster.state_machine.problems.history import TREND_MINUTES, Flow
 from quorate.cluster.state_machine.problems.progress import (
     KEY,
@@ -18,6 +20,8 @@ from quorate.cluster.state_machine.problems.progress import (
     SlowRuns,
     Stall,
 )
+from quorate.cluster.state_machine.problems.troubled_workers import Blocked
+from quorate.gateway.problems.kinds import format_summary
 from quorate.protocol import types
 
 _UNITS = (("days", 86_400_000), ("h", 3_600_000), ("min", 60_000))
@@ -28,6 +32,10 @@ _HELD = {
     "queue": "the queue's max_concurrency",
     "tenant": "a tenant's share of the queue",
 }
+_LIMITS = {**_HELD, "queue": "the queue's rate or max_concurrency"}
+_LIMIT_ADVICE = "More workers would not help. Raise the limit, or submit fewer tasks."
+_KEY_ADVICE = "Tasks with one key run one at a time. Make them faster, or use more keys."
+_FAILING_ADVICE = "More workers would not help while most attempts fail. Look at their errors."
 
 
 def add_stall(problem: types.WorkProblem, stall: Stall) -> None:
@@ -48,7 +56,7 @@ def add_stall(problem: types.WorkProblem, stall: Stall) -> None:
     else:
         problem["summary"] += f", and none has started for {quiet}"
         problem["advice"] = "Read the logs of the workers, and restart them."
-    problem["subject"] += f"; {_holders(worst, held)}"
+    problem["subject"] += f"; {_holders(worst, held)}{_at(worst.place)}"
     if len(stall.obstacles) > 1:
         problem["subject"] += f", and there are {len(stall.obstacles) - 1:,} more such cases"
     if worst.holders:
@@ -65,7 +73,35 @@ def add_long_runs(problem: types.WorkProblem, runs: LongRuns, now_ms: int) -> No
         problem["summary"] += f", the last {_duration(runs.quiet_ms)} without progress"
     if runs.longest_ms is not None:
         problem["summary"] += f", while the longest run lately took {_duration(runs.longest_ms)}"
-    problem["subject"] += f", such as the task {runs.task_id}"
+    _add_held_up(problem, runs)
+
+
+def add_repeats(problem: types.WorkProblem, runs: LongRuns, now_ms: int) -> None:
+    """Say for how long the tasks have repeated, and compare that with recent tasks."""
+    problem["summary"] += f", for {_duration(now_ms - (runs.since_ms or 0))}"
+    if runs.longest_ms is not None:
+        problem["summary"] += f", while the longest task lately took {_duration(runs.longest_ms)}"
+    _add_held_up(problem, runs)
+
+
+def add_blocked(problem: types.WorkProblem, blocked: Blocked, worker: str) -> None:
+    """Name the types, the workers, and the lines at which the handlers stand."""
+    if blocked.waiting:
+        problem["summary"] += f", so {format_summary('backlog', blocked.waiting)}"
+    names = format_names([entry["name"] for entry in problem["types"]], problem["type_count"])
+    places = format_names(place for place, _ in blocked.places.most_common())
+    workers = format_names([worker], blocked.workers)
+    problem["subject"] = f"{names or 'handlers'} on the worker {workers}{_at(places)}"
+
+
+def add_skips(problem: types.WorkProblem, skips: Skips) -> None:
+    """Say that the schedule has submitted nothing since."""
+    runs = "latest run was" if skips.count == 1 else f"latest {skips.count:,} runs were"
+    problem["summary"] = f"a schedule's {runs} skipped"
+
+
+def _add_held_up(problem: types.WorkProblem, runs: LongRuns) -> None:
+    problem["subject"] += f", such as the task {runs.task_id}{_at(runs.place)}"
     if runs.waiting:
         problem["subject"] += f"; these tasks wait for that: {format_names(runs.waiting)}"
     if runs.schedules:
@@ -81,7 +117,15 @@ def add_slow_runs(problem: types.WorkProblem, runs: SlowRuns) -> None:
 
 
 def add_backlog(problem: types.WorkProblem, backlog: Backlog) -> None:
-    """Give the rates, or the expected end."""
+    """Say what the tasks wait for. Give the rates, or the expected end."""
+    cause, name = backlog.cause
+    if cause == SLOTS:
+        problem["summary"] += " for a free slot"
+    else:
+        problem["summary"] += " for their ordering keys" if cause == KEY else " for a limit"
+        problem["advice"] = _KEY_ADVICE if cause == KEY else _LIMIT_ADVICE
+    if cause not in (SLOTS, KEY):
+        problem["subject"] += f", held back by {_LIMITS[cause].format(name)}"
     if backlog.is_growing:
         problem["summary"] += f", and their number has grown for minutes; {_rates(backlog.flow)}"
     elif (ends_in_ms := backlog.flow.drained_in_ms()) is not None:
@@ -92,6 +136,8 @@ def add_backlog(problem: types.WorkProblem, backlog: Backlog) -> None:
         problem["advice"] = "If that is too late, start more workers."
     else:
         problem["summary"] += f"; {_rates(backlog.flow)}"
+    if 2 * backlog.flow.failed > backlog.flow.ended:
+        problem["advice"] = _FAILING_ADVICE
 
 
 def format_names(names: Iterable[str], count: int | None = None) -> str:
@@ -99,6 +145,10 @@ def format_names(names: Iterable[str], count: int | None = None) -> str:
     listed = list(names)
     others = (len(listed) if count is None else count) - len(listed[:3])
     return ", ".join(listed[:3]) + (f" and {others:,} more" if others > 0 else "")
+
+
+def _at(place: str | None) -> str:
+    return f", at {place}" if place else ""
 
 
 def _holders(obstacle: Obstacle, held: str) -> str:

@@ -14,7 +14,7 @@ from quorate.cluster.state_machine.statistics.queries import (
     TableView,
 )
 from quorate.cluster.state_machine.statistics.records import RANGES_MS
-from quorate.cluster.state_machine.statistics.symptoms import GetSymptoms
+from quorate.cluster.state_machine.statistics.symptoms import GetSymptoms, recent_dead_letters
 from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.access.roles import MONITOR
 from quorate.gateway.resources.task_filters import QUEUE, TENANT, TYPE
@@ -126,4 +126,6 @@ def _metrics(service: Service) -> list[Metric]:
     )
     for row in service.replica.machine.answer(ListRefusedStarts()):
         refused.add_metric([row.type, row.code_version], row.starts)
-    return [refused, symptoms.metric(service.replica.machine.answer(GetSymptoms(_now_ms(service))))]
+    machine, now_ms = service.replica.machine, _now_ms(service)
+    recent = symptoms.recent_metric(recent_dead_letters(machine.state, now_ms - symptoms.RECENT_MS))
+    return [refused, symptoms.metric(machine.answer(GetSymptoms(now_ms))), recent]

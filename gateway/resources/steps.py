@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from dataclasses import replace
 from typing import cast
 
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
@@ -16,6 +17,7 @@ from quorate.cluster.state_machine.step_values import (
     StepCursor,
     StepPage,
 )
+from quorate.cluster.state_machine.tasks import signal_reads
 from quorate.cluster.state_machine.tasks.commands import Wake
 from quorate.cluster.state_machine.workflows.commands import AddSteps, Restart, Signal, Suspend
 from quorate.cluster.state_machine.workflows.queries import GetSteps
@@ -174,6 +176,7 @@ SEEN = Field(
     "which of its lines were logged before.",
 )
 CHECKPOINT = Field("checkpoint", field_types.anything, "For the next run; 1 MiB at most.")
+SUSPENSION = Shape("Suspension", LEASE_TOKEN, UNTIL, KEPT_CURSOR, REPLAY, SEEN, SIGNALS_READ)
 RESTART = Shape("Restart", LEASE_TOKEN, CHECKPOINT, SIGNALS_READ)
 
 
@@ -207,7 +210,7 @@ def _with_progress(checkpoint: object, page: StepPage | None, body_format: Forma
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
     is_audited=False,
-    body=fields_of(Shape("Suspension", LEASE_TOKEN, UNTIL, KEPT_CURSOR, REPLAY, SEEN)),
+    body=fields_of(SUSPENSION),
     problems=LEASE_PROBLEMS,
 )
 async def suspend(call: Call, task_id: str, body: FieldValues) -> Reply[types.Settled]:
@@ -215,6 +218,10 @@ async def suspend(call: Call, task_id: str, body: FieldValues) -> Reply[types.Se
     cursor, replay, seen = cursor_of(body[KEPT_CURSOR]), body[REPLAY], body.get(SEEN, None)
     await check_replay(call, replay)
     command = Suspend(task_id, body[LEASE_TOKEN], body[UNTIL], cursor, replay=replay, seen=seen)
+    if body[SIGNALS_READ] and replay >= FOURTH_REPLAY:  # Older rules have no such field.
+        # One name too many is enough to tell the state that it cannot keep them all.
+        read = tuple(body[SIGNALS_READ].items())[-signal_reads.NAMES_MAX - 1 :]
+        command = replace(command, read=read)
     return attempts.settled_reply(await call.service.propose(command))
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import NamedTuple, TypeVar
 
 from prometheus_client.core import Metric
@@ -9,12 +10,14 @@ from prometheus_client.core import Metric
 from quorate.cluster.constants import (
     DEFAULT_QUEUE,
     OVERRUN_SECONDS_MAX,
+    PLACE_CHARACTERS_MAX,
+    PLACES_MAX,
     WORKER_QUEUES_MAX,
     WORKER_TYPES_MAX,
 )
 from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.problems.remaining import CountRemaining, Remaining
-from quorate.cluster.state_machine.rule_versions import ALL_TYPES_PREFETCHED_FROM
+from quorate.cluster.state_machine.rule_versions import ALL_TYPES_PREFETCHED_FROM, DIAGNOSES_FROM
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
     Heartbeat,
@@ -222,7 +225,15 @@ OVERRUN_SECONDS = Field(
     "`overdue`: stop the handler, and then report its result or the timeout.",
     default=0,
 )
-HEARTBEAT = Shape("Heartbeat", LEASE_TOKENS, BLOCKED_SLOTS, ARRIVING_AFTER, OVERRUN_SECONDS)
+_PLACE = field_types.text(characters_max=PLACE_CHARACTERS_MAX)
+PLACES = Field(
+    "places",
+    field_types.object_of(_PLACE, _PLACE, entries_max=PLACES_MAX),
+    "For task types with a blocked or long run: the line of code at which that run stands. The "
+    "list of problems shows it.",
+    default={},
+)
+HEARTBEAT = Shape("Heartbeat", LEASE_TOKENS, BLOCKED_SLOTS, ARRIVING_AFTER, OVERRUN_SECONDS, PLACES)
 
 EPOCH = Field(
     "epoch",
@@ -548,6 +559,8 @@ async def heartbeat(call: Call, worker_id: str, body: FieldValues) -> Reply[type
     held_tokens = with_arriving(service.replica, worker_id, tokens, body.get(ARRIVING_AFTER, None))
     command = Heartbeat(worker_id, held_tokens, service.node_id, blocked_slots=blocked_slots)
     command = with_overrun(service.replica, command, body[OVERRUN_SECONDS] * 1000)
+    if body[PLACES] and service.replica.machine.state.machine_version >= DIAGNOSES_FROM:
+        command = replace(command, places=tuple(body[PLACES].items()))
     committed = await service.propose(await service.replica.idle_heartbeats.wait_for_round(command))
     offered = service.sessions.abilities_of(worker_id)  # An idle worker makes no further offer.
     await enable(service.replica, worker_id, offered, service.timeout_seconds)

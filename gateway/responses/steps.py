@@ -57,6 +57,8 @@ def serialize_page(page: StepPage) -> types.StepPage:
         response["seen"] = page.seen
     if page.resumable:
         response["resumable"] = dict(page.resumable)
+    if page.unread:
+        response["unread"] = list(page.unread)
     if page.has_lost_worker:
         response["worker_lost"] = True
     return response
@@ -65,7 +67,7 @@ def serialize_page(page: StepPage) -> types.StepPage:
 def page_bytes_max(page: StepPage) -> int:
     """Estimate the size of *page* in a response, as `response_sizes.py` describes."""
     size = stored_bytes(page.progress) + sum(text_bytes_max(name) for name, _ in page.discarded)
-    size += sum(map(text_bytes_max, page.warnings))
+    size += sum(map(text_bytes_max, page.warnings)) + 8 * len(page.unread)
     size += sum(text_bytes_max(name) + text_bytes_max(inputs) for name, inputs in page.resumable)
     for step in page.steps:
         texts = f"{step.name}{step.error or ''}{step.code_version or ''}{step.inputs or ''}"

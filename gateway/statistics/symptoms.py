@@ -17,6 +17,7 @@ from quorate.cluster.state_machine.statistics.symptoms import (
 )
 from quorate.protocol import types
 
+RECENT_MS = 540_000  # With the minute that has begun, these are up to ten minutes.
 GROUPS_MAX = 10  # Of one kind in a response.
 TYPES_MAX = 100  # Of one kind in the metric.
 # Expired tasks and skipped or missed runs may be intended, and many teams keep their dead letters.
@@ -58,6 +59,21 @@ def metric(found: Symptoms) -> Metric:
             counts[group.type if group.type and has_space else OTHER] += count
         for type_, count in counts.items():
             family.add_metric([kind, type_], count)
+    return family
+
+
+def recent_metric(dead_letters: Counter[str]) -> Metric:
+    """A gauge, because `increase` misses the first value of a counter for a new type."""
+    family = GaugeMetricFamily(
+        "quorate_recent_dead_letters",
+        "Tasks that have become dead letters in the last ten minutes.",
+        labels=["type"],
+    )
+    counts = Counter({OTHER: 0})
+    for type_, count in dead_letters.most_common():
+        counts[type_ if type_ and len(counts) <= TYPES_MAX else OTHER] += count
+    for type_, count in counts.items():
+        family.add_metric([type_], count)
     return family
 
 

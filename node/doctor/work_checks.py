@@ -44,13 +44,32 @@ def tasks(survey: Survey) -> Iterator[Finding]:
 def _findings(report: Object, *, of_workers: bool) -> Iterator[Finding]:
     for problem in report["problems"]:
         if (problem["kind"] in _OF_WORKERS) == of_workers:
-            parts = problem["subject"], problem["error"], problem["key"]
-            detail = ": ".join(filter(None, parts))
-            yield _finding(problem, problem["summary"], problem["advice"], detail)
+            yield _finding(problem, problem["summary"], problem["advice"], _detail(problem))
     for problem in report["omitted"]:
         if (problem["kind"] in _OF_WORKERS) == of_workers:
             message = f"further problems of the kind {problem['kind']}: {problem['count']:,}"
             yield _finding(problem, message, "The dashboard's overview can list them.", None)
+
+
+def _detail(problem: Object) -> str:
+    """All that the overview's card says besides the summary and the advice."""
+    parts = [": ".join(filter(None, (problem["subject"], problem["error"], problem["key"])))]
+    if signal := problem.get("signal"):
+        parts.append(f"got the signal {signal}, but waits for {problem['awaited_signal']}")
+    if problem["type_count"] > 1:
+        parts.append(f"types: {_largest(problem['types'], problem['type_count'])}")
+    if problem["tenants"]:
+        parts.append(f"tenants: {_largest(problem['tenants'], problem['tenant_count'])}")
+    if problem["since"]:
+        parts.append(f"since {problem['since']}")
+    if problem["task_id"] and problem["task_id"] not in problem["subject"]:
+        parts.append(f"for example the task {problem['task_id']}")
+    return "; ".join(parts)
+
+
+def _largest(largest: list[Object], count: int) -> str:
+    names = ", ".join(f"{entry['name']} ({entry['count']:,})" for entry in largest)
+    return names + (f" and {count - len(largest):,} more" if count > len(largest) else "")
 
 
 def _finding(problem: Object, message: str, advice: str, detail: str | None) -> Finding:

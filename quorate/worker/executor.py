@@ -47,6 +47,7 @@ from quorate.worker.runs.garbage import GARBAGE
 from quorate.worker.runs.handler_threads import HandlerThread, HandlerThreads, Job
 from quorate.worker.runs.kept_logs import keep_logs
 from quorate.worker.runs.large_values import LargeValues
+from quorate.worker.runs.places import place_of
 from quorate.worker.runs.run_variables import restored
 from quorate.worker.runs.thread_pools import unfinished_job
 from quorate.worker.session.output import RunOutput
@@ -275,6 +276,15 @@ class HandlerRun:
             return self._timed_out_at
         with engine.lock:
             return engine.attempts.timed_out_at() or self._timed_out_at
+
+    @property
+    def place(self) -> str | None:
+        """The line at which a step or the handler stands. None for a handler in a process."""
+        threads = []
+        if (engine := self.context._engine) is not None:
+            with engine.lock:
+                threads = engine.attempts.threads()
+        return place_of([*threads, self._thread, self._work])
 
     def stop_waiting(self, before: float) -> None:
         """Go on without the threads of the steps that timed out *before*."""

@@ -24,7 +24,7 @@ from quorate.client.declarations import Limit
 from quorate.client.defaults import cluster_of_worker
 from quorate.client.middleware import Middleware
 from quorate.client.urls import parse_urls
-from quorate.cluster.constants import OVERRUN_SECONDS_MAX
+from quorate.cluster.constants import OVERRUN_SECONDS_MAX, PLACES_MAX
 from quorate.cluster.errors import NoQuorum
 from quorate.cluster.system.clocks import monotonic_seconds
 from quorate.conversion.encryption import places
@@ -51,6 +51,7 @@ from quorate.worker.runs.contexts import RunListener
 from quorate.worker.runs.handler_threads import HandlerThreads
 from quorate.worker.runs.large_values import LargeValues, has_large_results, without_steps
 from quorate.worker.runs.open_resources import Resources, WorkerResources, stop_requested
+from quorate.worker.runs.places import LONG_RUN_SECONDS
 from quorate.worker.runs.run_logs import LOGGER_HANDLE, log_end
 from quorate.worker.runs.run_variables import copy_decimal_context, has_decimal_context
 from quorate.worker.runs.sentry_scopes import in_own_scopes, modules_that_set_up
@@ -441,18 +442,32 @@ class _Runner(SessionDriver):
             self._changed.set()
             return len(blocked)
 
+    def find_places(self) -> dict[str, str]:
+        """Return where a run of each type stands: a blocked one, or else the oldest long one."""
+        with self._lock:
+            runs, leases = self._all_runs(), self._session.leases
+            old = [t for t in leases.running() if leases.seconds_run(t) >= LONG_RUN_SECONDS]
+            by_type: dict[str, HandlerRun] = {}
+            for token in (*self._blocked.lasting, *old):
+                if (run := runs.get(token)) and len(by_type) < PLACES_MAX:
+                    by_type.setdefault(run.context.type, run)
+            return {type_: place for type_, run in by_type.items() if (place := run.place)}
+
+    def _all_runs(self) -> dict[int, HandlerRun]:
+        batches = {token: batch.run for token, batch in self._batches.items() if batch.run}
+        return self._runs | batches
+
     def _timed_out(self) -> dict[int, float]:
         """For each lease whose handler or step goes on after a timeout, the time of that."""
-        runs = {**self._runs, **{token: batch.run for token, batch in self._batches.items()}}
-        times = {token: run.timed_out_at for token, run in runs.items() if run is not None}
+        times = {token: run.timed_out_at for token, run in self._all_runs().items()}
         return {token: at for token, at in times.items() if at is not None}
 
     def _handle_hung_runs(self, timed_out: Mapping[int, float]) -> None:
         before = monotonic_seconds() - hung_runs.HUNG_SECONDS
         hung = self._session.leases.slots_of(t for t, at in timed_out.items() if at <= before)
         for token in hung - self._hung:
-            if run := self._runs.get(token) or getattr(self._batches.get(token), "run", None):
-                hung_runs.report(run.context, can_restart=self._restarter is not None)
+            if run := self._all_runs().get(token):
+                hung_runs.report(run.context, run.place, can_restart=self._restarter is not None)
         self._hung = hung
         if self._restarter is None:
             for token in hung & self._runs.keys():

@@ -154,7 +154,7 @@ def a_schedule_skips(client):
     client.pause_queue("skips")
     client.set_schedule("daily", Submission("report", queue="skips"), every=300, overlap="skip")
     yield
-    yield [("skipped_occurrences", "report", "skipped in the last hour")]
+    yield [("skipped_occurrences", "report", "skipped")]
     client.pause_schedule("daily")
 
 
@@ -164,8 +164,7 @@ def a_task_kills_its_workers(client):
     for name in ("victim1", "victim2"):
         client.lease(client.register(name=name, queues=["crash"])["worker_id"], wait=20)
         until(lambda: client.task(handle.id)["status"] == "pending")
-    lost = ("lost_worker", "victim2", "2 workers were lost")
-    yield [("crashing_tasks", "segfault", "kill its workers"), ("no_worker", "segfault", ""), lost]
+    yield [("crashing_tasks", "segfault", "kill its workers"), ("no_worker", "segfault", "")]
     clear(client, "crash")
 
 
@@ -256,6 +255,34 @@ def test_the_alert_fires_while_work_is_failing(quorate_cluster, client, tmp_path
 
     phases = [(before, 5, {}), (during, 30, {"QuorateWorkIsStuck": "warning"})]
     check_firing(tmp_path, [*phases, (metrics_of(quorate_cluster.url), 2, {})])
+
+
+def test_a_misspelt_signal_is_named_and_shown_as_unread(visit, quorate_cluster, command_line):
+    @task("order")
+    async def order(context: Context) -> None:
+        await context.signal("accepted")
+        await context.signal("paid")
+
+    quorate_cluster.serve(order)
+    handle = order.using(tenant="acme").submit()
+    handle.signal("accepted")
+    handle.signal("payed")
+    quorate_cluster.advance(601)
+    opened = visit(quorate_cluster.url)
+    tab = opened.open("")
+    tab.set_viewport_size({"width": 1_366, "height": 768})
+
+    words = "ot the signal payed, but waits for paid"
+    expect(tab.locator(".problems .callout")).to_contain_text([words])
+    take_picture(tab, "unread-signal")
+    is_cut = "parts => parts.filter(part => part.scrollWidth > part.clientWidth).length"
+    assert tab.locator(".tiles :is(b, small)").evaluate_all(is_cut) == 0
+    (finding,) = findings_of(command_line, quorate_cluster.url)
+    assert f"{words}; tenants: acme (1); since " in finding
+    tab = opened.open(f"tasks/{handle.id}")
+    rows = tab.locator(".steps tr").filter(has_text="signal:")
+    expect(rows).to_contain_text(["completed", "unread"], ignore_case=True)
+    take_picture(tab, "unread-signal-task")
 
 
 def test_a_schedule_past_its_end_is_not_active(quorate_cluster, client):

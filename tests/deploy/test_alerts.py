@@ -23,6 +23,7 @@ from quorate.cluster.errors import QuorateError
 from quorate.cluster.replication.upgrade import Upgrade
 from quorate.cluster.state_machine.archive.records import Archive, ArchiveSettings
 from quorate.cluster.state_machine.commands import Tick
+from quorate.cluster.state_machine.problems import endless
 from quorate.cluster.state_machine.scheduling.wanted_slots import CountMissingSlots
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.gateway.access.authenticator import Authenticator
@@ -38,7 +39,7 @@ from tests.cluster.conftest import SlowDisk, a_task
 from tests.cluster.test_lost_entries import copy_node2
 from tests.cluster.test_scrubber import flip
 from tests.cluster.test_upkeep_failures import bug
-from tests.deploy.recordings import Recording
+from tests.deploy.recordings import Recording, check_firing
 from tests.served_nodes import ServedNodes, SlowSyncs, WrongClock, certificate
 from tests.test_monitoring_files import RULES
 from tests.waiting import wait_until
@@ -114,6 +115,9 @@ class Scene(ServedNodes):
 
     async def run(self, outcome, body, **options):
         assert await self.submit(queue="served", **options) == 201
+        await self.end(outcome, body)
+
+    async def end(self, outcome, body):
         (lease,) = (await self.call("POST", f"{self.worker}/lease", wait=10))[1]["tasks"]
         path = f"/tasks/{lease['id']}/{outcome}"
         assert (await self.call("POST", path, lease_token=lease["lease_token"], **body))[0] == 200
@@ -572,12 +576,65 @@ async def a_handler_does_not_stop(nodes):
     assert (await nodes.call("POST", f"{nodes.worker}/heartbeat", blocked_slots=1))[0] == 200
 
 
-@case("ScheduleWithoutTask")
-async def the_last_task_of_a_schedule_still_waits(nodes):
+async def clock_of(nodes):
     await nodes.stop("node1")
     memory = MemoryHost()
     clock = Clock(await nodes.start("node1", host=memory), memory)
     await nodes.recording.caught_up()
+    await nodes.register()
+    return clock
+
+
+async def let_pass(clock, seconds):
+    end_ms = await clock.tick() + seconds * 1000
+    while await clock.tick() < end_ms:
+        await clock.skip_towards(end_ms)
+
+
+async def under_a_rate(nodes, arrivals):
+    clock = await clock_of(nodes)
+    await nodes.call("PUT", "/queues/served", rate={"count": 1, "seconds": 50})
+    for count in arrivals:
+        if count:
+            await nodes.submit(count, queue="served", tenant="big")
+        await nodes.end("complete", {"result": 1})
+        await let_pass(clock, 55)
+    await nodes.end("complete", {"result": 1})
+
+
+@case("WorkIsStuck", doctor="workers")
+async def a_rate_is_below_the_inflow(nodes):
+    await under_a_rate(nodes, [5] * 7)
+
+
+@case(".*", count=0)
+async def a_burst_waits_for_a_rate(nodes):
+    await under_a_rate(nodes, [30] + [0] * 6)
+
+
+@case("WorkIsStuck", doctor="tasks")
+async def a_task_snoozes_without_end(nodes):
+    for name in ("BOUND_MIN_MS", "NO_HISTORY_MS"):  # `Clock` skips no cluster time.
+        nodes.patch.setattr(endless, name, 1)
+    await nodes.submit(queue="served")
+    for seconds in (0.01, 0.01, 0.01, 0.01, 600):
+        await nodes.end("fail", {"error": "not yet", "retry_after": seconds, "counts": False})
+
+
+@case("WorkIsStuck", doctor="tasks")
+async def a_signal_is_misspelt(nodes):
+    clock = await clock_of(nodes)
+    _, worker = await nodes.call("POST", "/workers", queues=["orders"], steps=True, replay=4)
+    nodes.worker = f"/workers/{worker['worker_id']}"
+    _, task = await nodes.call("POST", "/tasks", type="t", data=1, queue="orders")
+    await nodes.call("POST", f"/tasks/{task['id']}/signals/payed", data=1)
+    await nodes.end("suspend", {"until": [["signal:paid#1"]], "replay": 4})
+    await let_pass(clock, 601)
+
+
+@case("ScheduleWithoutTask")
+async def the_last_task_of_a_schedule_still_waits(nodes):
+    clock = await clock_of(nodes)
     schedule = {"every": 600, "overlap": "skip", "task": {"type": "t", "data": 1}}
     await nodes.call("PUT", "/schedules/often", **schedule)
 
@@ -586,6 +643,29 @@ async def the_last_task_of_a_schedule_still_waits(nodes):
         return (await nodes.call("GET", "/schedules/often"))[1]["skipped"]
 
     await wait_until(has_skipped)
+
+
+@pytest.mark.integration
+async def test_a_dead_letter_that_fails_again_after_a_resume_fires_again(tmp_path):
+    async def metrics():
+        async with nodes.http.get(f"{nodes.urls['node1']}/metrics") as response:
+            return await response.text()
+
+    async with Scene(tmp_path, 1, lease_seconds=6_000) as nodes:
+        nodes.recording = Recording(nodes)
+        await nodes.begin()
+        clock = await clock_of(nodes)
+        await nodes.run("fail", {"error": "always"}, max_attempts=1)
+        failed = await metrics()
+        await let_pass(clock, 660)
+        old = await metrics()
+        (dead,) = (await nodes.call("GET", "/tasks?status=failed"))[1]["tasks"]
+        await nodes.call("POST", f"/tasks/{dead['id']}/resume")
+        await nodes.end("fail", {"error": "always"})
+        again = await metrics()
+
+    fires = {"QuorateTasksFail": "warning"}
+    check_firing(tmp_path, [(failed, 2, fires), (old, 20, {}), (again, 2, fires)])
 
 
 def test_each_alert_has_a_case():

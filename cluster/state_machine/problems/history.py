@@ -19,7 +19,7 @@ from quorate.cluster.state_machine.statistics.records import (
     unpack,
 )
 
-TREND_MINUTES: Final = 3
+TREND_MINUTES: Final = 5
 # Shorter runs are never called slow, because a run's time includes its wait while prefetched.
 SLOW_MS: Final = 500
 _SLOWER_FACTOR: Final = 10
@@ -49,6 +49,11 @@ class Runs:
     def percentile_ms(self, percent: int) -> int | None:
         """None if no run has completed: the type then has no history."""
         return percentile_ms(self.total.ran, percent) if self.total.completed else None
+
+    def longest_task_ms(self) -> int | None:
+        """The longest that a task has run or repeated. None if none has completed."""
+        ran_ms = self.percentile_ms(100)
+        return None if ran_ms is None else max(ran_ms, self.total.repeated_ms)
 
     def slowdown(self, now_ms: int, running_ms: int) -> Slowdown | None:
         """Compare the newest periods that are about equally slow with the periods before them.
@@ -88,6 +93,7 @@ class Flow:
         # The pending tasks at the end of each earlier period, by its age. A paused queue has none.
         self.samples: dict[int, int] = {}
         self.ended = 0  # How many attempts have ended.
+        self.failed = 0  # How many of them have failed.
         self.quiet_ms = TREND_MINUTES * MINUTE_MS  # No attempt has ended for at least this long.
         self.last_active_ms = 0  # The wall time at which it last had a running task.
 
@@ -113,7 +119,9 @@ class Flow:
         is_rising = all(0 < a < b for a, b in zip(counts, [*counts[1:], self.waiting], strict=True))
         # Random arrivals and ends have a variance of their total number, 2 * ended + growth. The
         # growth must exceed two standard deviations.
-        return is_rising and self.growth * self.growth > 4 * (2 * self.ended + self.growth)
+        is_clear = self.growth * self.growth > 4 * (2 * self.ended + self.growth)
+        # A very slow queue never passes that test, so twice the work of that time is enough too.
+        return is_rising and (is_clear or self.waiting > 2 * self.ended)
 
     def drained_in_ms(self) -> int | None:
         """The time until the backlog is gone, if it keeps shrinking as it has since its peak."""
@@ -160,7 +168,9 @@ def read_flows(view: Viewpoint, waiting: dict[str, int]) -> Generator[int, None,
             if (flow := flows.get(name)) is not None:
                 row = Figures()
                 row.add_counts(plain)
-                flow.ended += row.attempts if age_ms < TREND_MINUTES * MINUTE_MS else 0
+                if age_ms < TREND_MINUTES * MINUTE_MS:
+                    flow.ended += row.attempts
+                    flow.failed += row.failed_attempts
                 if row.attempts:
                     flow.quiet_ms = min(flow.quiet_ms, age_ms)
                 if row.oldest_ms:

@@ -27,6 +27,7 @@ from quorate.cluster.state_machine.problems.census import (
 )
 from quorate.cluster.state_machine.problems.history import Flow, Runs, Slowdown
 from quorate.cluster.state_machine.problems.observations import Observations, Running
+from quorate.cluster.state_machine.records import keys
 from quorate.cluster.state_machine.records.limiters import Limiter, LimiterKey
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, key_of
 from quorate.cluster.state_machine.schedules.records import Overlap, Schedules
@@ -45,7 +46,7 @@ BOUND_MIN_MS: Final = 120_000
 NO_HISTORY_MS: Final = 3_600_000
 BACKLOG_MS: Final = 60_000  # A shorter wait for a slot is not reported.
 _GROWING_MS: Final = 5_000  # The same for a queue that is growing.
-_BOUND_FACTOR: Final = 3
+BOUND_FACTOR: Final = 3
 # Many runs must be late to stall a queue. So a few earlier outliers do not excuse them.
 _STALL_PERCENTILE: Final = 99
 _ERROR_AFTER_MS: Final = 300_000
@@ -62,6 +63,7 @@ class Obstacle(NamedTuple):
     quiet_ms: int
     bound_ms: int
     usual_ms: int | None = None  # The median run of the holders, if they have a history.
+    place: str | None = None  # Where the first holder stands.
     is_retrying: bool = False
     has_runs: bool = True  # If false, nothing holds the slots, and yet no worker takes a task.
 
@@ -86,25 +88,32 @@ class Stall(Tally):
 
 
 class LongRuns(Tally):
-    """The runs of one queue and type that take too long."""
+    """The runs of one queue and type that take too long, or its tasks that repeat for too long."""
 
     def __init__(self) -> None:
         super().__init__()
         self.quiet_ms = 0  # Of the oldest run.
         self.longest_ms: int | None = None  # Of the earlier runs.
+        self.place: str | None = None  # Where the oldest run stands.
         self.waiting: dict[str, None] = {}  # The workflows and other tasks that wait for them.
         self.schedules: dict[str, None] = {}  # Those that start no other run meanwhile.
 
 
 class Backlog(Tally):
-    """The tasks of a queue that wait for slots, while work flows."""
+    """The tasks of a queue that wait for slots, limits or keys, while work flows."""
 
     def __init__(self) -> None:
         super().__init__()
+        self.causes: Counter[tuple[str, str]] = Counter()  # By `Obstacle.kind` and a limit's name.
         self.flow = Flow(0)
         self.is_growing = False
         # If no run has ended lately: how long its tasks take, by the history of those that run.
         self.usual_wait_ms: int | None = None
+
+    @property
+    def cause(self) -> tuple[str, str]:
+        """What most of the tasks wait for."""
+        return self.causes.most_common(1)[0][0]
 
 
 class SlowRuns(Tally):
@@ -117,7 +126,7 @@ class SlowRuns(Tally):
 
 
 class Judge:
-    """Finds stalls, backlogs and slow runs in one count. Call `prepare` first, `conclude` last."""
+    """Finds stalls, backlogs and slow runs in one count. Call `prepare` first."""
 
     def __init__(
         self,
@@ -156,10 +165,15 @@ class Judge:
                     older[spec.queue, spec.type] = None
             yield _RUN_WORK * len(chunk)
         self._runs = yield from history.read_runs(view, list(older))
-        pending = {queue.name: queue.by_status[PENDING] for queue in state.tables.queues}
-        queues = [*state.groups.by_queue, *[queue for queue, _ in self._runs]]
-        counts = {name: pending.get(name, 0) for name in queues}
+        counts = {queue: 0 for queue, _ in self._runs}
+        counts |= {
+            q.name: q.by_status[PENDING] for q in state.tables.queues if q.by_status[PENDING]
+        }
         self._flows = yield from history.read_flows(view, counts)
+
+    def has_grown(self, queue: str) -> bool:
+        """Whether the pending tasks of *queue* have grown for minutes."""
+        return queue in self._flows and self._flows[queue].has_grown
 
     def obstacle_of(self, task: Task) -> Obstacle | None:
         """What stalls a pending task that has workers. A pause or a rate does not."""
@@ -190,8 +204,12 @@ class Judge:
             key = key_of(task) or ""
             self._add_line(task, Obstacle(KEY, key, (task,), quiet_ms, bound_ms, is_retrying=True))
 
+    def is_in_way(self, holder: Task) -> bool:
+        """Whether *holder* is late with its key, which is reported if tasks wait for that."""
+        return holder.id in self._obstacles and keys.is_awaited(holder)
+
     def conclude(self) -> Work:
-        """Judge the runs and the backlogs, after all waiting tasks were counted."""
+        """Judge the runs, after all lists of waiting tasks were counted."""
         oldest_ms: dict[Key, int] = {}
         for chunk in chunks([run for run in self.running if self._view.sees(run.task.spec.queue)]):
             for run in chunk:
@@ -206,6 +224,9 @@ class Judge:
             if slowdown is not None and self._view.sees(key[0]):
                 self._problems[Subject(SLOW_RUNS, *key)] = SlowRuns(slowdown, self._flows[key[0]])
             yield _RUN_WORK * len(runs.periods)
+
+    def judge_backlogs(self) -> Work:
+        """Keep the backlogs that are worth reporting."""
         for subject, tally in list(self._problems.items()):
             if isinstance(tally, Backlog) and not self._judge_backlog(subject.queue, tally):
                 del self._problems[subject]
@@ -224,7 +245,7 @@ class Judge:
         earlier_ms = self._earlier_ms(run.task.spec, percent)
         if earlier_ms is None:
             return NO_HISTORY_MS
-        return max(BOUND_MIN_MS, _BOUND_FACTOR * earlier_ms)
+        return max(BOUND_MIN_MS, BOUND_FACTOR * earlier_ms)
 
     def _if_late(self, kind: str, name: str, runs: Iterable[Running]) -> Obstacle | None:
         """An obstacle if all *runs* are late. The end of any one would let a waiting task start."""
@@ -241,7 +262,8 @@ class Judge:
         seen = tuple(run.task for run in late if self._view.sees(run.task.spec.queue))
         usual_ms = self._earlier_ms(seen[0].spec, 50) if seen else None
         bound_ms = self._bound_ms(newest, _STALL_PERCENTILE)
-        return Obstacle(kind, name, seen, newest.quiet_ms, bound_ms, usual_ms)
+        place = place_of(self._view, seen[0]) if seen else None
+        return Obstacle(kind, name, seen, newest.quiet_ms, bound_ms, usual_ms, place)
 
     def _of_limiter(self, limiter: Limiter) -> Obstacle | None:
         scope, name, _tenant = key = limiter.key
@@ -295,10 +317,10 @@ class Judge:
         }
         for run in self.running:
             spec = run.task.spec
-            if run.ran_ms < BOUND_MIN_MS or not view.sees(spec.queue):
+            if run.ran_ms < BOUND_MIN_MS or is_overdue(run.task) or not view.sees(spec.queue):
                 continue
             if run.quiet_ms >= self._bound_ms(run, 100):
-                waiting, schedules = _held_up_by(view, run.task)
+                waiting, schedules = held_up_by(view, run.task)
                 # A run that a stall names already is reported again only if more waits for it.
                 if waiting or schedules or run.task.id not in holders:
                     self._add_long_run(run, waiting, schedules)
@@ -312,15 +334,21 @@ class Judge:
         tally.add(run.task, 1, self._view.wall_ms - run.ran_ms)
         if tally.task_id == run.task.id:
             tally.quiet_ms, tally.longest_ms = run.quiet_ms, self._earlier_ms(spec, 100)
+            tally.place = place_of(self._view, run.task)
         tally.waiting.update(dict.fromkeys(waiting))
         tally.schedules.update(dict.fromkeys(schedules))
 
     def _judge_backlog(self, queue: str, backlog: Backlog) -> bool:
         """Complete *backlog* from the statistics. Return whether it is worth reporting."""
         flow = backlog.flow = self._flows.get(queue, backlog.flow)
+        is_slow = any(Subject(SLOW_RUNS, queue, type_) in self._problems for type_ in backlog.types)
+        if is_slow and backlog.cause[0] == SLOTS:  # That problem gives the rates of the queue.
+            return False
         waited_ms = self._view.wall_ms - (backlog.since_ms or 0)
-        # The samples also count the tasks that wait for limits and keys.
+        # The samples also count the tasks that have other problems.
         backlog.is_growing = flow.has_grown and 2 * backlog.count >= flow.growth
+        if backlog.cause[0] != SLOTS:  # A user has asked for this wait, but not for an endless one.
+            return backlog.is_growing
         slots = self._slots_used[queue]
         histories = [self._runs.get((queue, type_), Runs()) for type_ in backlog.types]
         usual_ms = max(runs.percentile_ms(50) or 0 for runs in histories)
@@ -329,7 +357,18 @@ class Judge:
         return waited_ms >= (_GROWING_MS if backlog.is_growing else BACKLOG_MS)
 
 
-def _held_up_by(view: Viewpoint, task: Task) -> tuple[list[str], list[str]]:
+def is_overdue(task: Task) -> bool:
+    """Whether *task* runs past its timeout. It then counts among the blocked slots."""
+    return task.run is not None and task.run.is_overdue
+
+
+def place_of(view: Viewpoint, task: Task) -> str | None:
+    """The line at which a long run of this running task's type stands on its worker, if known."""
+    worker = view.state.tables.workers.get((task.run and task.run.worker_id) or "")
+    return None if worker is None else dict(worker.places).get(task.spec.type)
+
+
+def held_up_by(view: Viewpoint, task: Task) -> tuple[list[str], list[str]]:
     """The tasks that wait for *task*, and the schedules that do."""
     state, family = view.state, [task]
     for _ in range(_ANCESTORS_MAX):

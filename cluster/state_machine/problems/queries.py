@@ -8,7 +8,15 @@ from itertools import islice
 from typing import NamedTuple
 
 from quorate.cluster.state_machine.model import PENDING, arrival_of
-from quorate.cluster.state_machine.problems import failing_workers, progress, retrying, stuck
+from quorate.cluster.state_machine.problems import (
+    endless,
+    failing_workers,
+    progress,
+    retrying,
+    stuck,
+    troubled_workers,
+    unread_signals,
+)
 from quorate.cluster.state_machine.problems.census import (
     CHUNK,
     Census,
@@ -101,6 +109,11 @@ def _count_troubles(query: CountTroubles, view: Viewpoint, troubles: Troubles) -
     yield from retrying.count(view, troubles.retrying, troubles.found, judge)
     yield from failing_workers.count(view, troubles.found)
     yield from judge.conclude()
+    yield from stuck.count_key_lines(view, troubles.found, judge)
+    yield from judge.judge_backlogs()
+    yield from endless.count(view, troubles.found, judge)
+    yield from unread_signals.count(view, troubles.found)
+    yield from troubled_workers.count(view, troubles.found)
     if judge.has_assumed:
         troubles.unchecked.extend((progress.STALLED, progress.LONG_RUNS))
 

@@ -1,8 +1,7 @@
-"""Finds the tasks that cannot start, and the workers that are in trouble.
+"""Finds the tasks that cannot start.
 
-It counts the scheduler's lists, and not their tasks. A wait that a user has asked for is not
-reported: a pause, a delay, or a limit under which tasks keep running. `progress.py` judges whether
-they do.
+It counts the scheduler's lists, and not their tasks. A pause, a delay and a limit of 0 are not
+reported. `progress.py` judges the waits for slots, limits and keys.
 """
 
 from __future__ import annotations
@@ -12,7 +11,7 @@ from typing import Final
 
 from quorate.cluster.state_machine.flow_control.queries import missing_for
 from quorate.cluster.state_machine.memory import notification_space, quota
-from quorate.cluster.state_machine.model import PENDING, WorkerStatus
+from quorate.cluster.state_machine.model import PENDING
 from quorate.cluster.state_machine.problems.census import (
     CHUNK,
     Problems,
@@ -24,11 +23,17 @@ from quorate.cluster.state_machine.problems.census import (
     tally_of,
 )
 from quorate.cluster.state_machine.problems.observations import STARTING_MS
-from quorate.cluster.state_machine.problems.progress import BACKLOG, Backlog, Judge
+from quorate.cluster.state_machine.problems.progress import (
+    BACKLOG,
+    KEY,
+    SLOTS,
+    STALLED,
+    Backlog,
+    Judge,
+)
 from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.tasks import Task, key_of, tenant_of
-from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.searches.waiting import is_served
 from quorate.cluster.state_machine.sorted_records import Ordered
 from quorate.cluster.state_machine.tasks import suspects
@@ -41,10 +46,8 @@ FULL_QUEUE: Final = "full_queue"
 DEAD_LETTER_SPACE: Final = "dead_letter_space"
 HELD_KEY: Final = "held_key"
 CRASHING_TASKS: Final = "crashing_tasks"
-BLOCKED_SLOTS: Final = "blocked_slots"
-LOST_WORKER: Final = "lost_worker"
+_STOPPING: Final = (NO_WORKER, SMALL_LIMIT, UNKNOWN_LIMIT, HELD_KEY, STALLED)
 
-LOST_MS: Final = 600_000  # For how long a lost worker counts.
 _FULL_PERCENT: Final = 80
 _LIST_WORK: Final = 8
 
@@ -69,8 +72,24 @@ def count(view: Viewpoint, problems: Problems, judge: Judge) -> Work:
     _dead_letter_space(view, problems)
     yield from _held_keys(view, problems)
     yield from _crashing_tasks(view, problems)
-    yield from _workers(view, problems)
     yield from _functions_without_limit(view, problems)
+
+
+def count_key_lines(view: Viewpoint, problems: Problems, judge: Judge) -> Work:
+    """In growing queues, add the tasks behind keys to the backlog, if nothing else explains it."""
+    explained = {subject.queue: None for subject in problems if subject.kind in _STOPPING}
+    growing = [queue for queue in view.state.tables.queues if judge.has_grown(queue.name)]
+    for queue in growing:
+        if view.sees(queue.name) and view.may_start(queue) and queue.name not in explained:
+            for lines in chunks(list(queue.keys.values())):
+                work = CHUNK
+                for tasks in [line.waiting for line in lines]:
+                    if tasks is not None and tasks.first is not None:
+                        backlog = tally_of(problems, Subject(BACKLOG, queue.name), Backlog)
+                        backlog.add_line(tasks, view.due_since_ms(tasks.first))
+                        backlog.causes[KEY, ""] += len(tasks)
+                        work += min(CHUNK, len(tasks))
+                yield work
 
 
 def _in_queue(view: Viewpoint, problems: Problems, judge: Judge, queue: Queue) -> Work:
@@ -88,6 +107,9 @@ def _in_queue(view: Viewpoint, problems: Problems, judge: Judge, queue: Queue) -
                 if first.spec.type not in served:
                     served[first.spec.type] = is_served(state, first.spec)
                 tally = _tally_for(view, problems, judge, first, has_worker=served[first.spec.type])
+                if isinstance(tally, Backlog):
+                    limit = _bottleneck(view, first)
+                    tally.causes[limit.key[:2] if limit else (SLOTS, "")] += len(task_list.tasks)
                 if tally is not None:
                     yield from _add_list(view, tally, first, task_list.tasks)
             yield judge.work
@@ -97,7 +119,7 @@ def _tally_for(
     view: Viewpoint, problems: Problems, judge: Judge, task: Task, *, has_worker: bool
 ) -> Tally | None:
     """The problem of the list that begins with *task*, unless a user has asked for its wait."""
-    state, spec, is_limited = view.state, task.spec, False
+    state, spec = view.state, task.spec
     if missing := state.flow.missing_of(spec.limits):
         return tally_of(problems, Subject(UNKNOWN_LIMIT, spec.queue, spec.type, missing[0]), Tally)
     limiters = state.flow.limiters_of(spec) if spec.has_limiters else ()
@@ -107,19 +129,20 @@ def _tally_for(
             _scope, limit_name, _tenant = limiter.key
             subject = Subject(SMALL_LIMIT, spec.queue, spec.type, limit_name)
             return tally_of(problems, subject, Tally)
-        is_limited = is_limited or _is_bottleneck(limiter, units, view.cluster_ms)
+    limit = _bottleneck(view, task)
     # An autoscaler may stop all workers of a queue whose tasks wait for a limit.
-    if not has_worker and (not is_limited or state.groups.by_queue.get(spec.queue)):
+    if not has_worker and (limit is None or state.groups.by_queue.get(spec.queue)):
         subject = Subject(NO_WORKER, spec.queue, spec.type, ",".join(spec.plain.requires))
         unserved = tally_of(problems, subject, Unserved)
         if not unserved.count and (seen_ms := judge.observations.last_served_ms(spec)) is not None:
             unserved.served_ms = view.as_wall_ms(seen_ms)
         return unserved
-    if not has_worker or (spec.notify and notification_space.holds_back(state, task)):
+    is_stopped = any(limiter.concurrency == 0 for limiter, _ in limiters)
+    if is_stopped or (spec.notify and notification_space.holds_back(state, task)):
         return None
-    if obstacle := judge.obstacle_of(task):
+    if has_worker and (obstacle := judge.obstacle_of(task)):
         return judge.stall_behind(obstacle, spec.queue)
-    return None if is_limited else tally_of(problems, Subject(BACKLOG, spec.queue), Backlog)
+    return tally_of(problems, Subject(BACKLOG, spec.queue), Backlog)
 
 
 def _add_list(view: Viewpoint, tally: Tally, first: Task, tasks: Ordered[Task]) -> Work:
@@ -134,6 +157,12 @@ def _add_list(view: Viewpoint, tally: Tally, first: Task, tasks: Ordered[Task]) 
         for task in part:
             tally.add(task, 1, since_ms)
         yield CHUNK
+
+
+def _bottleneck(view: Viewpoint, task: Task) -> Limiter | None:
+    limiters = view.state.flow.limiters_of(task.spec) if task.spec.has_limiters else ()
+    closed = (each for each, units in limiters if _is_bottleneck(each, units, view.cluster_ms))
+    return next(closed, None)
 
 
 def _is_bottleneck(limiter: Limiter, units: int, now_ms: int) -> bool:
@@ -195,22 +224,3 @@ def _crashing_tasks(view: Viewpoint, problems: Problems) -> Work:
                 tally = tally_of(problems, Subject(CRASHING_TASKS, spec.queue, spec.type), Tally)
                 tally.add(task, 1, task.created.wall_ms)
         yield CHUNK
-
-
-def _workers(view: Viewpoint, problems: Problems) -> Work:
-    """Lost workers with the same queues are one problem, which names the last of them."""
-    lost: dict[tuple[str, ...], list[Worker]] = {}
-    for chunk in chunks(list(view.state.tables.workers.values())):
-        for worker in [worker for worker in chunk if all(map(view.sees, worker.queues))]:
-            if worker.status is WorkerStatus.LOST:
-                if view.wall_ms - worker.last_heartbeat_ms <= LOST_MS and not worker.is_stopping:
-                    lost.setdefault(worker.queues, []).append(worker)
-            elif worker.blocked_slots:
-                subject = Subject(BLOCKED_SLOTS, name=worker.name, worker_id=worker.id)
-                tally_of(problems, subject, Tally).count = worker.blocked_slots
-        yield CHUNK
-    for workers in lost.values():
-        workers.sort(key=lambda worker: worker.last_heartbeat_ms)
-        subject = Subject(LOST_WORKER, name=workers[-1].name, worker_id=workers[-1].id)
-        tally = tally_of(problems, subject, Tally)
-        tally.count, tally.since_ms = len(workers), workers[0].last_heartbeat_ms

@@ -29,7 +29,7 @@ _HEAD_FIELDS: Final = (
     "warnings", "seen", "failed_token", "was_cut_off",
     "resumable", "resumed_at", "anew", "keeps_keys", "hand_overs", "next_task",
     "source", "dormant_at", "visible", "is_alone", "is_withdrawn", "is_resume",
-    "reruns_gone", "stranded", "cancelled_below",
+    "reruns_gone", "stranded", "cancelled_below", "read",
 )  # fmt: skip
 _ROW_FIELDS: Final = (
     "finished_ms", "shared", "added", "changed", "position", "task_id", "is_dated", "code_version",

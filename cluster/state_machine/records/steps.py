@@ -317,6 +317,7 @@ class Steps:
         "memory",
         "next_task",
         "open",
+        "read",
         "readers",
         "reruns_gone",
         "restarts",
@@ -365,6 +366,7 @@ class Steps:
         self.has_restarted_cancelled = False
         self.warnings: tuple[str, ...] = ()  # Distinct texts, at most `WARNINGS_MAX`.
         self.seen: int | None = None  # The last position that any run is known to have reacted to.
+        self.read: tuple[tuple[str, int], ...] | None = None  # See `tasks/signal_reads.py`.
         self.failed_token = 0  # The newest lease that has failed because of a function.
         self.was_cut_off = False
         self.resumable: dict[str, Resumable] | None = None  # By the names of their steps.

@@ -76,6 +76,7 @@ class Worker:
     batching: dict[str, Batching] = field(default_factory=dict)  # By type: see `Offer`.
     is_stopping: bool = False  # If true, its loss counts against no task: see `Drain`.
     ahead_timeouts: bool = False  # Whether it prefetches tasks with a timeout: see `Offer`.
+    places: tuple[tuple[str, str], ...] = ()  # As in the last `Heartbeat`.
     # The worker's sort key in its worker group. It is set only while the worker has free slots.
     load_key: tuple[int, int, int] | None = None
     # How many leases of each batch the worker still holds, by `Item.first_token`.

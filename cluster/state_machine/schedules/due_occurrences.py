@@ -19,6 +19,7 @@ from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import (
     BACKLOG_FROM,
+    DIAGNOSES_FROM,
     SCHEDULES_FROM,
     TYPE_QUEUES_FROM,
 )
@@ -201,6 +202,8 @@ def _skip_if_refused(state: State, schedule: Schedule) -> bool:
 
 def _skip(state: State, schedule: Schedule, why: str) -> None:
     schedule.skipped += 1
+    if state.machine_version >= DIAGNOSES_FROM:
+        schedule.skipped_in_row += 1
     state.of(Schedules).skipped_ever += 1
     _count_lapses(state, lapses.SKIPPED, schedule, 1)
     emit_event(state, "schedule_skipped", schedule, why)
@@ -247,6 +250,7 @@ def submit(
         schedule.last_ms = occurrence_ms
         schedule.last_task_id = task_id
         schedule.submitted += 1
+        schedule.skipped_in_row = 0
         state.of(Schedules).submitted_ever += 1
     return submitted
 

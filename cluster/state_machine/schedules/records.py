@@ -131,6 +131,7 @@ class Schedule:
     backlog: tuple[int, ...] = ()
     resumed_by: str | None = None  # The `RunSchedule.task_id` that has resumed `last_task_id`.
     paused_until_ms: int = 0  # The occurrences up to this time are missed because of a pause.
+    skipped_in_row: int = 0  # Those of `skipped` since the last task was submitted.
     # The calendar time at which the schedule is next due, encoded by `due_key`.
     timer: int | None = None
     owners: tuple[str, ...] = ()  # See `owners/records.py`. `owners/part.py` stores them.

@@ -119,6 +119,8 @@ class Heartbeat(Command[Renewed | Refused]):
     names_leases: bool = field(default=True, metadata={"since": 3})
     blocked_slots: int = field(default=0, metadata={"since": 3})
     overrun_ms: int = field(default=0, metadata={"since": 11})
+    # Types with a blocked or long run, each with the line of code at which that run stands.
+    places: tuple[tuple[str, str], ...] = field(default=(), metadata={"since": 11})
 
 
 class Left(NamedTuple):

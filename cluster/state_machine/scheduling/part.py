@@ -74,11 +74,14 @@ QUEUES = Part(
 _QUEUES_UNCOUNTED = 64
 _WORKERS = Layout(
     Worker,
-    last={2: "newest_token", 3: "ahead", 4: "takes_large", 8: "batching", 9: "is_stopping"},
+    last={
+        2: "newest_token", 3: "ahead", 4: "takes_large", 8: "batching", 9: "is_stopping",
+        10: "ahead_timeouts",
+    },
     derived=("load_key", "batches", "riders", "barred", "probes"),
     shared=("status", "node", "queues", "types", "tags", "code_version"),
     namespace_at=2,
-)
+)  # fmt: skip
 
 
 class _WithoutSession(dict[int, Worker]):

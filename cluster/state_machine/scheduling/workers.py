@@ -209,6 +209,7 @@ def heartbeat(state: State, command: Heartbeat) -> Renewed | Refused:
     if not command.names_leases:
         return Renewed((), (), drain=worker.status is WorkerStatus.DRAINING)
 
+    worker.places = command.places
     blocked_slots = min(command.blocked_slots, worker.slots)
     if blocked_slots != worker.blocked_slots:
         state.groups.block(worker, blocked_slots)

@@ -4,8 +4,13 @@ from __future__ import annotations
 
 from quorate.cluster.state_machine.model import ARRIVALS_PER_MS, arrival_of
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, TaskRun, is_dead_letter
-from quorate.cluster.state_machine.rule_versions import REFUSED_STARTS_FROM, SYMPTOMS_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    DIAGNOSES_FROM,
+    REFUSED_STARTS_FROM,
+    SYMPTOMS_FROM,
+)
 from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.statistics import repeats
 from quorate.cluster.state_machine.statistics.lapses import Group, Lapses
 from quorate.cluster.state_machine.statistics.records import Statistics
 from quorate.cluster.state_machine.statistics.refused_starts import RefusedStarts
@@ -29,6 +34,10 @@ def attempt_ended(state: State, task: Task, run: TaskRun, *, has_failed: bool) -
     row = statistics.types.row((spec.queue, spec.type, run.code_version or ""))
     row.count_attempt(has_failed=has_failed)
     row.time_attempt(now.wall_ms, waited_ms, now.cluster_ms - leased_ms)
+    may_have_repeated = run.deliveries > 1 or run.steps is not None
+    if may_have_repeated and not has_failed and state.machine_version >= DIAGNOSES_FROM:
+        repeated_ms = repeats.longest_ms(task, run, now.wall_ms, now.cluster_ms)
+        row.repeated_ms = max(row.repeated_ms, repeated_ms)
     if spec.tenant is not None:
         row = statistics.tenants.row((spec.queue, spec.tenant, ""))
         row.count_attempt(has_failed=has_failed)

@@ -7,6 +7,7 @@ from typing import Any, Final
 # Histograms have 8 buckets for each doubling of the duration, and are exact below 16 ms.
 _BUCKETS: Final = 8
 _REFUSED: Final = 12  # The place of `refused_starts` in `plain`, which version 4 lacks.
+_REPEATED: Final = 13  # The place of `repeated_ms`, which version 10 lacks.
 
 Histogram = dict[int, int]  # The number of durations in each bucket that has any.
 
@@ -45,6 +46,7 @@ class Figures:
         "oldest_ms",
         "ran",
         "refused_starts",
+        "repeated_ms",
         "running",
         "submitted",
         "waited",
@@ -59,6 +61,7 @@ class Figures:
         # first and the last attempt ended. A refused start has such a time too.
         self.busy_ms = self.first_ms = self.last_ms = 0
         self.refused_starts = 0
+        self.repeated_ms = 0  # Only for types: the highest value of `repeats.longest_ms`.
         self.waited: Histogram = {}
         self.ran: Histogram = {}
 
@@ -81,6 +84,8 @@ class Figures:
             self.submitted, self.waiting, self.running, self.oldest_ms,
             self.busy_ms, self.first_ms, self.last_ms, self.waited, self.ran,
         ]  # fmt: skip
+        if self.repeated_ms:
+            return [*values, self.refused_starts, self.repeated_ms]
         return [*values, self.refused_starts] if self.refused_starts else values
 
     def count_attempt(self, *, has_failed: bool) -> None:
@@ -128,6 +133,8 @@ class Figures:
         self.busy_ms += plain[7]
         if len(plain) > _REFUSED:
             self.refused_starts += plain[_REFUSED]
+        if len(plain) > _REPEATED:
+            self.repeated_ms = max(self.repeated_ms, plain[_REPEATED])
 
 
 def _add(total: Histogram, more: Histogram) -> None:

@@ -1,4 +1,4 @@
-"""The statistics, and the counts of refused starts and of lapses, as parts of the state."""
+"""The statistics, the refused starts, the lapses and the known signals, as parts of the state."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from typing import Any
 
 from quorate.cluster.state_machine.parts import Contents, Loading, Part, Row, Section, batches
 from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.statistics.known_signals import KnownSignals
 from quorate.cluster.state_machine.statistics.lapses import Group, Lapses
 from quorate.cluster.state_machine.statistics.records import Period, Statistics, merged, pack
 from quorate.cluster.state_machine.statistics.refused_starts import RefusedRow, RefusedStarts
@@ -87,4 +88,21 @@ LAPSES = Part(
     free=None,
     check=None,
     bytes_used=None,  # It limits the number of its minutes and their groups.
+)
+
+
+def _dump_signals(state: State) -> Contents:
+    return batches(state.of(KnownSignals).used_ms.items())
+
+
+def _load_signals(loading: Loading, *rows: Row) -> None:
+    loading.state.of(KnownSignals).used_ms.update(rows)
+
+
+KNOWN_SIGNALS = Part(
+    records=KnownSignals,
+    sections=(Section("known_signals", _dump_signals, _load_signals),),
+    free=None,
+    check=None,
+    bytes_used=None,  # It has a fixed number of rows at most.
 )

@@ -17,6 +17,7 @@ from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import Hides, no_queue
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics.lapses import Group, Lapses
+from quorate.cluster.state_machine.statistics.records import Period, Statistics, merged, pack
 
 FAILED_CHILDREN: Final = "failed_children"
 DEAD_LETTERS: Final = "dead_letters"
@@ -50,6 +51,20 @@ def get_symptoms(state: State, query: GetSymptoms) -> Symptoms:
         return Symptoms(dict(counts), ())
     visible = {group: n for group, n in counts.items() if group.queue and query.sees(group.queue)}
     return Symptoms(visible, tuple([group.kind for group in counts if not group.queue]))
+
+
+def recent_dead_letters(state: State, since_ms: int) -> Counter[str]:
+    """How many tasks of each type became dead letters since the minute of this wall time.
+
+    They count even if they were resumed or deleted since. The type "" stands for all further ones.
+    """
+    table = state.of(Statistics).types
+    counts: Counter[str] = Counter()
+    for period in [*table.tiers[0], Period(table.open_ms, 0, pack(table.open))]:
+        if period.start_ms + table.steps_ms[0] > since_ms:
+            for (_, type_, _), row in merged([period.packed]).items():
+                counts[type_] += row.failed
+    return +counts
 
 
 def _failed_children(state: State) -> Iterator[tuple[str, str, int]]:

@@ -42,6 +42,7 @@ from quorate.cluster.state_machine.tasks import (
     exceptions,
     leases,
     overruns,
+    signal_reads,
     step_attempts,
     step_failures,
     step_retries,
@@ -266,6 +267,8 @@ def complete(state: State, command: Complete) -> Accepted | Refused:
     )
     if command.read and run.steps is not None:
         run.steps.note_read(dict(command.read))
+    if run.steps is not None and run.steps.signal_counts:
+        signal_reads.record(state, task, run.steps, command.read or ())
     _accept(state, task, run, result, command.content_type)
     return _new(Accepted, (task.id, COMPLETED, False))  # Not a duplicate.
 

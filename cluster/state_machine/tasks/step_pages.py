@@ -24,11 +24,12 @@ from quorate.cluster.state_machine.step_values import (
     StepPage,
     StepView,
 )
-from quorate.cluster.state_machine.tasks import step_limits, step_output
+from quorate.cluster.state_machine.tasks import signal_reads, step_limits, step_output
 
 PAGE_BYTES_MAX: Final = 1 << 20  # A larger step gets a page of its own.
 LEASE_STEPS_MAX: Final = 100  # Few, because one command can grant a thousand leases.
 LEASES_STEPS_MAX: Final = 5_000  # For all leases of one reply. Further ones get empty first pages.
+UNREAD_MAX: Final = 100  # For each name of a signal.
 
 _NO_OUTCOME: Final = StepOutcome()
 _NO_RUN: Final = TaskRun()
@@ -63,6 +64,7 @@ def page_after(state: State, task: Task, after: StepCursor | None, limit: int) -
         steps.seen,
         run.losses > 0,  # has_lost_worker
         _resumable(steps) if after is None and steps.resumable else (),
+        _unread(task, steps) if steps.signal_counts else (),
     )
     return _new(StepPage, values)
 
@@ -74,6 +76,10 @@ def page_for(state: State, task: Task, steps: Steps, worker_id: str | None, limi
         if reader == worker_id:
             after = StepCursor(steps.epoch, change)
     return page_after(state, task, after, min(limit, LEASE_STEPS_MAX))
+
+
+def _unread(task: Task, steps: Steps) -> tuple[int, ...]:
+    return tuple([step.added for step in signal_reads.unread(task, steps, each_max=UNREAD_MAX)])
 
 
 def _resumable(steps: Steps) -> tuple[tuple[str, str], ...]:

@@ -170,6 +170,7 @@ def announce(state: State, task: Task, step: Step) -> None:
 def discard(state: State, task: Task, discarded: list[Step]) -> None:
     """Remove the *discarded* steps, and begin a new epoch even if the list is empty."""
     steps = of(state, task)
+    steps.read = None
     spend(state, len(steps.by_name) + len(steps.former_children))
     resumable = steps.resumable or {}
     released = [lost for lost in discarded if lost.name not in resumable]

@@ -117,6 +117,7 @@ class Suspend(Command[Accepted | Refused]):
     namespace: str = DEFAULT_NAMESPACE
     replay: int = field(default=FIRST_REPLAY, metadata={"since": 5})  # As in `AddSteps`.
     seen: int | None = field(default=None, metadata={"since": 5})  # See `StepPage`.
+    read: tuple[tuple[str, int], ...] = field(default=(), metadata={"since": 11})  # See `Restart`.
 
 
 @dataclass(frozen=True, slots=True)

@@ -29,6 +29,7 @@ from quorate.cluster.state_machine.tasks import (
     leases,
     outcomes,
     overruns,
+    signal_reads,
     step_output,
     step_retries,
     steps,
@@ -119,6 +120,7 @@ def suspend(state: State, command: Suspend) -> Accepted | Refused:
     if command.seen is not None:
         # Keep the highest: a run of other code, or on a stopping worker, may react to fewer steps.
         task_steps.seen = max(task_steps.seen or 0, command.seen)
+    signal_reads.record(state, task, task_steps, command.read, command.until)
     task_steps.was_cut_off = False
     steps.compact(state, task)
     worker_id = outcomes.end_run(state, task, run)
@@ -174,6 +176,7 @@ def restart(state: State, command: Restart) -> Accepted | Refused:
     state.disk.bytes_used += stored
     run.progress = None if checkpoint is None else state.store(checkpoint)
     run.progress_content_type = None if checkpoint is None else command.content_type
+    signal_reads.record(state, task, task_steps, command.read)
     _start_over(state, task, task_steps, dict(command.read))
     step_output.restarted(state, run)
     attempt = run.attempts + 1

@@ -28,6 +28,7 @@ const LEGEND = {
 /**
  * Read the steps that have changed since the tree `before`, and return a new tree. It has:
  * - `task`, and its `steps` by name;
+ * - `unread`: the `added` of the signals that the handler has not read;
  * - `opened`: the keys of the rows that the user has opened;
  * - `lengths`: the number of rows of each list that the user has extended;
  * - `below`: the trees of the opened children, by task id;
@@ -42,7 +43,7 @@ export async function loadSteps(task, before) {
 		const page = await read(`tasks/${task.id}/steps`, { cursor: tree.next });
 		if (page.after === null) tree.steps.clear(); // A resume or a restart has discarded steps.
 		for (const step of page.steps) tree.steps.set(step.name, step);
-		Object.assign(tree, { next: page.next, restarts: page.restarts });
+		Object.assign(tree, { next: page.next, restarts: page.restarts, unread: new Set(page.unread) });
 		if (!page.more) break;
 	}
 	const loadSubtree = async ({ task_id: id }) => {
@@ -239,11 +240,14 @@ function groupRows(groups, key, layout) {
 	return [...rows, row(`more ${key}`, layout, [more, hint])];
 }
 
+/** The API calls a signal completed as soon as it is stored. */
+const stateOf = (step, { tree }) => (tree.unread.has(step.added) ? "unread" : step.status);
+
 function foldedRows(steps, layout) {
 	const name = groupOf(steps[0]);
 	const key = `group ${name}`;
-	const byStatus = Map.groupBy(steps, (step) => step.status);
-	const states = URGENT_FIRST.filter((state) => byStatus.has(state));
+	const byStatus = Map.groupBy(steps, (step) => stateOf(step, layout));
+	const states = ["unread", ...URGENT_FIRST].filter((state) => byStatus.has(state));
 	const first = row(
 		key,
 		layout,
@@ -268,7 +272,7 @@ function foldedRows(steps, layout) {
 function stepRows(step, layout) {
 	const key = keyOf(step);
 	const name = isDependency(step) ? `dependency …${step.task_id.slice(-4)}` : step.name;
-	const cells = [status(step.status), ...timeCells([step], layout)];
+	const cells = [status(stateOf(step, layout)), ...timeCells([step], layout)];
 	const first = row(
 		key,
 		layout,

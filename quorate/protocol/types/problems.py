@@ -10,6 +10,7 @@ WorkProblemKind = Literal[
     "lost_worker", "backlog", "full_queue", "held_key", "small_limit", "unknown_limit",
     "failed_children", "dead_letters", "dead_letter_space", "expired_tasks", "skipped_occurrences",
     "missed_occurrences", "stalled", "long_runs", "slow_runs", "failing_worker",
+    "repeating_tasks", "unread_signals",
 ]  # fmt: skip
 WorkProblemLevel = Literal["error", "warning", "notice"]
 
@@ -48,6 +49,8 @@ class WorkProblem(TypedDict):
     failed: Annotated[Count, "For `failing_tasks`: the dead letters of the last day."]
     failed_children: Annotated[Count, "For `failing_tasks`: the failed children of the last day."]
     key: Annotated[str | None, "For `stalled`: the ordering key that the tasks wait for."]
+    signal: Annotated[str | None, "For `unread_signals`: the name that the example has got."]
+    awaited_signal: Annotated[str | None, "For `unread_signals`: the name that it waits for."]
 
 
 class OmittedProblems(TypedDict):

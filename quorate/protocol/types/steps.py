@@ -59,6 +59,13 @@ class StepPage(TypedDict):
     ]
     warnings: NotRequired[Annotated[list[str], "Those of the task, if `after` is null."]]
     seen: NotRequired[Annotated[Count, "The last position that the handler has reacted to."]]
+    unread: NotRequired[
+        Annotated[
+            list[Count],
+            "The `added` of the signals that are unread, up to 100 of each name. It is missing "
+            "while the handler runs, and after it has failed.",
+        ]
+    ]
     resumable: NotRequired[
         Annotated[
             dict[str, str],

@@ -19,11 +19,12 @@ HUNG_SECONDS = 60.0  # A run hangs if it goes on for this long after its timeout
 log = logging.getLogger(__name__)
 
 
-def report(context: Context, *, can_restart: bool) -> None:
+def report(context: Context, place: str | None, *, can_restart: bool) -> None:
     """Log that the run of *context* hangs."""
     effect = "restarts to end it" if can_restart else "cannot end it, so a retry may run beside it"
     what = f"task {context.task_id} of type {context.type}"
-    log.error("%s still runs %g s after its timeout: the worker %s", what, HUNG_SECONDS, effect)
+    when = f"{HUNG_SECONDS:g} s after its timeout" + (f", at {place}" if place else "")
+    log.error("%s still runs %s: the worker %s", what, when, effect)
 
 
 class Restartable(Protocol):

@@ -47,6 +47,9 @@ class HeartbeatListener(Protocol):
     def count_blocked_slots(self) -> int:
         """Return how many slots cannot take tasks. Called before each heartbeat."""
 
+    def find_places(self) -> dict[str, str]:
+        """Return the heartbeat's field `places`. Called after `count_blocked_slots`."""
+
     def arriving_after(self) -> int | None:
         """Return the last lease that has arrived, if newer ones may be crossing a slow link."""
 
@@ -217,6 +220,7 @@ class HeartbeatSender:
         if kind == "ask":
             self._send(
                 blocked_slots=self._listener.count_blocked_slots(),
+                places=self._listener.find_places(),
                 arriving_after=self._listener.arriving_after(),
             )
         elif kind == "orders":

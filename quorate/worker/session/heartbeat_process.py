@@ -46,6 +46,7 @@ _REFUSED = (401, 403)
 _INVALID = 422
 _FULL = 429
 _FAILED = 500
+_NEW_FIELDS = frozenset({"overrun_seconds", "places"})  # The last release refuses them.
 _SESSION_OVER = frozenset({"worker_unknown", "worker_lost"})
 
 
@@ -70,6 +71,7 @@ class HeartbeatLoop:
         self._is_reply_due = False  # The worker was asked for its blocked slots, and is silent.
         self._blocked_slots = 0  # The number of blocked slots that the worker last reported.
         self._arriving_after: int | None = None  # From the same report.
+        self._places: Mapping[str, str] | None = None  # Likewise.
         self._is_reported_stuck = False  # The last heartbeat said that all slots are blocked.
         self._refused_since = math.inf  # Since when each heartbeat has been refused for its token.
         self.lease_seconds = math.inf
@@ -113,6 +115,7 @@ class HeartbeatLoop:
             self._is_reply_due = False
             self._blocked_slots = message["blocked_slots"]
             self._arriving_after = message.get("arriving_after")
+            self._places = message.get("places")
             if self._is_reported_stuck:  # The worker responds again: tell the cluster at once.
                 self._beat_at = time.monotonic()
             return
@@ -199,6 +202,8 @@ class HeartbeatLoop:
             body["blocked_slots"] = blocked
         if self._arriving_after is not None and not self._is_reply_due:
             body["arriving_after"] = self._arriving_after
+        if self._places and not self._is_reply_due:
+            body["places"] = self._places
         overrun_seconds = session["frozen_overrun_seconds" if is_frozen else "overrun_seconds"]
         if overrun_seconds and body["lease_tokens"]:
             body["overrun_seconds"] = overrun_seconds
@@ -207,8 +212,8 @@ class HeartbeatLoop:
     def _send(self, url: str, session: Any, body: dict[str, object]) -> tuple[int, Any]:
         endpoint = f"{url}/workers/{session['worker_id']}/heartbeat"
         status, reply = self._node.request(endpoint, body, seconds=session["answer_seconds"])
-        if status == _INVALID and "overrun_seconds" in body:  # A node of the last release.
-            known = {name: value for name, value in body.items() if name != "overrun_seconds"}
+        if status == _INVALID and not _NEW_FIELDS.isdisjoint(body):
+            known = {name: value for name, value in body.items() if name not in _NEW_FIELDS}
             return self._send(url, session, known)
         return status, reply
 

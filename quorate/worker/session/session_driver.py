@@ -182,6 +182,10 @@ class SessionDriver(ABC):
         with self._lock:
             return len(self._session.blocked)
 
+    def find_places(self) -> dict[str, str]:
+        """Return none, because this class does not know the handlers."""
+        return {}
+
     def arriving_after(self) -> int | None:
         with self._lock:
             return self._session.arriving_after(self._link.seconds_since_part)

@@ -41,6 +41,7 @@ class Rules:
         self.keeps_types = fourth  # Of a function's result, where its annotation names none.
         self.refuses_changes = fourth  # Otherwise a child's argument may arrive as another type.
         self.ends_cancelled = fourth  # If it has compensated for a failure, and was cancelled too.
+        self.reports_reads = fourth  # Of signals, when a run suspends or completes.
         self.marks_steps = fourth  # A step that is renamed, or has other values, stops the replay.
         self.stops_at_effects = fourth  # At a submission or the like between steps.
         self.extends_timeout = fourth  # Only then is the cluster sure to take `untimed` alone.

@@ -79,7 +79,10 @@ async def test_dead_letters_are_listed_until_they_are_gone(quorate_cluster):
 
         await client.delete_task(lease["id"])
 
-    assert before == [("warning", "mail in the queue default: no address")]
+    ((level, detail),) = before
+    assert level == "warning"
+    assert detail.startswith("mail in the queue default: no address; since ")
+    assert detail.endswith(f"; for example the task {lease['id']}")
     assert await findings(quorate_cluster.url, "tasks") == [("ok", None)]
 
 

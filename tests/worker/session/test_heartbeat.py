@@ -43,6 +43,9 @@ class Ear:
     def count_blocked_slots(self) -> int:
         return self.blocked_slots
 
+    def find_places(self):
+        return {}
+
     def arriving_after(self) -> None:
         return None
 

@@ -11,6 +11,7 @@ import contextlib
 import contextvars
 import logging
 from functools import partial
+from threading import Thread
 from typing import TYPE_CHECKING, Any, cast
 
 from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
@@ -138,6 +139,11 @@ class Attempts:
         """The earliest timeout of a function that still runs on its thread."""
         timed_out = self._timed_out.items()
         return min((at for function, at in timed_out if function.occupies_thread), default=None)
+
+    def threads(self) -> list[Thread | None]:
+        """The threads on which functions run, first those that have timed out."""
+        functions = (*self._timed_out, *self._functions.values())
+        return [function.thread for function in functions if function.occupies_thread]
 
     def stop_waiting(self, before: float) -> None:
         """End the attempts whose own timeouts were *before*, although their threads go on."""

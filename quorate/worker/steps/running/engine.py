@@ -383,8 +383,9 @@ class Engine:
             raise GiveUp(str(ending))  # A test must not pass because a later try is lucky.
         if isinstance(ending, BaseException):
             raise ending
+        reports_reads = self.replay.rules.reports_reads and self.replay.read
         if ending is None:
-            if self.replay.journal.has_messages:
+            if reports_reads or self.replay.journal.has_messages:
                 self.link.tell("read", dict(self.replay.read))
             return result
         if ending.call != "suspend":
@@ -392,6 +393,8 @@ class Engine:
         fields, journal = dict(ending.fields), self.replay.journal
         if self.replay.rules.is_versioned:
             fields |= {"replay": self.replay.rules.version, "seen": self.replay.shown_position}
+        if reports_reads:
+            fields["read"] = dict(self.replay.read)
         if self.shared.cache.keep(self.context.task_id, journal):
             fields["cursor"] = journal.cursor
         return Suspended(ending.call, fields)

@@ -84,6 +84,7 @@ class StepContext(Context):
 class FunctionRun:
     """One call of a step's function. Its asynchronous part, if it has one, runs on *loop*."""
 
+    thread: threading.Thread | None = None  # Only if it has one of its own.
     has_started = False  # Until then, it waits for the cluster to save that it begins.
     has_timed_out = has_returned = False
     is_cut_off = False  # By the timeout of its task. `has_timed_out` is about that of its step.
@@ -127,9 +128,10 @@ class FunctionRun:
             return
         try:
             name = f"step {self.step.name}"
-            threading.Thread(
+            self.thread = threading.Thread(
                 target=self.run, kwargs={"is_moved": True}, name=name, daemon=True
-            ).start()
+            )
+            self.thread.start()
         except RuntimeError as error:
             self._on_end(self, error)
 

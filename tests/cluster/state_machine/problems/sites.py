@@ -13,6 +13,7 @@ from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import Offer, Register
 from quorate.cluster.state_machine.statistics.symptoms import Symptoms
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Submit
+from quorate.cluster.state_machine.workflows.commands import Suspend
 from quorate.gateway.problems import listing
 from quorate.gateway.problems.incidents import Incidents
 
@@ -43,7 +44,7 @@ class Site:
         ).replies
 
     def worker(self, name="w", slots=5, queues=("default",)):
-        worker = Register(name, name, queues, (), (), slots, "n1", runs_steps=True)
+        worker = Register(name, name, queues, (), (), slots, "n1", runs_steps=True, replay=4)
         self.do(worker, Offer(name, 1, slots, is_standing=True))
 
     def submit(self, count=1, type_="mail", **options):
@@ -54,6 +55,11 @@ class Site:
         for first in range(0, count, 500):
             self.do(Submit(tuple(tasks[first : first + 500])))
         return ids
+
+    def suspend(self, task_id, signal, **read):
+        until = ((f"signal:{signal}#1",),)
+        token = self.token(task_id)
+        self.do(Suspend(task_id, token, until, replay=4, read=tuple(read.items())))
 
     def token(self, task_id):
         return self.tables.tasks[task_id].run.lease_token

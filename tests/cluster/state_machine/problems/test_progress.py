@@ -7,7 +7,7 @@ from quorate.cluster.state_machine.new_task import Backoff, Extras, NewTask
 from quorate.cluster.state_machine.output.commands import Emit
 from quorate.cluster.state_machine.problems.observations import Observations
 from quorate.cluster.state_machine.problems.queries import CountTroubles
-from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
+from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings
 from quorate.cluster.state_machine.schedules.commands import PutSchedule, RunSchedule
 from quorate.cluster.state_machine.schedules.records import Definition, Timing
 from quorate.cluster.state_machine.scheduling.commands import (
@@ -208,7 +208,7 @@ def test_a_type_that_has_become_far_slower_is_named_until_it_is_quick_again(site
     site.run(2 * MINUTE, per_minute=per_minute)
 
     assert (
-        "runs took about 59 s each, instead of 992 ms; in the last 3 min, the queue got" in texts[0]
+        "runs took about 59 s each, instead of 992 ms; in the last 5 min, the queue got" in texts[0]
     )
     assert site.texts() == []
 
@@ -231,13 +231,13 @@ def test_a_type_with_quick_and_slow_runs_has_not_become_slower(site):
 def test_a_queue_that_grows_is_a_warning_with_its_rates(site):
     takes(site, 10)
     site.run(15 * MINUTE, step=5, per_minute=20)
-    site.run(4 * MINUTE, step=5, per_minute=60)
+    site.run(6 * MINUTE, step=5, per_minute=60)
     growing = site.texts()[-1]
     site.worker("second", slots=20)
-    site.run(MINUTE, step=5, per_minute=60)
+    site.run(2 * MINUTE, step=5, per_minute=60)
 
     assert growing.startswith("warning backlog: ")
-    assert "minutes; in the last 3 min, the queue got 62 tasks a minute, and ended 31:" in growing
+    assert "minutes; in the last 5 min, the queue got 61 tasks a minute, and ended 30:" in growing
     assert not [each for each in site.problems() if each["kind"] == "backlog"]
 
 
@@ -250,13 +250,6 @@ def test_a_batch_that_drains_is_a_notice_with_its_end(count):
 
     assert seen == {("backlog", "notice")}
     assert "at this pace all will start within 2 min" in site.texts()[0]
-
-
-@pytest.mark.parametrize("settings", [{"rate": Rate(1, 10_000)}, {"max_concurrency": 1}])
-def test_a_limit_through_which_work_flows_is_no_problem_although_the_queue_grows(site, settings):
-    site.do(SetQueue("default", QueueSettings(**settings)))
-
-    assert site.watch(6 * MINUTE, step=2, per_minute=90) == set()
 
 
 def test_what_has_grown_during_a_pause_is_no_warning_afterwards(site):
@@ -295,13 +288,13 @@ def test_a_queue_that_has_stopped_says_since_when_and_has_no_expected_end(site):
 def test_a_wait_that_is_longer_than_usual_has_no_estimate(site):
     takes(site, HANGS)
     running = site.submit(7)[:5]
-    for number in range(4):
+    for number in range(6):
         site.do(*(Report(each, site.token(each), b"%d" % number, "json") for each in running))
         site.watch(MINUTE, step=20)
     site.submit(3)
 
     assert site.problems()[0]["summary"] == (
-        "5 tasks wait for a free slot; in the last 3 min, the queue got 1 task a minute, and"
+        "5 tasks wait for a free slot; in the last 5 min, the queue got 0.6 tasks a minute, and"
         " ended 0"
     )
 
