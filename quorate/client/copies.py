@@ -165,7 +165,7 @@ def copy_id(task_id: str, round_: int) -> str:
 
 
 def _can_be_copied(task: Mapping[str, Any]) -> bool:
-    match task["data"]:
+    match task.get("data"):  # A list leaves large data out.
         case {"celery": {"envelope": _}}:  # Its message has the id under which its result is kept.
             return False
     is_whole = not (task.get("body_unavailable") or task.get("content_hidden"))
