@@ -18,7 +18,14 @@ from typing import Any, NamedTuple, NoReturn, cast
 import pytest
 from _pytest.runner import runtestprotocol
 
-from quorate.testing.crashes.points import POINTS_MAX, Broken, Point, Report, skipped_cleanup
+from quorate.testing.crashes.points import (
+    POINTS_MAX,
+    Broken,
+    Point,
+    Report,
+    Untried,
+    skipped_cleanup,
+)
 from quorate.testing.crashes.sources import Sources
 from quorate.testing.crashes.trial import Scope, Trial
 from quorate.testing.pytest_plugin import CRASHES
@@ -181,10 +188,13 @@ def _run_trials(item: pytest.Item, scope: Scope, points_max: int) -> _Plan:
         return _Plan(scope, f"{_NOT_REPEATABLE}\n\n{error_text}", is_first_failure=True)
     report = Report.planned(first.visits, points_max)
     report.dead_letter, report.untried = first.dead_letter, first.untried
+    report.variables = first.variables.changed
+    writes = first.files.at_risk()
     for point in report.points:
         trial = Trial(scope, point)
         error_text = _run_trial(item, trial)
         report.untried |= trial.untried
+        writes |= trial.files.at_risk() - first.files.of_drafts  # A fault may prevent a rename.
         has_crash_killed_task = trial.has_crashed and trial.dead_letter and not first.dead_letter
         if error_text is None and has_crash_killed_task:
             error_text = f"a task has become a dead letter: {trial.dead_letter!r}"
@@ -198,6 +208,7 @@ def _run_trials(item: pytest.Item, scope: Scope, points_max: int) -> _Plan:
             report.broken.append(Broken(point, trial.fault, error_text))
         elif trial.fault is None:
             report.unreached.append(point)
+    report.untried |= {(Untried.WRITE, line) for line in writes}
     item.user_properties.append((CRASHES, report.summary()))
     if not report.broken:
         return _Plan(scope, failure=None if report.tried else _NO_POINT)

@@ -1,16 +1,15 @@
-"""Reports to a crash test what libraries do for a run: commits, files, and locks in a cache.
+"""Reports to a crash test what libraries do for a run: commits, uploads, and locks in a cache.
 
 It imports no such library, and removes its patches and listeners when the trial ends.
 """
 
 from __future__ import annotations
 
-import os
 import sys
 import weakref
 from collections.abc import Callable
 from contextlib import ExitStack
-from functools import cache, partial
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from quorate.testing.crashes import runs
@@ -18,26 +17,6 @@ from quorate.testing.crashes.points import Moment
 
 if TYPE_CHECKING:
     from quorate.testing.crashes.trial import Trial
-
-_watching_files: list[Trial] = []
-
-
-def _watch_files(trial: Trial, stack: ExitStack, _os: Any) -> None:
-    _add_audit_hook()
-    _watching_files.append(trial)
-    stack.callback(_watching_files.remove, trial)
-
-
-@cache  # Python cannot remove such a hook.
-def _add_audit_hook() -> None:
-    def on_event(event: str, arguments: tuple[Any, ...]) -> None:
-        if event == "open" and _watching_files:
-            path, _mode, flags = arguments
-            is_file = not isinstance(path, int) and path != os.devnull
-            if is_file and flags & (os.O_WRONLY | os.O_RDWR):
-                runs.on_effect(_watching_files[-1], Moment.WRITE)
-
-    sys.addaudithook(on_event)
 
 
 def _watch_storage(trial: Trial, stack: ExitStack, module: Any) -> None:
@@ -135,7 +114,6 @@ def _roll_back(reference: weakref.ref[Any]) -> None:
 
 # For each library's module, the function that begins to watch it.
 WATCHERS: dict[str, Callable[[Trial, ExitStack, Any], None]] = {
-    "os": _watch_files,
     "django.core.cache.backends.db": partial(_watch_cache, "DatabaseCache"),
     "django.core.cache.backends.filebased": partial(_watch_cache, "FileBasedCache"),
     "django.core.cache.backends.locmem": partial(_watch_cache, "LocMemCache"),

@@ -42,7 +42,6 @@ class Moment(Enum):
     ROUND = ":round", "before a round of the comprehension at"
     STORED = ":stored", "just after Django has stored a file, in"
     LAMBDA = "", "before a lambda with several calls is made at"
-    WRITE = "", "before a file is written at"
     EXIT = "", "before a library's exit of the `with` block at"
     FINALLY = "", "before the `finally` block at"
     CLEANUP = "", "in the `finally` block, before"
@@ -153,6 +152,7 @@ class Report:
     broken: list[Broken] = field(default_factory=list)
     unreached: list[Point] = field(default_factory=list)
     untried: set[tuple[Untried, Line]] = field(default_factory=set)
+    variables: set[str] = field(default_factory=set)  # The global ones that a run has changed.
     dead_letter: Exception | None = None  # A task's unreported error in the run without a fault.
 
     @classmethod
@@ -190,6 +190,9 @@ class Report:
             lines = [Point(str(line)) for why, line in self.untried if why is kind]
             if lines:
                 parts.append(f"{kind.value}: {_places(lines)}")
+        if self.variables:
+            names = ", ".join(sorted(self.variables))
+            parts.append(f"not tried: a kill loses what a run has put in these variables: {names}")
         if self.dead_letter is not None:
             parts.append(f"even without a crash, a task fails: {self.dead_letter!r}")
         return "\n  ".join(parts)

@@ -44,8 +44,6 @@ UNWIND_SECONDS = 2.0  # After this time, a crashed async handler that has not en
 POLLS_MAX = 3  # A run that asks this often for a key of the store is polling it.
 POLLING_SECONDS = 2.0  # If it only reads the key, it must also have gone on for this long.
 
-_NOTED = {Moment.WRITE: Untried.WRITE, Moment.LAMBDA: Untried.LAMBDA}
-
 # True in code that has no points, such as imports and log handlers.
 is_paused: ContextVar[bool] = ContextVar("quorate.is_paused", default=False)
 _run: ContextVar[WatchedRun | None] = ContextVar("quorate.crash_test_run", default=None)
@@ -94,21 +92,23 @@ def on_use(trial: Trial, receiver: object, method: str) -> object:
 
 
 def on_effect(trial: Trial, moment: Moment) -> None:
-    """Attribute a library's effect to the project's nearest line. Those of fakes are ignored."""
-    if (run := current(trial)) is None:
-        return
-    sources, line = run.trial.sources, _last_line.get()
+    """A library has an effect, such as a commit."""
+    if (run := current(trial)) is not None and (line := nearest_line(trial)) is not None:
+        run.on_line(line, moment)
+
+
+def nearest_line(trial: Trial) -> Line | None:
+    """The project's line to which a library's effect belongs. Those of fakes have none."""
+    sources = trial.sources
     for frame, number in traceback.walk_stack(sys._getframe()):
         path = frame.f_code.co_filename
         # In the test's file, only instrumented functions count as the project's code.
         is_of_test = path == sources.test_file and OBSERVER not in frame.f_code.co_names
         if (short_path := sources.short_path(path)) and not is_of_test:
-            line = Line(path, short_path, number)
-            break
+            return Line(path, short_path, number)
         if is_of_test or path in sources.fakes:
-            return
-    if line is not None:
-        run.on_line(line, moment)
+            return None
+    return _last_line.get()
 
 
 def check_call(trial: Trial, name: str, body: Mapping[str, Any]) -> None:
@@ -148,8 +148,8 @@ class WatchedRun:
             if self.is_dead:
                 self.trial.untried.add((Untried.EXIT, line))
             return
-        if moment in _NOTED:
-            self.trial.untried.add((_NOTED[moment], line))
+        if moment is Moment.LAMBDA:
+            self.trial.untried.add((Untried.LAMBDA, line))
             return
         step = running_step.get()
         if step is not None and step is not _called.get() and step.name in self.watched:
@@ -240,8 +240,10 @@ class WatchedRun:
     def calling(self, step: Single | None) -> Iterator[None]:
         """Enclose a call of *step*'s function, or of the handler. If it returns, call `on_end`."""
         self._refuse_if_dead()
+        name = None if step is None else base_of(step.name)
+        watching = self.trial.watching(self._context.type, name)
         try:
-            with setting(_called, running_step.get()):
+            with setting(_called, running_step.get()), watching:
                 yield
         except Exception:
             self.on_end(step, has_returned=False)

@@ -9,9 +9,10 @@ from __future__ import annotations
 import gc
 import os
 import re
+import sys
 import weakref
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from types import CellType, FunctionType, ModuleType
 from typing import Any
@@ -25,6 +26,7 @@ _TESTS = re.compile(r"tests?(\.py)?|test_.*\.py|.*_test\.py|conftest\.py")
 _MIGRATIONS = {"migrations", "alembic"}
 _STANDARD_LIBRARY = (f"{Path(os.__file__).parent}{os.sep}", "<frozen ")
 _WRAPPER_DEPTH = 2  # How many objects may lie between a handler or a wrapper and its function.
+_VARS = vars(ModuleType)["__dict__"]  # `vars` would load a lazy module.
 _DJANGO_TASKS = ("quorate.django.", "django.tasks.", "django_tasks.")
 
 
@@ -89,6 +91,22 @@ class Sources:
                     path,
                     [function for reference in list(references) if (function := reference())],
                 )
+
+    def modules(self) -> Iterator[tuple[str, Mapping[str, Any], bool]]:
+        """Yield each module of the project, its variables, and whether it is a test or a fake.
+
+        A module comes after those that it has imported, as it does in `sys.modules`.
+        """
+        for module, value in list(sys.modules.items()):
+            names = _VARS.__get__(value) if issubclass(type(value), ModuleType) else {}
+            if type(path := names.get("__file__")) is str:
+                if path not in self._short_paths:
+                    self._short_paths[path] = self._name_in_points(path, module)
+                if name := self._short_paths.get(path):
+                    is_test = any(map(_TESTS.fullmatch, name.split("/")))
+                    yield module, names, is_test or path == self.test_file
+                elif path in self.fakes:
+                    yield module, names, True
 
     def short_path(self, path: str) -> str | None:
         """The name that a file has in points, or None if it has none."""

@@ -13,7 +13,7 @@ import threading
 import warnings
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from functools import partial
 from importlib.machinery import SourceFileLoader
 from typing import Any, ClassVar, NamedTuple, Self
@@ -21,10 +21,12 @@ from typing import Any, ClassVar, NamedTuple, Self
 from quorate.client.errors import TaskFailed
 from quorate.client.read_only import checking
 from quorate.testing.crashes import runs
+from quorate.testing.crashes.files import Files
 from quorate.testing.crashes.libraries import WATCHERS
 from quorate.testing.crashes.points import Fault, Line, Point, Untried
 from quorate.testing.crashes.sources import Sources
 from quorate.testing.crashes.statements import Observer, Statements
+from quorate.testing.crashes.variables import Variables
 from quorate.testing.node import Node
 from quorate.worker.context import Context, GiveUp
 from quorate.worker.handler import Handler
@@ -54,6 +56,8 @@ class Trial:
         self.dead: runs.WatchedRun | None = None  # The run that has crashed, until the trial ends.
         self.has_crashed = False
         self.untried: set[tuple[Untried, Line]] = set()  # Where a real kill may differ.
+        self.files = Files(self)
+        self.variables = Variables(self.sources)
         self.skipped: set[Line] = set()  # The cleanup that the crash has kept from running.
         self.dead_letter: Exception | None = None  # A task's error that the test has not seen.
         self.losing: object = None  # The step or the child whose results are dropped.
@@ -74,6 +78,7 @@ class Trial:
         if self.point is not None:
             self._stack.enter_context(_dropping_coroutines())
         self._stack.enter_context(checking(partial(runs.check_call, self)))
+        self.files.watch(self._stack)
         self._stack.callback(self._statements.restore)
         self._stack.callback(self._forget_runs)
         self._stack.callback(setattr, Trial, "current", Trial.current)
@@ -96,6 +101,10 @@ class Trial:
             yield from runs.watch(self, node, context)
 
         return crash_test
+
+    def watching(self, task_type: str, step: str | None) -> AbstractContextManager[None]:
+        """Enclose a call of a handler or a step. Only a trial without a fault reads variables."""
+        return self.variables.watching(task_type, step) if self.point is None else nullcontext()
 
     def is_at(self, place: str) -> bool:
         """Count a visit to *place*, and return whether the fault is due."""

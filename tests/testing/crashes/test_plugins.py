@@ -126,8 +126,8 @@ def test_each_broken_test_fails_and_the_right_one_passes(project, plugin):
 
     names = {"test_twice", "test_skips", "test_parts", "test_older", "test_older_parts"}
     assert failed(results.output) == names, results.output
-    assert results.summary("test_right") == "2 crashes in shop.py"
-    assert results.summary("test_parts") == "2 crashes in shop.py; it fails at 1"
+    assert results.summary("test_right").startswith("2 crashes in shop.py\n")
+    assert results.summary("test_parts").startswith("2 crashes in shop.py; it fails at 1\n")
 
 
 @pytest.mark.parametrize("plugin", [pytest.param(RERUNS, marks=pytest.mark.integration), FLAKY])
