@@ -76,7 +76,7 @@ class Trial:
         self._stack.callback(gc.unfreeze)
         self._stack.callback(self.sources.find_new_functions)
         if self.point is not None:
-            self._stack.enter_context(_dropping_coroutines())
+            self._stack.enter_context(_dropping_leftovers())
         self._stack.enter_context(checking(partial(runs.check_call, self)))
         self.files.watch(self._stack)
         self._stack.callback(self._statements.restore)
@@ -157,14 +157,15 @@ class Trial:
 
 
 @contextmanager
-def _dropping_coroutines() -> Iterator[None]:
-    """Silently free the coroutines that a crash has kept from starting, as a kill does.
+def _dropping_leftovers() -> Iterator[None]:
+    """Silently free the unstarted coroutines and the open files of a dead run, as a kill does.
 
     In `gather(a(), b())`, the worker may die after it has made `a()`. Python would warn of that
     when it collects the coroutine, which may be in another test.
     """
     with warnings.catch_warnings():
         warnings.filterwarnings("ignore", "coroutine '.*' was never awaited", RuntimeWarning)
+        warnings.filterwarnings("ignore", category=ResourceWarning)
         try:
             yield
         finally:

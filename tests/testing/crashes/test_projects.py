@@ -97,7 +97,7 @@ def add():
 
 class Lock:
     def __enter__(self):
-        return add()
+        return not cache and not cache.add("lock")
 
     def __exit__(self, *raised):
         cache.clear()  # Exit.
@@ -538,9 +538,9 @@ def test_a_module_of_fakes_has_points_unless_it_is_excluded(results):
 @pytest.mark.parametrize(
     ("test", "summary"),
     [
-        ("hidden[lazy]", "5 crashes in shop/late.py, shop/tasks.py; it fails at 1"),
+        ("hidden[lazy]", "6 crashes in shop/late.py, shop/tasks.py; it fails at 1"),
         ("logged", "2 crashes in shop/tasks.py"),
-        ("wrapped", "2 crashes in shop/tasks.py"),
+        ("wrapped", "5 crashes in shop/tasks.py"),
         ("installed", "3 crashes in installed/jobs.py, installed/work/steps.py"),
         ("package", "3 crashes in installed/jobs.py, installed/work/steps.py"),
         ("library_task", "2 crashes in installed/jobs.py"),
