@@ -96,7 +96,7 @@ def test_an_invoice_is_sent_in_its_language_and_for_its_tenant(page, quorate_clu
 
 
 @pytest.mark.quorate_crashes(cancels=True, lost_answers=True)
-@pytest.mark.parametrize("decision", [True, False, pytest.param(None, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("decision", [True, False, None])
 def test_only_an_order_with_a_label_keeps_its_goods(page, quorate_cluster, stock, decision):
     quorate_cluster.run_until_idle()  # The outbox submits the workflow.
     with BlockingClient() as client:
