@@ -132,9 +132,10 @@ def test_a_result_may_have_nan(quorate_cluster, caplog, monkeypatch, hint, value
     train.__annotations__["return"] = hint
     quorate_cluster.serve(flow, child := task("train")(train), replay=True)
 
-    assert [repr(child.submit().result(90)), *flow.submit().result(90)] == [
-        repr(as_text or value)
-    ] * 3
+    of_step, of_child = flow.submit().result(90)
+
+    assert repr(child.submit().result(90)) == of_child == repr(as_text or value)
+    assert of_step == repr(value if hint is dict else as_text or value)  # A step saves the types.
     said = [each.message for each in caplog.records if each.name == annotations._log.name]
     assert {"NaN or infinity arrives as str" in each for each in said} == (
         {True} if as_text else set()

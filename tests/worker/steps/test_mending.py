@@ -43,7 +43,7 @@ class Billing:
                     raise
 
         cluster.serve(bill, month)
-        self.month = month
+        self.bill, self.month = bill, month
 
     def begin(self, *customers, style="all"):
         self.id = self.month.submit(list(customers), style).id
@@ -121,6 +121,11 @@ def test_a_child_with_other_data_keeps_no_sibling_back(billing, run):
 
     assert billing.statuses() == "ann:failed bob:completed run:failed"
     run(*advice_in(billing.client.task(billing.id)["error"]))
+    assert billing.statuses() == "ann:completed bob:completed run:failed"
+    assert 'match_steps="number"' in billing.client.task(billing.id)["error"]  # The old price.
+    billing.cluster.stop_workers()
+    billing.cluster.serve(billing.bill, task("month", match_steps="number")(billing.month.function))
+    billing.client.retry(billing.id)
     assert ("run:completed" in billing.statuses(), len(billing.charged)) == (True, 2)
 
 

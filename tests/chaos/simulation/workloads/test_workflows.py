@@ -52,7 +52,9 @@ def test_workflows_survive_an_upgrade_and_the_leader():
     ],
 )
 def test_a_short_run_breaks_the_rule_that_a_bug_removes(bug, rules):
-    assert [violation.rule for violation in simulate(SHORT, bug=bug).violations] == rules
+    plan = replace(SHORT, seed=SHORT.seed + 1)  # This run meets the rule of each of these bugs.
+
+    assert [violation.rule for violation in simulate(plan, bug=bug).violations] == rules
 
 
 @pytest.mark.slow
