@@ -8,13 +8,14 @@ the application.
 
 from __future__ import annotations
 
+import logging
 import shlex
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Any
 
 from quorate.client.client import Client
-from quorate.client.errors import Forbidden, InvalidRequest
+from quorate.client.errors import ClusterFull, Forbidden, InvalidRequest
 from quorate.client.failover import Object
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.state_machine.rule_versions import SCOPED_KEYS_FROM
@@ -23,7 +24,11 @@ from quorate.worker.loading.encryption_rules import apply_encryption_rules
 from quorate.worker.loading.modules import covers, is_pattern
 from quorate.worker.tasks import options_of
 
+log = logging.getLogger(__name__)
+
 Handlers = Mapping[str, Handler[..., Any]]
+
+_TYPES_MAX = 1_000  # In one request.
 
 
 def application_of(owner: str) -> str:
@@ -65,8 +70,7 @@ class TypeOwners:
             ConfigurationError: applying would change one of them.
         """
         try:
-            body = {"types": list(self._handlers), "dry_run": True}
-            declared = (await self._client.call("declare_types", body))["shared"]
+            declared = await self._declared()
         except Forbidden:
             return {}  # Such a token can change no type.
         foreign: dict[str, str] = {}
@@ -92,8 +96,22 @@ class TypeOwners:
         }
         for owner, types in (emptied | self._claims).items():
             prunes = not types or (prune and self._is_named(owner))
-            body = {"application": owner, "types": types, "prune": prunes}
-            await self._client.call("declare_types", body)
+            for number, batch in enumerate(_batches(types)):
+                body = {"application": owner, "types": batch, "prune": prunes and not number}
+                try:
+                    await self._client.call("declare_types", body)
+                except ClusterFull as error:  # Its backlog may wait for a limit of this command.
+                    log.warning("the owners of the task types were not recorded: %s", error)
+                    return
+
+    async def _declared(self) -> dict[str, list[str]]:
+        """The recorded owners of the handlers' types, each with those types."""
+        declared: dict[str, list[str]] = defaultdict(list)
+        for batch in _batches(list(self._handlers)):
+            reply = await self._client.call("declare_types", {"types": batch, "dry_run": True})
+            for owner, types in reply["shared"].items():
+                declared[owner] += types
+        return declared
 
     def _owner_of(self, type_: str) -> str:
         return f"{self._application}:{self._handlers[type_].function.__module__}"
@@ -133,3 +151,8 @@ class TypeOwners:
             f' encryption there: choose another name, as in @task("{renamed}") or, if you have'
             f" renamed the module or the application, use --take-over {shlex.quote(former)}"
         )
+
+
+def _batches(types: list[str]) -> list[list[str]]:
+    """At least one, because a request without types can prune."""
+    return [types[start : start + _TYPES_MAX] for start in range(0, len(types) or 1, _TYPES_MAX)]

@@ -1,9 +1,12 @@
 """A task type belongs to its application: others change neither its options nor its encryption."""
 
+from functools import partial
+
 import pytest
 
-from quorate import Client, Encrypted, Limit, task
+from quorate import Client, ClusterFull, Encrypted, Limit, task
 from quorate.cluster.errors import ConfigurationError
+from quorate.cluster.settings import ReplicaSettings
 from quorate.node.applying import ApplyOptions, apply_declarations, apply_types
 
 
@@ -96,6 +99,38 @@ async def test_a_pruned_type_is_free(client):
     await apply(client, plain(name="blog.pay"), "blog", prune=True)
 
     assert await apply(client, plain(ttl=2), "shop") == ["ttl: 1 -> 2"]
+
+
+@pytest.mark.slow
+async def test_an_application_may_have_more_types_than_one_worker_can_serve(client):
+    handlers = [plain(name=f"pay{number}")["tasks"][0] for number in range(1_001)]
+
+    await apply(client, {"tasks": [*handlers, Limit("crm", concurrency=1)]}, "shop", prune=True)
+
+    assert [limit["name"] for limit in await client.limits()] == ["crm"]
+    for name in ("pay0", "pay1000"):
+        assert await apply(client, plain(name=name), "blog") == ["belongs to shop:tasks"]
+
+
+@pytest.fixture
+def small_memory(monkeypatch):
+    settings = partial(ReplicaSettings, memory_bytes_max=1 << 20)
+    monkeypatch.setattr("quorate.testing.cluster.ReplicaSettings", settings)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("small_memory")
+async def test_a_full_cluster_gets_the_limit_for_which_its_tasks_wait(quorate_cluster):
+    async with Client(quorate_cluster.url, patience_seconds=0) as client:
+        for count in (100, 1):
+            with pytest.raises(ClusterFull):  # noqa: PT012
+                while True:
+                    tasks = [{"type": "pay", "limits": {"crm": 1}}] * count
+                    await client.call("submit_batch", {"tasks": tasks})
+
+        await apply(client, {"tasks": [*plain()["tasks"], Limit("crm", concurrency=1)]})
+
+        assert [limit["name"] for limit in await client.limits()] == ["crm"]
 
 
 @pytest.mark.parametrize("recorded", ["old", "old:tasks"], ids=["by the last release", "now"])
