@@ -217,7 +217,7 @@ def test_a_cancel_before_the_commit_says_when_to_call_it(client):
 def test_a_task_does_not_overtake_a_waiting_row_with_its_key(client, is_in_transaction):
     with crashing_after_commit():
         tasks.pack.using(key=7).enqueue("first")
-        tasks.pack.using(key=8).enqueue("unrelated")
+        tasks.pack.using(key=8).enqueue({"key": "7"})
 
     if is_in_transaction:
         transaction.atomic(tasks.pack.using(key=7).enqueue)("second")

@@ -99,7 +99,10 @@ class Courier:
             if len(page) < IDS_MAX:
                 break
         newest, own = max(keys, default=""), {row.id for row in rows}
-        return self._unsent(id_ for id_ in found[1:] if id_ < newest and id_ not in own)
+        ids = self._unsent(id_ for id_ in found[1:] if id_ < newest and id_ not in own)
+        # The text may be in the data of a row with another key, which has older rows of its own.
+        older = (row for batch in batches(ids) for row in self._store.read(batch))
+        return [row.id for row in older if _field_of(row, "key") in keys.values()]
 
     def _deliver_rows(self, rows: Sequence[Row], held: Held) -> RequestRefused | None:
         sending = self._send(sorted(rows), held)  # Dependencies are older than their dependants.
