@@ -14,8 +14,10 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from functools import partial
 from importlib.util import find_spec
 from os import environ
+from pathlib import Path
 from statistics import median
 from typing import Any
 
@@ -30,7 +32,7 @@ from comparison.processes import (
     in_new_directory,
 )
 from comparison.report import Rounds, summarize, table
-from real_work.systems import CONCURRENCY, SYSTEMS
+from real_work.systems import CONCURRENCY, SYSTEMS, on_quorate
 
 from benchmarks.host import free_ports
 from benchmarks.postgres import postgres
@@ -49,8 +51,8 @@ TARGETS = {
     ("django", "dramatiq"): 1.2,
     ("django_pool", "dramatiq"): 1.2,
     ("django_timeout", "celery"): 1.8,
-    ("django_default", "celery"): 6.0,
-    ("django_default", "dramatiq"): 6.0,
+    ("django_default", "celery-without-results"): 6.0,
+    ("django_default", "dramatiq-without-results"): 6.0,
     ("sqlalchemy", "dramatiq"): 1.0,
     ("http", "dramatiq"): 1.0,
 }
@@ -110,10 +112,10 @@ def drain(system: str, workload: str, receivers: Receivers, scale: float) -> dic
     """Return the tasks a second, and the processor time for a task."""
     tasks = round(WORKLOADS[workload] * scale)
     with in_new_directory() as processes:
-        nodes, command, variables = SYSTEMS[system](processes, workload, tasks)
+        nodes, command, variables, python = SYSTEMS[system](processes, workload, tasks)
         first = receivers.count(workload)
         variables |= receivers.environment(workload)
-        worker = processes.start("worker", [sys.executable, "-m", *command], variables)
+        worker = processes.start("worker", [python, "-m", *command], variables)
         processes.wait_for("the first task", lambda: receivers.count(workload) > first)
 
         def reading(at_tasks: float, seconds_max: float) -> tuple[float, ...]:
@@ -170,6 +172,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--systems", nargs="+", choices=SYSTEMS, default=list(SYSTEMS))
     parser.add_argument("--workloads", nargs="+", choices=WORKLOADS, default=list(WORKLOADS))
+    parser.add_argument("--released", type=Path, metavar="VENV", help="also this other version")
     parser.add_argument("--rounds", type=int, default=10)
     parser.add_argument("--quick", action="store_true", help="only check that the program runs")
     parser.add_argument("--json", action="store_true", help="print JSON, including each round")
@@ -178,6 +181,10 @@ def main() -> None:
         parser.error(f"--rounds must be at least 1, not {options.rounds}")
     if not options.quick and not find_spec("hiredis"):  # redis-py would use a slower parser.
         parser.exit(2, "Install hiredis (`pip install -e '.[peers]'`).\n")
+    if options.released:
+        python = str(options.released.absolute() / "bin" / "python")
+        SYSTEMS["released"] = partial(on_quorate, python=python)
+        options.systems.append("released")
     clean_up_on_sigterm()
     logging.getLogger("quorate").setLevel(logging.ERROR)  # Each new cluster would cause a warning.
     rounds: Rounds = {}

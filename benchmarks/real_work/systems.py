@@ -29,11 +29,14 @@ class Backlog(NamedTuple):
     nodes: list[servers.Node]
     command: list[object]  # What follows `python -m`.
     environment: dict[str, str]
+    python: str = sys.executable
 
 
-def on_quorate(processes: Processes, workload: str, tasks: int) -> Backlog:
+def on_quorate(
+    processes: Processes, workload: str, tasks: int, python: str = sys.executable
+) -> Backlog:
     environment = {INTERPRETED: "1"}  # As `pip install .` gives it.
-    nodes = servers.start_quorate(processes, [sys.executable, "-m", "quorate"], environment)
+    nodes = servers.start_quorate(processes, [python, "-m", "quorate"], environment)
     environment["QUORATE_URL"] = ",".join(f"http://{HOST}:{node.port}" for node in nodes)
     if workload.startswith("django"):
         command = ["django", "quorate_worker"]
@@ -46,7 +49,7 @@ def on_quorate(processes: Processes, workload: str, tasks: int) -> Backlog:
     with BlockingClient(environment["QUORATE_URL"]) as client:
         for first in range(0, tasks, BATCH):
             client.submit_many([task] * min(BATCH, tasks - first))
-    return Backlog(nodes, [*command, "--slots", CONCURRENCY], environment)
+    return Backlog(nodes, [*command, "--slots", CONCURRENCY], environment, python)
 
 
 def on_dramatiq(processes: Processes, _workload: str, tasks: int, *, stores: bool) -> Backlog:
