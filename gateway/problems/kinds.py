@@ -33,7 +33,8 @@ KINDS: Mapping[types.WorkProblemKind, Kind] = {
         "error",
         "task seems to kill its workers",
         "tasks seem to kill their workers",
-        "Cancel them, and look for a crash or a lack of memory in the logs of the lost workers.",
+        "Look for a crash or a lack of memory in the logs of the lost workers. Give the type"
+        " process=True, so that a crash ends only the handler's own process.",
     ),
     "no_worker": Kind(
         "error",
@@ -123,7 +124,7 @@ KINDS: Mapping[types.WorkProblemKind, Kind] = {
         "warning",
         "worker was lost in the last ten minutes",
         "workers were lost in the last ten minutes",
-        "Its tasks run again. The end of its log may show the cause.",
+        "The tasks of a lost worker run again. The end of its log may show the cause.",
         name="the worker {}",
     ),
     "backlog": Kind(
@@ -152,7 +153,8 @@ KINDS: Mapping[types.WorkProblemKind, Kind] = {
         "warning",
         "task waits for a key that a failed task holds",
         "tasks wait for keys that failed tasks hold",
-        "Retry or delete the failed tasks.",
+        "Mend the cause of the failure. Then `quorate resume ID` runs the failed task again, and"
+        " the others follow in order. Cancel the failed task to go on without it.",
         "failed",
     ),
     "small_limit": Kind(

@@ -12,10 +12,11 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 from quorate.cluster.state_machine.problems.census import Problems, Subject, Tally
 from quorate.cluster.state_machine.problems.endless import REPEATING_TASKS, Skips
 from quorate.cluster.state_machine.problems.progress import Backlog, LongRuns, SlowRuns, Stall
-from quorate.cluster.state_machine.problems.stuck import Unserved
+from quorate.cluster.state_machine.problems.stuck import HeldKeys, Unserved
 from quorate.cluster.state_machine.problems.troubled_workers import Blocked
 from quorate.cluster.state_machine.problems.unread_signals import Unread
 from quorate.cluster.state_machine.records.durations import OTHER
+from quorate.cluster.state_machine.records.error_patterns import first_line, shortened
 from quorate.cluster.state_machine.statistics.lapses import SKIPPED
 from quorate.cluster.state_machine.statistics.symptoms import Symptoms
 from quorate.gateway import time_slices
@@ -190,6 +191,8 @@ def _add_details(problem: types.WorkProblem, subject: Subject, tally: Tally, now
             wording.add_skips(problem, tally)
         case Unread():
             problem["signal"], problem["awaited_signal"] = tally.signal, tally.awaited
+        case HeldKeys():
+            problem["error"] = shortened(first_line(tally.error)) or None
         case SlowRuns():
             wording.add_slow_runs(problem, tally)
         case Backlog():

@@ -35,6 +35,11 @@ _HELD = {
 _LIMITS = {**_HELD, "queue": "the queue's rate or max_concurrency"}
 _LIMIT_ADVICE = "More workers would not help. Raise the limit, or submit fewer tasks."
 _KEY_ADVICE = "Tasks with one key run one at a time. Make them faster, or use more keys."
+_OLD_RUNS_ADVICE = (
+    "Find out what the running tasks wait for. A handler that waits for another task's result()"
+    " keeps its slot: run that task as a child, with context.step(). If the runs are only long,"
+    " start more workers."
+)
 _FAILING_ADVICE = "More workers would not help while most attempts fail. Look at their errors."
 
 
@@ -100,6 +105,13 @@ def add_skips(problem: types.WorkProblem, skips: Skips) -> None:
     problem["summary"] = f"a schedule's {runs} skipped"
 
 
+def _add_old_runs(problem: types.WorkProblem, runs: Obstacle) -> None:
+    holders = _holders(runs, _HELD[SLOTS])
+    problem["subject"] += f"; for {_duration(runs.quiet_ms)}, {holders}{_at(runs.place)}"
+    if runs.holders:
+        problem["task_id"] = runs.holders[0].id
+
+
 def _add_held_up(problem: types.WorkProblem, runs: LongRuns) -> None:
     problem["subject"] += f", such as the task {runs.task_id}{_at(runs.place)}"
     if runs.waiting:
@@ -138,6 +150,10 @@ def add_backlog(problem: types.WorkProblem, backlog: Backlog) -> None:
         problem["summary"] += f"; {_rates(backlog.flow)}"
     if 2 * backlog.flow.failed > backlog.flow.ended:
         problem["advice"] = _FAILING_ADVICE
+    if backlog.old_runs is not None:
+        _add_old_runs(problem, backlog.old_runs)
+        if backlog.usual_wait_ms is None:  # Otherwise such long runs are usual.
+            problem["advice"] = _OLD_RUNS_ADVICE
 
 
 def format_names(names: Iterable[str], count: int | None = None) -> str:

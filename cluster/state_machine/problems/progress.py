@@ -46,6 +46,7 @@ BOUND_MIN_MS: Final = 120_000
 NO_HISTORY_MS: Final = 3_600_000
 BACKLOG_MS: Final = 60_000  # A shorter wait for a slot is not reported.
 _GROWING_MS: Final = 5_000  # The same for a queue that is growing.
+_TREND_MS: Final = history.TREND_MINUTES * 60_000
 BOUND_FACTOR: Final = 3
 # Many runs must be late to stall a queue. So a few earlier outliers do not excuse them.
 _STALL_PERCENTILE: Final = 99
@@ -109,6 +110,7 @@ class Backlog(Tally):
         self.is_growing = False
         # If no run has ended lately: how long its tasks take, by the history of those that run.
         self.usual_wait_ms: int | None = None
+        self.old_runs: Obstacle | None = None  # If they have had all slots for the whole trend.
 
     @property
     def cause(self) -> tuple[str, str]:
@@ -142,6 +144,7 @@ class Judge:
         self.running = running
         self._runs: dict[Key, Runs] = {}
         self._slots_used: Counter[str] = Counter()  # By queue.
+        self._slot_holders: dict[str, list[list[Running]]] = {}  # Of each queue's full workers.
         self._flows: dict[str, Flow] = {}
         self._by_worker: dict[int, list[Running]] = {}
         self._by_limiter: dict[LimiterKey, list[Running]] = {}
@@ -228,9 +231,10 @@ class Judge:
     def judge_backlogs(self) -> Work:
         """Keep the backlogs that are worth reporting."""
         for subject, tally in list(self._problems.items()):
+            self.work = 1
             if isinstance(tally, Backlog) and not self._judge_backlog(subject.queue, tally):
                 del self._problems[subject]
-            yield 1
+            yield self.work
 
     def _earlier_ms(self, spec: SharedSpec, percent: int) -> int | None:
         """A percentile of the earlier runs, or the longest step if longer; None without history."""
@@ -285,6 +289,7 @@ class Judge:
             obstacle = None  # It waits for units that are saved, or for a batch.
         elif runs:
             obstacle = self._if_late(SLOTS, "", runs)
+            self._slot_holders.setdefault(spec.queue, []).append(runs)
         else:  # The workers are blocked, or do not ask for tasks.
             flow = self._flows.get(spec.queue, Flow(0))
             now_ms = self._view.wall_ms
@@ -354,7 +359,19 @@ class Judge:
         usual_ms = max(runs.percentile_ms(50) or 0 for runs in histories)
         if usual_ms > waited_ms and slots and not flow.ended:  # A longer wait refutes the history.
             backlog.usual_wait_ms = usual_ms * -(-backlog.count // slots)
+        backlog.old_runs = None if flow.ended else self._old_runs(queue)
         return waited_ms >= (_GROWING_MS if backlog.is_growing else BACKLOG_MS)
+
+    def _old_runs(self, queue: str) -> Obstacle | None:
+        """The runs that hold the slots for *queue*, if all are older than the trend."""
+        by_id = {run.task.id: run for runs in self._slot_holders.get(queue, ()) for run in runs}
+        self.work += len(by_id)
+        ran_ms = min([run.ran_ms for run in by_id.values()], default=0)
+        if ran_ms < _TREND_MS:
+            return None
+        seen = tuple(run.task for run in by_id.values() if self._view.sees(run.task.spec.queue))
+        place = next(filter(None, (place_of(self._view, task) for task in seen)), None)
+        return Obstacle(SLOTS, "", seen, ran_ms, _TREND_MS, place=place)
 
 
 def is_overdue(task: Task) -> bool:

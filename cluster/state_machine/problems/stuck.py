@@ -48,6 +48,7 @@ HELD_KEY: Final = "held_key"
 CRASHING_TASKS: Final = "crashing_tasks"
 _STOPPING: Final = (NO_WORKER, SMALL_LIMIT, UNKNOWN_LIMIT, HELD_KEY, STALLED)
 
+LOST_MS: Final = 600_000  # For how long a lost worker counts, and the task that has killed it.
 _FULL_PERCENT: Final = 80
 _LIST_WORK: Final = 8
 
@@ -62,6 +63,14 @@ class Unserved(Tally):
     def is_error(self, now_ms: int) -> bool:
         """Whether a worker should have started by now."""
         return now_ms - max(self.since_ms or 0, self.served_ms) >= STARTING_MS
+
+
+class HeldKeys(Tally):
+    """The tasks behind the keys of failed tasks."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.error: str | None = None  # Of the failed task `task_id`.
 
 
 def count(view: Viewpoint, problems: Problems, judge: Judge) -> Work:
@@ -205,8 +214,10 @@ def _held_keys(view: Viewpoint, problems: Problems) -> Work:
             spec = task.spec
             line = spec.queue_record.keys[key_of(task) or ""].waiting
             if line is not None and line.first is not None and view.sees(spec.queue):
-                tally = tally_of(problems, Subject(HELD_KEY, spec.queue, spec.type), Tally)
+                tally = tally_of(problems, Subject(HELD_KEY, spec.queue, spec.type), HeldKeys)
                 tally.add(task, len(line), view.due_since_ms(line.first))
+                if tally.task_id == task.id:
+                    tally.error = task.run.error if task.run else None
         yield CHUNK
 
 
@@ -216,11 +227,14 @@ def _crashing_tasks(view: Viewpoint, problems: Problems) -> Work:
     busy = [worker for worker in workers if worker.number in state.groups.suspects_of]
     tasks = [state.tables.tasks[task_id] for worker in busy for task_id in worker.leases.values()]
     tasks += [task for sub_queue in state.ready.suspects for task in sub_queue.tasks]
-    for chunk in chunks(tasks):
+    # A trial is short. With its dead letter, the type stays listed until its next crash.
+    for chunk in chunks([*tasks, *state.tables.dead]):
         for task in chunk:
             spec, run = task.spec, task.run
-            is_on_trial = run is not None and run.losses > 0 and suspects.is_on_trial(run)
-            if is_on_trial and view.sees(spec.queue):
+            if run is None or not run.losses or not suspects.is_on_trial(run):
+                continue
+            is_recent = view.wall_ms - (run.finished_at_ms or view.wall_ms) <= LOST_MS
+            if is_recent and view.sees(spec.queue):
                 tally = tally_of(problems, Subject(CRASHING_TASKS, spec.queue, spec.type), Tally)
                 tally.add(task, 1, task.created.wall_ms)
         yield CHUNK

@@ -20,7 +20,7 @@ from quorate.cluster.state_machine.problems.census import (
     tally_of,
 )
 from quorate.cluster.state_machine.problems.progress import SLOTS, Backlog, Stall, is_overdue
-from quorate.cluster.state_machine.problems.stuck import CRASHING_TASKS
+from quorate.cluster.state_machine.problems.stuck import CRASHING_TASKS, LOST_MS
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.tasks import leases
@@ -28,7 +28,6 @@ from quorate.cluster.state_machine.tasks import leases
 BLOCKED_SLOTS: Final = "blocked_slots"
 LOST_WORKER: Final = "lost_worker"
 
-LOST_MS: Final = 600_000  # For how long a lost worker counts.
 _STOP_HEARTBEATS: Final = 2  # A handler has this many intervals to hear of its timeout, and stop.
 
 

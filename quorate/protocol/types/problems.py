@@ -44,7 +44,7 @@ class WorkProblem(TypedDict):
     tenant_count: Count
     tenants: Annotated[list[NamedCount], "The five with the most tasks."]
     filters: Annotated[list[WorkFilter], "Together they find its tasks, and perhaps others."]
-    error: Annotated[str | None, "For `failing_tasks`: an example."]
+    error: Annotated[str | None, "For `failing_tasks` and `held_key`: an example."]
     retrying: Annotated[Count, "For `failing_tasks`: how many tasks wait for another attempt."]
     failed: Annotated[Count, "For `failing_tasks`: the dead letters of the last day."]
     failed_children: Annotated[Count, "For `failing_tasks`: the failed children of the last day."]

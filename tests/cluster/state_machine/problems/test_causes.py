@@ -108,6 +108,49 @@ def test_a_backlog_is_part_of_the_slow_runs_that_cause_it(site):
     assert [each["kind"] for each in site.problems()] == ["slow_runs"]
 
 
+def test_a_backlog_names_the_old_runs_that_hold_all_slots(site):
+    site.handler = lambda *_: HANGS
+    holders = site.submit(5, type_="report")
+    site.submit(5, type_="section")
+    leases = tuple(site.tables.workers["w"].leases)
+    site.do(Heartbeat("w", leases, "n1", places=(("report", PLACE),)))
+    site.run(4 * MINUTE, step=60, per_minute=2, type_="report")
+    (early,) = site.problems()
+    site.run(3 * MINUTE, step=60, per_minute=2, type_="report")
+
+    (problem,) = site.problems()
+    assert early["subject"] == "report, section in the queue default"
+    assert problem["subject"].endswith(
+        f"; for 7 min, 5 running tasks of report hold all slots of its workers, at {PLACE}"
+    )
+    assert problem["advice"].startswith("Find out what the running tasks wait for.")
+    assert problem["task_id"] in holders
+
+
+def test_old_runs_of_a_hidden_queue_are_not_named():
+    site = Site()
+    site.worker(slots=1, queues=("default", "secret"))
+    site.handler = lambda *_: HANGS
+    site.submit(type_="audit", queue="secret")
+    site.submit()
+    site.run(6 * MINUTE, step=60)
+
+    (problem,) = site.problems(sees="default".__eq__)
+    assert problem["subject"].endswith("tasks of other queues hold all slots of its workers")
+    assert problem["task_id"] == "t1"
+
+
+def test_a_held_key_has_the_error_of_the_task_that_it_names(site):
+    site.handler = lambda task, _: {"error": f"ValueError: {task.id}\nmore"}
+    for key in "ab":
+        site.submit(2, key=key, holds_key=True, max_attempts=1)
+        site.run(1)
+
+    (problem,) = site.problems()
+    assert (problem["kind"], problem["task_id"]) == ("held_key", "t1")
+    assert problem["error"] == "ValueError: t1"
+
+
 # Blocked slots.
 
 

@@ -161,6 +161,14 @@ def test_a_task_that_kills_its_workers_is_named_while_it_waits_and_while_it_runs
     assert stuck(driver, sees=lambda _: False) == {}
 
 
+def test_a_task_that_has_failed_for_killing_its_workers_is_named_for_ten_minutes(driver):
+    driver.crash("killer", 3)
+
+    assert driver.machine.state.tables.tasks["killer"].status == "failed"
+    assert stuck(driver, 9 * MINUTE_MS) == {"crashing_tasks default killer": 1}
+    assert stuck(driver, 11 * MINUTE_MS) == {}
+
+
 def test_a_lost_worker_counts_for_ten_minutes():
     driver = Driver()
     driver.worker()
