@@ -11,6 +11,7 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 
 from quorate.cluster.state_machine.problems.census import Problems, Subject, Tally
 from quorate.cluster.state_machine.problems.endless import REPEATING_TASKS, Skips
+from quorate.cluster.state_machine.problems.limited_steps import StepBacklog
 from quorate.cluster.state_machine.problems.progress import Backlog, LongRuns, SlowRuns, Stall
 from quorate.cluster.state_machine.problems.stuck import HeldKeys, Unserved
 from quorate.cluster.state_machine.problems.troubled_workers import Blocked
@@ -195,6 +196,9 @@ def _add_details(problem: types.WorkProblem, subject: Subject, tally: Tally, now
             problem["error"] = shortened(first_line(tally.error)) or None
         case SlowRuns():
             wording.add_slow_runs(problem, tally)
+        case StepBacklog():
+            wording.add_backlog(problem, tally)
+            problem["filters"][0]["status"] = "blocked"
         case Backlog():
             wording.add_backlog(problem, tally)
 

@@ -48,6 +48,8 @@ class Observations:
         # The statistics lack the runs that end in a sleep or a wait. So this has the longest step
         # of each queue and type, and when it ended.
         self._steps: dict[Key, tuple[int, int]] = {}
+        # By time and queue: how many workflows waited for a limit. See `limited_steps.py`.
+        self.limited: dict[int, dict[str, int]] = {}
 
     def update(self, view: Viewpoint) -> Generator[int, None, list[Running]]:
         """Observe all queues, whatever the reader may see. Return the running tasks."""

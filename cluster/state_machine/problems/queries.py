@@ -11,6 +11,7 @@ from quorate.cluster.state_machine.model import PENDING, arrival_of
 from quorate.cluster.state_machine.problems import (
     endless,
     failing_workers,
+    limited_steps,
     progress,
     retrying,
     stuck,
@@ -101,6 +102,7 @@ def count_waiting(state: State, query: CountWaiting) -> Census[Waits]:
 
 def _count_troubles(query: CountTroubles, view: Viewpoint, troubles: Troubles) -> Work:
     running = yield from query.observations.update(view)
+    limited = yield from limited_steps.observe(view, query.observations)
     if query.only_observes:
         return
     judge = progress.Judge(view, troubles.found, query.observations, running)
@@ -111,6 +113,7 @@ def _count_troubles(query: CountTroubles, view: Viewpoint, troubles: Troubles) -
     yield from judge.conclude()
     yield from stuck.count_key_lines(view, troubles.found, judge)
     yield from judge.judge_backlogs()
+    yield from limited_steps.judge(view, troubles.found, query.observations, limited)
     yield from endless.count(view, troubles.found, judge)
     yield from unread_signals.count(view, troubles.found)
     yield from troubled_workers.count(view, troubles.found)

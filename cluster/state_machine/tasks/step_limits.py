@@ -123,6 +123,17 @@ def postpone(state: State, task: Task, step: Step, attempts: Attempts) -> bool:
     return True
 
 
+def longest_line(state: State, task: Task, attempts: Attempts) -> Limiter:
+    """The limiter that holds a waiting function back most. All its limits must exist."""
+    return _longest_line(state, _limiters(state, task, attempts))
+
+
+def _longest_line(state: State, limiters: Limiters) -> Limiter:
+    # Lines that have ended must count as equal, because snapshots leave them out.
+    longest, _ = max(limiters, key=lambda pair: max(pair[0].line_ms(), state.now.cluster_ms))
+    return longest
+
+
 def _has_turn(state: State, limiter: Limiter, attempts: Attempts) -> bool:
     return _wall_ms(state, limiter.line_ms()) >= attempts.turn_ms
 
@@ -132,8 +143,7 @@ def _left_ms(state: State, task: Task, attempts: Attempts) -> int:
     if state.flow.missing_of(attempts.limits):
         return REVIEW_MS
     limiters = _limiters(state, task, attempts)
-    # Lines that have ended must count as equal, because snapshots leave them out.
-    longest, _ = max(limiters, key=lambda pair: max(pair[0].line_ms(), state.now.cluster_ms))
+    longest = _longest_line(state, limiters)
     return max(0, attempts.turn_ms - _advance_ms(limiters, longest) // 2 - state.now.wall_ms)
 
 

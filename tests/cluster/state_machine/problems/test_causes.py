@@ -74,6 +74,15 @@ def test_a_backlog_that_grows_for_five_minutes_is_named_whatever_holds_it(settin
     assert "Start more workers" not in problem["advice"]
 
 
+def test_a_backlog_behind_keys_counts_only_the_visible_tasks_that_wait(site):
+    site.handler = lambda *_: HANGS
+    site.submit(type_="sync", key="alone")
+    site.run(8 * MINUTE, step=15, per_minute=2, key="k", type_="sync")
+
+    assert [(each["kind"], each["count"]) for each in site.problems()] == [("backlog", 15)]
+    assert site.problems(sees="other".__eq__) == []
+
+
 def test_a_very_slow_rate_at_half_the_inflow_is_named_too(site):
     site.handler = lambda *_: 0
     site.do(SetQueue("default", QueueSettings(rate=Rate(1, 60_000))))
@@ -87,6 +96,48 @@ def test_a_burst_under_a_rate_that_then_drains_is_no_problem(site):
 
     assert burst | site.watch(20 * MINUTE, every=60, step=10, per_minute=3) == set()
     assert site.tables.tally.by_status["pending"] <= 1
+
+
+def run_limited_steps(site, minutes, *, per_minute, limits=(("wide", 1), ("smtp", 1))):
+    """Run workflows whose step may start twice a minute. Return the kinds of problems listed."""
+    site.do(SetLimit("smtp", LimitSettings(rate=Rate(1, 30_000))))
+    site.do(SetLimit("wide", LimitSettings(rate=Rate(1, 10))))
+    site.handler = lambda *_: HANGS
+    begun, seen = NewStep("send#1", attempt=NewAttempt(limits=limits)), set()
+    for _ in range(2 * minutes):
+        site.run(30, step=30, per_minute=per_minute, tenant="big")
+        for token, task_id in list(site.tables.workers["w"].leases.items()):
+            site.do(AddSteps(task_id, token, (begun,), (), "json", replay=4))
+            if site.tables.tasks[task_id].run.steps.by_name["send#1"].attempts.waits_for_limit:
+                site.do(Suspend(task_id, token, (("send#1",),), replay=4))
+            else:
+                site.do(Complete(task_id, token, b"1"))
+        seen |= {each["kind"] for each in site.problems()}
+    return seen
+
+
+def test_workflows_whose_steps_pile_up_at_a_limit_are_a_backlog(site):
+    early = run_limited_steps(site, 5, per_minute=6)
+    run_limited_steps(site, 1, per_minute=6)
+    (text,), (problem,) = site.texts(), site.problems()
+    hidden = site.problems(sees=lambda _queue: False)
+    run_limited_steps(site, 2, per_minute=0)
+
+    assert (early, hidden, site.problems()) == (set(), [], [])
+    assert text.startswith("warning backlog: ")
+    assert "held back by the limit smtp" in text
+    assert problem["tenants"][0]["name"] == "big"
+    assert problem["filters"] == [{"queue": "default", "status": "blocked"}]
+
+
+def test_a_burst_of_steps_at_a_limit_that_then_drains_is_no_problem(site):
+    burst = run_limited_steps(site, 2, per_minute=8)
+
+    assert burst | run_limited_steps(site, 6, per_minute=1) == set()
+
+
+def test_steps_that_pile_up_at_a_missing_limit_are_only_that_problem(site):
+    assert run_limited_steps(site, 6, per_minute=4, limits=(("smpt", 1),)) == {"unknown_limit"}
 
 
 def test_a_backlog_of_failing_attempts_asks_for_no_workers(site):
@@ -303,6 +354,15 @@ def test_a_schedule_is_listed_until_it_runs_again(site):
     once = [f"notice skipped_occurrences: a schedule's latest run was skipped: {subject}"]
     twice = [f"warning skipped_occurrences: a schedule's latest 2 runs were skipped: {subject}"]
     assert seen == [[], [], [], once, once, twice, twice, []]
+
+
+def test_a_stopped_schedule_of_a_hidden_queue_is_not_listed(site):
+    daily(site)
+    site.handler = lambda *_: snooze(60 * HOUR)
+    site.run(2 * DAY, step=6 * HOUR)
+
+    assert [each["kind"] for each in site.problems()] == ["skipped_occurrences"]
+    assert site.problems(sees="other".__eq__) == []
 
 
 def test_a_run_that_snoozes_for_days_and_its_schedule_are_one_problem(site):
