@@ -45,6 +45,8 @@ OUTDATED = 0.25  # The share of workers that have only the first version. As man
 CHANGED = 0.08  # The share of first children that a run gives other data.
 ANNOUNCED = 0.7  # The share of ordinary functions whose beginning is saved.
 TIMED = 0.08  # The share of waits before which a timeout fires in the handler's own code.
+STAYED = 0.1  # The share of waits before which a run stays in its slot, past its timeout.
+STAY_MS = 500  # The untimed time that it asks for.
 WARNED = 0.1  # The share of requests with a warning.
 ENDS = {"returns": 11, "raises": 5, "snoozes": 1, "crashes": 2, "hangs": 1}  # With their weights.
 BACKOFFS = (None, Backoff(initial_ms=50), Backoff(initial_ms=900))
@@ -173,8 +175,9 @@ class _AttemptRun(WorkflowRun):
             if not isinstance(command, AddSteps):
                 return command
             steps = tuple(self._marked(new, command) for new in command.steps)
+            extra_ms = untimed_ms if steps else STAY_MS
             return replace(
-                command, steps=steps, replay=self._version, warnings=warnings, untimed_ms=untimed_ms
+                command, steps=steps, replay=self._version, warnings=warnings, untimed_ms=extra_ms
             )
 
         await super()._send(with_newer_fields)
@@ -246,6 +249,9 @@ class _ShieldedRun(_TreeRun):
 
     async def _wait(self, label: str, wait: Wait) -> bool:
         self._is_shielded = self._program.shields and label == f"do{len(self._program.waits) - 1}"
+        if self._lease.timeout_ms and self._rng.random() < STAYED:
+            await self._add([])
+            await self._worker.rest(self._lease.timeout_ms / 1_000)
         return await super()._wait(label, wait)
 
     def _cancelled_at(self) -> float:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from contextlib import ExitStack
 from functools import partial
 from typing import Any
@@ -30,6 +31,7 @@ PROFILE = "sagas"
 
 bug_in = partial(workflows.bug_in, profile=PROFILE)
 field_bug = partial(workflows.field_bug, profile=PROFILE)
+handler_bug = partial(workflows.handler_bug, profile=PROFILE)
 skip_bug = partial(workflows.skip_bug, profile=PROFILE)
 
 # Versions, and what is only kept.
@@ -61,6 +63,11 @@ skip_bug(
     "hung-runs-delay-news",
     "news during a run skips the backoff",
 )
+
+
+@handler_bug(AddSteps, "stays-time-out", "a request without steps can put off the timeout")
+def _stays_time_out(original: Any, state: Any, command: Any) -> Any:
+    return original(state, command if command.steps else dataclasses.replace(command, untimed_ms=0))
 
 
 @bug_in(step_attempts, "cut_off", "timeouts-fail-tasks", "a timeout counts against functions")

@@ -22,7 +22,7 @@ from quorate.cluster.state_machine.operations.records import Operation, Operatio
 from quorate.cluster.state_machine.output.queries import GetOutput, OutputPage
 from quorate.cluster.state_machine.records.steps import DETACHED, ERASED, WITHDRAWN, Steps
 from quorate.cluster.state_machine.records.tasks import TaskRun
-from quorate.cluster.state_machine.rule_versions import HELD_CANCEL_FROM
+from quorate.cluster.state_machine.rule_versions import HELD_CANCEL_FROM, STAYS_FROM
 from quorate.cluster.state_machine.schedules.commands import RunSchedule
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.step_values import (
@@ -188,6 +188,15 @@ class Change(NamedTuple):
         """Whether a worker has added or changed steps, other than by cancelling open ones."""
         command = self.accepted
         return isinstance(command, AddSteps) and not all(new.cancel for new in self.stored)
+
+    @property
+    def is_stay(self) -> bool:
+        """Whether a worker has asked for untimed seconds, in a request that adds no step."""
+        command = self.command
+        if not isinstance(command, AddSteps) or not isinstance(self.reply, Accepted):
+            return False
+        adds_none = all(new.cancel for new in command.steps)
+        return adds_none and command.untimed_ms > 0 and self.rules >= STAYS_FROM
 
     @property
     def is_stop(self) -> bool:

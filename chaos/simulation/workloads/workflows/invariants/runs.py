@@ -108,6 +108,8 @@ class RunPromises:
             self._force(command.task_id, change.log_index)
         for task_id in change.erased:
             self._force(task_id, change.log_index, is_certain=False)
+        if isinstance(command, AddSteps) and change.is_stay:
+            self._stepped_ms[command.lease_token] = change.cluster_ms + command.untimed_ms
         command = change.accepted
         if isinstance(command, Register):
             if command.runs_steps:
@@ -162,7 +164,7 @@ class RunPromises:
             is_by_handler = has_confirmed or isinstance(command, Restart)
             if not is_by_handler and task.id not in self._forced:
                 yield "a cancelled task can finish its compensation", task.id
-        elif event.error == "timeout" and event.lease_token in self._stepped_ms:
+        elif _is_past_timeout(event) and event.lease_token in self._stepped_ms:
             since_ms = event.time_ms - self._stepped_ms[event.lease_token]
             if since_ms < (task.spec.policy.timeout_ms or 0):
                 yield "a timeout counts anew after a step", f"{task.id} after {since_ms} ms"
@@ -191,3 +193,8 @@ class RunPromises:
                 and other.id not in change.after
             ):
                 yield from self._order.check(change, task, other)
+
+
+def _is_past_timeout(event: Event) -> bool:
+    """A run becomes overdue at its deadline, and may time out much later."""
+    return event.kind == "overdue" or event.error == "timeout"
