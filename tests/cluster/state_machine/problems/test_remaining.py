@@ -59,6 +59,13 @@ def test_a_task_that_its_limit_can_never_admit_is_not_due(driver):
     assert left(driver) == {"over_limit": 1}
 
 
+def test_a_task_whose_limit_does_not_exist_is_not_due(driver):
+    driver.worker()
+    driver.submit("a", limits=(("api", 1),))
+
+    assert left(driver) == {"over_limit": 1}
+
+
 def test_tasks_behind_the_key_of_a_failed_task_are_not_due(driver):
     driver.worker()
     driver.submit("a", "b", key="k", holds_key=True)
