@@ -60,8 +60,7 @@ class WaitingRow(NamedTuple):
 class Outbox:
     """Tasks that exist if and only if a database transaction commits.
 
-    The rows that a crashed process has left behind are submitted by each worker whose modules hold
-    the `Outbox`, and by each process that adds rows.
+    A worker whose modules hold an `Outbox` submits the rows that a crashed process has left behind.
     `add` and `adeliver` are for async code. The other methods block, whatever the engine is.
     """
 
@@ -226,7 +225,7 @@ class Outbox:
                     "the outbox's database is in memory: its rows are submitted only by `flush`,"
                     " and by the test fixture's methods"
                 )
-            return Relay(store, self._client, may_lack_worker=True)
+            return Relay(store, self._client)
 
         # The copies that `execution_options` makes of an engine share its dialect.
         return relay_of((self, engine.dialect), create)

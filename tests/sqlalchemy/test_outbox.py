@@ -313,16 +313,6 @@ def test_a_worker_delivers_what_a_crash_left_behind(outbox, engine, client):
     assert (outbox.discard(damaged.id), rows_in(outbox, engine)) == (1, [])
 
 
-@pytest.mark.slow
-def test_a_process_that_adds_rows_delivers_what_a_crash_left_behind(outbox, engine, client):
-    leave_behind(outbox, engine, confirm.submission(1))
-
-    commit(outbox, engine, confirm.submission(2))
-
-    until(lambda: not rows_in(outbox, engine))
-    assert orders(client) == [1, 2]
-
-
 @pytest.mark.parametrize("has_changed", [False, True], ids=["same body", "other body"])
 def test_a_task_that_was_removed_before_its_row_is_not_made_again(
     outbox, engine, client, has_changed

@@ -42,13 +42,11 @@ class Relay:
     """Delivers the rows of one store.
 
     One thread submits the rows that this process has just committed, in *rounds*. Another *sweeps*
-    the table: in a worker always, and elsewhere for as long as rows have to be tried again. If it
-    *may_lack_worker*, it also sweeps while rows come, for what a crashed process has left behind.
+    the table: in a worker always, and elsewhere for as long as rows have to be tried again.
     """
 
-    def __init__(self, store: Store, client: Client, *, may_lack_worker: bool = False) -> None:
+    def __init__(self, store: Store, client: Client) -> None:
         self.store = store
-        self._may_lack_worker = may_lack_worker
         self._courier = Courier(store, client)
         self._changed = threading.Condition()  # Guards `_expected` and the fields after it.
         self._stopped = threading.Event()
@@ -231,8 +229,6 @@ class Relay:
                 self._attempt(self._courier.delete_delivered)
         with self._changed:
             self._rounds_ended += 1
-            if ended and self._is_standing_in():
-                self._sweeper = self._sweeper or self._start(self._sweep)
             self._changed.notify_all()
         return len(ended)
 
@@ -244,15 +240,10 @@ class Relay:
         self._changed.notify_all()
         self._sweeper = self._sweeper or self._start(self._sweep)
 
-    def _is_standing_in(self) -> bool:
-        """Whether it sweeps in place of a worker."""
-        return self._may_lack_worker and self._follower is not None
-
     def _sweep(self) -> None:
         while True:
             with self._changed:
-                is_wanted = self._workers or self._has_leftovers or self._is_standing_in()
-                if self._stopped.is_set() or not is_wanted:
+                if self._stopped.is_set() or not (self._workers or self._has_leftovers):
                     self._sweeper = None
                     return
             self._sweep_once()
