@@ -79,6 +79,7 @@ export function problemCard(problem) {
 			isIncident && p(`${sentence(summary)} The first failed `, age(since), "."),
 			isLong &&
 				p(brief(subject, 600), problem.key && [": ", h("code", brief(problem.key, 80))], "."),
+			!isIncident && error && p("The error: ", h("code", brief(error, 200)), "."),
 			problem.signal && signalNames(problem),
 			(isIncident || problem.type_count > 1) &&
 				nameList("Types", problem.types, problem.type_count),

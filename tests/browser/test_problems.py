@@ -109,7 +109,10 @@ def a_failed_task_holds_a_key(client):
         client.submit("book", queue="keys", key="k", key_on_failure="hold", max_attempts=1)
     run(client, "keys", ["KeyError: 'account'"])
     yield
-    yield [("held_key", "book", "2 tasks wait for keys"), ("failing_tasks", "book", "has failed")]
+    yield [
+        ("held_key", "KeyError: 'account'", "2 tasks wait for keys"),
+        ("failing_tasks", "book", "has failed"),
+    ]
     clear(client, "keys")
 
 
