@@ -145,7 +145,8 @@ async def test_a_search_for_content_is_refused(guarded, web, tokens, call, name)
 
     assert answer.status == 403
     async with Client(guarded.url, token=tokens["monitor"]) as client:
-        with pytest.raises(RequestRefused, match=f"cannot search by '{name}'"):
+        dotted = name.replace("[a]", ".a")
+        with pytest.raises(RequestRefused, match=f"cannot search by '{dotted}'"):
             await client.call(call, query)
 
 

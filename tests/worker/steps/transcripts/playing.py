@@ -131,6 +131,7 @@ class _Play:
         shown = (_PROPOSED_ID.sub("", each) for each in shown)
         for pattern, recorded in _RECORDED_ADVICE.items():
             shown = [re.sub(pattern, recorded, each) for each in shown]
+            text = re.sub(pattern, recorded, text) if "match_steps" in pattern else text
         self._lines.append(" ".join([f"{self._loop.time():.4f}", text, *shown]))
 
     def _note_of_program(self, text):
