@@ -12,7 +12,7 @@ from tqdm import tqdm
 from quorate import BlockingClient, Client, Context, RequestRefused, TaskFailed, task
 from tests.waiting import until
 
-pytestmark = pytest.mark.filterwarnings("error")
+pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("error")]
 
 go_on = threading.Event()
 

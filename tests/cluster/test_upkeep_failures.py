@@ -22,6 +22,8 @@ from tests.cluster.conftest import a_task
 from tests.cluster.test_lost_entries import until_upgraded
 from tests.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(autouse=True)
 def short_pauses(monkeypatch):

@@ -12,6 +12,8 @@ from quorate.cluster.state_machine.new_task import TypeOptions
 from quorate.node.applying import ApplyOptions, apply_declarations, apply_types
 from tests.intervals import DECADE
 
+pytestmark = pytest.mark.slow
+
 
 def crm(count=10):
     return Limit("crm", rate=f"{count}/minute", per="tenant")
@@ -154,7 +156,6 @@ async def test_a_mistake_changes_nothing(client, objects, message):
     assert await owners(client) == {}
 
 
-@pytest.mark.slow
 def test_the_command_prints_each_change(command_line, quorate_cluster, tmp_path):
     (tmp_path / "limits.py").write_text("import quorate\ncrm = quorate.Limit('crm', rate='1/s')")
 

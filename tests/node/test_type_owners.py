@@ -9,6 +9,8 @@ from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.settings import ReplicaSettings
 from quorate.node.applying import ApplyOptions, apply_declarations, apply_types
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 async def client(quorate_cluster):
@@ -101,7 +103,6 @@ async def test_a_pruned_type_is_free(client):
     assert await apply(client, plain(ttl=2), "shop") == ["ttl: 1 -> 2"]
 
 
-@pytest.mark.slow
 async def test_an_application_may_have_more_types_than_one_worker_can_serve(client):
     handlers = [plain(name=f"pay{number}")["tasks"][0] for number in range(1_001)]
 
@@ -118,7 +119,6 @@ def small_memory(monkeypatch):
     monkeypatch.setattr("quorate.testing.cluster.ReplicaSettings", settings)
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("small_memory")
 async def test_a_full_cluster_gets_the_limit_for_which_its_tasks_wait(quorate_cluster):
     async with Client(quorate_cluster.url, patience_seconds=0) as client:

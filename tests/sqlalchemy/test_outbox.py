@@ -36,6 +36,8 @@ from tests.tokens import write_tokens
 from tests.upgrade.released import since
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 TRACE = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 
 
@@ -152,7 +154,6 @@ def test_a_mistake_is_refused_before_the_commit(sqlite, submission, error, messa
         commit(Outbox(engine, sa.MetaData()), engine, submission)
 
 
-@pytest.mark.slow
 def test_rows_wait_while_the_cluster_is_down(engine, client, caplog):
     outbox = created(engine, client=Client())
     with socket.socket() as silent:
@@ -166,7 +167,6 @@ def test_rows_wait_while_the_cluster_is_down(engine, client, caplog):
     assert (orders(client), rows_in(outbox, engine)) == ([1], [])
 
 
-@pytest.mark.slow
 def test_a_row_whose_task_was_deleted_counts_as_delivered(outbox, engine, client):
     keyed = confirm.using(idempotency_key="order-1")
     client.call("delete_task", {"id": client.submit(keyed, 1).id})
@@ -177,7 +177,6 @@ def test_a_row_whose_task_was_deleted_counts_as_delivered(outbox, engine, client
     assert (orders(client), outbox.refused()) == ([2], [])
 
 
-@pytest.mark.slow
 def test_a_full_queue_delays_only_its_own_rows(outbox, engine, client):
     client.set_queue("narrow", max_length=1)
     narrow = [confirm.using(queue="narrow").submission(order) for order in (1, 2)]
@@ -190,7 +189,6 @@ def test_a_full_queue_delays_only_its_own_rows(outbox, engine, client):
     assert (orders(client), outbox.refused()) == ([1, 2, 3], [])
 
 
-@pytest.mark.slow
 def test_a_row_that_has_to_wait_holds_its_key(outbox, engine, client):
     client.refuse_type("held")
     commit(outbox, engine, Submission("held", 1, key="a"), Submission("free", 2, key="a"))
@@ -204,7 +202,6 @@ def test_a_row_that_has_to_wait_holds_its_key(outbox, engine, client):
     assert (before, [each["data"] for each in client.tasks(sort="oldest")]) == ([4], [4, 1, 2, 3])
 
 
-@pytest.mark.slow
 def test_a_sweep_keeps_the_order_of_a_key_across_batches_and_traces(outbox, engine, client):
     rows = leave_behind(outbox, engine, *(Submission("a", n, key="a") for n in range(600)))
     with engine.begin() as connection:
@@ -217,7 +214,6 @@ def test_a_sweep_keeps_the_order_of_a_key_across_batches_and_traces(outbox, engi
     assert [each["data"] for each in client.tasks(sort="oldest")] == list(range(600))
 
 
-@pytest.mark.slow
 def test_the_cluster_of_a_test_gets_no_row_that_the_test_has_not_added(outbox, engine, client):
     real = {"id": new_id(), "submission": Submission("confirm", 1, key="a").to_json()}
     with engine.begin() as connection:
@@ -230,7 +226,6 @@ def test_the_cluster_of_a_test_gets_no_row_that_the_test_has_not_added(outbox, e
     assert (orders(client), rows_in(outbox, engine)[0].id) == ([2], real["id"])
 
 
-@pytest.mark.slow
 def test_rows_wait_for_the_end_of_maintenance_and_for_their_type(outbox, engine, client):
     client.begin_maintenance()
     client.refuse_type("held")
@@ -248,7 +243,6 @@ def test_rows_wait_for_the_end_of_maintenance_and_for_their_type(outbox, engine,
     )
 
 
-@pytest.mark.slow
 def test_a_refused_row_is_kept_with_its_reason_and_can_be_retried(outbox, engine, client):
     taken = client.submit("other", 0, id=new_id()).id
 
@@ -296,7 +290,6 @@ def test_a_worker_waits_for_the_table(engine, client, caplog):
         until(lambda: orders(client) == [1])
 
 
-@pytest.mark.slow
 def test_a_worker_delivers_what_a_crash_left_behind(outbox, engine, client):
     leave_behind(outbox, engine, *(confirm.submission(order) for order in range(300)))
     with engine.begin() as connection:
@@ -370,7 +363,6 @@ def test_the_fixture_runs_the_tasks_of_an_engine_in_memory(sqlite, quorate_clust
     of_test.dispose()
 
 
-@pytest.mark.slow
 def test_the_fixture_runs_the_tasks_that_handlers_add(outbox, engine, quorate_cluster):
     done = []
 
@@ -410,7 +402,6 @@ else:
 """
 
 
-@pytest.mark.slow
 def test_a_program_and_its_fork_submit_their_tasks_before_they_end(sqlite, quorate_cluster, client):
     created(sa.create_engine(sqlite, poolclass=sa.NullPool))
 

@@ -10,6 +10,8 @@ from quorate import BlockingClient, GiveUp, TaskFailed, TaskUnknown, schedule, t
 from quorate.testing import idleness
 from quorate.worker.session.session import STALL_SECONDS
 
+pytestmark = pytest.mark.slow
+
 HOUR = 3600
 
 
@@ -155,7 +157,6 @@ def test_a_dead_letter_without_an_exception_raises_task_failed(quorate_cluster):
         quorate_cluster.run_until_idle()
 
 
-@pytest.mark.slow
 def test_a_task_that_never_ends_is_an_error(quorate_cluster, monkeypatch):
     monkeypatch.setattr(idleness, "RUNS_MAX", 5)
     quorate_cluster.serve(charge)
@@ -185,7 +186,6 @@ def test_advance_runs_only_the_retries_of_that_time(quorate_cluster):
     assert (handle.status(), handle.task()["attempts"]) == ("retrying", 2)
 
 
-@pytest.mark.slow
 def test_advance_runs_each_occurrence_of_a_schedule(quorate_cluster):
     quorate_cluster.serve(hourly)
 
@@ -231,7 +231,6 @@ def test_advance_lets_a_rate_limit_start_more_tasks(quorate_cluster, per):
     assert (at_first, statuses(quorate_cluster, note).count("completed")) == (1, 3)
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("noticed_stalls")
 def test_the_clock_waits_for_a_worker_that_has_stalled(quorate_cluster):
     @task("blocking")
@@ -270,7 +269,6 @@ def test_a_running_task_keeps_its_lease(quorate_cluster, monkeypatch, caplog):
     assert (handle.status(), handle.task()["deliveries"]) == ("completed", 1)
 
 
-@pytest.mark.slow
 def test_advance_waits_for_a_child_that_takes_long(quorate_cluster, monkeypatch):
     monkeypatch.setattr(idleness, "LONG_RUN_SECONDS", 0)
 

@@ -24,6 +24,8 @@ from quorate import (
 )
 from tests.worker.batch_handlers import in_process, on_loop, on_thread
 
+pytestmark = pytest.mark.slow
+
 KINDS = pytest.mark.parametrize(
     "handler", [on_loop, on_thread, pytest.param(in_process, marks=pytest.mark.slow)]
 )
@@ -53,7 +55,6 @@ def test_each_item_gets_its_own_result_or_exception(quorate_cluster, handler):
     assert found == [[1, 4], "3 is odd", [2, 4], [3, 4], [4, 1]]
 
 
-@pytest.mark.slow
 @KINDS
 def test_a_batch_that_raises_is_halved_until_one_item_fails(quorate_cluster, handler):
     found = outcomes(quorate_cluster, handler, [2, 13, 4, 6])
@@ -61,7 +62,6 @@ def test_a_batch_that_raises_is_halved_until_one_item_fails(quorate_cluster, han
     assert found == [[1, 1], "ConnectionError: unlucky", [2, 2], [3, 2]]
 
 
-@pytest.mark.slow
 def test_only_the_item_that_kills_its_process_fails(quorate_cluster):
     result, error = outcomes(quorate_cluster, in_process, [2, 666])
 
@@ -109,7 +109,6 @@ def test_nothing_derives_from_the_unfit_item_of_another_tenant(quorate_cluster):
         assert [client.task(each.id)["origin"] for each in derived[:2]] == [None, None]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("count", [1, 2])
 def test_a_cancelled_workflow_whose_type_now_has_batches_is_cancelled(quorate_cluster, count):
     @task("changed")
@@ -150,7 +149,6 @@ def test_a_snoozed_batch_stays_whole(quorate_cluster):
     assert calls == [[1, 2, 3]] * 2
 
 
-@pytest.mark.slow
 def test_data_from_http_that_does_not_fit_is_left_out(quorate_cluster):
     quorate_cluster.serve(mirror)
     for data in ({"x": 1}, {"y": 2}, {"x": 3}):
@@ -196,7 +194,6 @@ async def test_a_workflow_without_a_cluster_runs_its_items_singly():
         await context.step("half", on_loop, 3)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("size", [600_000, 1_500_000])
 def test_large_items_and_results_share_a_batch(quorate_cluster, size):
     @batch_task("grow", size=3, wait=600)
@@ -294,7 +291,6 @@ def test_the_handler_is_stopped_when_all_items_are_cancelled(quorate_cluster):
     assert [each.ended()["status"] for each in held.handles] == ["cancelled"] * 2
 
 
-@pytest.mark.slow
 def test_a_stopping_worker_returns_an_unfinished_batch(quorate_cluster):
     held = Held(quorate_cluster)
 

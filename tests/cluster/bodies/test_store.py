@@ -18,6 +18,8 @@ from tests.cluster.conftest import a_task
 from tests.cluster.test_lost_entries import until_upgraded
 from tests.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 # Three packs, and one body that is in none.
 DATA = {f"t{number}": random.Random(number).randbytes(1_000) for number in range(10)}
 SMALL = {"pack_bytes": 3_000, "body_cache_bytes": 0, "tail_entries": 0}
@@ -69,7 +71,6 @@ async def test_a_restarted_node_has_all_bodies(cluster):
     assert await data_on(await nodes.start("node1")) == DATA
 
 
-@pytest.mark.slow
 async def test_a_node_has_the_bodies_once_it_has_installed_a_snapshot(cluster):
     nodes = await filled(cluster, 3, away="node3")
 
@@ -79,7 +80,6 @@ async def test_a_node_has_the_bodies_once_it_has_installed_a_snapshot(cluster):
     assert data_in(read_directory(nodes.data / "node3")) == DATA
 
 
-@pytest.mark.slow
 async def test_damaged_and_missing_packs_are_fetched_from_a_peer(cluster):
     nodes = await filled(cluster, 3)
     node = nodes.replicas["node1"]
@@ -95,7 +95,6 @@ async def test_damaged_and_missing_packs_are_fetched_from_a_peer(cluster):
     assert data_in(read_directory(nodes.data / "node1")) == DATA
 
 
-@pytest.mark.slow
 async def test_a_pack_that_went_while_its_node_was_down_counts_as_damage(cluster):
     nodes = await filled(cluster, 3, tail_entries=100)  # A transfer would bring the bodies too.
     await nodes.stop("node1")

@@ -9,6 +9,8 @@ import pytest
 from quorate import BlockingClient, QueueFull
 from quorate.client.copies import copy_id
 
+pytestmark = pytest.mark.slow
+
 BANK = "ApiError: the bank answered HTTP "
 
 

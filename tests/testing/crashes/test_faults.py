@@ -22,6 +22,8 @@ from quorate.testing.crashes.points import Point, Report
 from quorate.testing.crashes.sources import Sources
 from quorate.testing.crashes.trial import Scope, Trial
 
+pytestmark = pytest.mark.slow
+
 HERE = Path(__file__)
 SCOPE = Scope(Sources(HERE, HERE.parent), cancels=True, lost_answers=True)
 WITH_CLEANUP = SCOPE._replace(skip_cleanup=False)

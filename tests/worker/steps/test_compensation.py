@@ -14,6 +14,8 @@ from tests.worker.steps import flows
 from tests.worker.steps.flows import double
 from tests.worker.steps.trail import noted, settle, started, statuses
 
+pytestmark = pytest.mark.slow
+
 
 def refuse():
     raise GiveUp("declined")
@@ -66,7 +68,6 @@ async def releases_under_a_later_name(context, calls):
     await context.step("ship", calls.append, "release")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "undo", [releases, releases_in_a_branch, releases_and_fails, releases_under_a_later_name]
 )
@@ -103,7 +104,6 @@ def test_the_next_run_does_not_go_on_past_a_compensation(quorate_cluster, undo):
     assert (handle.status(), calls) == ("failed", ["reserve", "release"])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("is_child", "how"), [(True, "completed"), (False, "not completed")])
 def test_the_stop_says_how_far_the_compensation_has_come(quorate_cluster, is_child, how):
     async def undo(context, _calls):
@@ -388,7 +388,6 @@ def test_middleware_that_gives_up_fails_the_step(quorate_cluster):
     assert (handle.status(), calls) == ("failed", ["hopeless"])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("is_first", "attempts"), [(True, 1), (False, 1), (False, 2)])
 def test_the_last_timeout_fails_the_step(quorate_cluster, is_first, attempts):
     calls = []
@@ -402,7 +401,6 @@ def test_the_last_timeout_fails_the_step(quorate_cluster, is_first, attempts):
     assert (handle.status(), calls) == ("failed", [*range(1, attempts + 1), "timeout"])
 
 
-@pytest.mark.slow
 def test_a_child_that_the_cluster_rejects_fails_only_its_step(quorate_cluster):
     def work(context):
         children = [double, double, double.using(priority="urgent"), double]
@@ -415,7 +413,6 @@ def test_a_child_that_the_cluster_rejects_fails_only_its_step(quorate_cluster):
     assert "priority" in calls[0]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("how", "error"), [("cancel", "cancelled"), ("ttl", "OSError: offline")])
 def test_the_backoff_of_the_first_step_does_not_skip_the_compensation(quorate_cluster, how, error):
     calls = []
@@ -432,7 +429,6 @@ def test_the_backoff_of_the_first_step_does_not_skip_the_compensation(quorate_cl
     assert calls == [error]
 
 
-@pytest.mark.slow
 def test_a_first_step_that_was_cut_off_is_compensated_after_a_cancel(quorate_cluster):
     def charge(context):
         BlockingClient().pause_queue("default")
@@ -450,7 +446,6 @@ def test_a_first_step_that_was_cut_off_is_compensated_after_a_cancel(quorate_clu
     assert (handle.ended(timeout=30)["status"], calls) == ("cancelled", ["cancelled"])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("how", "charges"), [("dies", 2), ("is slow", 2), ("hangs", 1)])
 def test_a_step_in_a_process_is_compensated_after_that_has_ended(
     quorate_cluster, tmp_path, how, charges

@@ -14,6 +14,8 @@ from quorate import GiveUp, StepFailed, Worker, WorkerSettings, task
 from tests.worker.steps.flows import double
 from tests.worker.steps.trail import settle, started, statuses
 
+pytestmark = pytest.mark.slow
+
 
 def refuse():
     raise GiveUp("no")
@@ -23,7 +25,6 @@ async def forever():
     await asyncio.Event().wait()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("joined_by", ["gather", "as_completed"])
 def test_a_list_that_branches_fill_has_one_order(quorate_cluster, joined_by):
     published = []
@@ -52,7 +53,6 @@ def test_a_list_that_branches_fill_has_one_order(quorate_cluster, joined_by):
     assert (handle.status(), published) == ("completed", ["clip", "film"])
 
 
-@pytest.mark.slow
 def test_a_replay_does_not_revive_a_branch_that_its_group_has_cancelled(quorate_cluster):
     calls = []
 
@@ -76,7 +76,6 @@ def test_a_replay_does_not_revive_a_branch_that_its_group_has_cancelled(quorate_
     assert (handle.status(), calls) == ("completed", ["release"])
 
 
-@pytest.mark.slow
 def test_a_group_cancels_its_branches_in_one_order(quorate_cluster):
     orders = []
 
@@ -103,7 +102,6 @@ def test_a_group_cancels_its_branches_in_one_order(quorate_cluster):
     assert orders == 2 * [list(range(10))]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("waits", [True, False])
 def test_a_step_whose_task_is_cancelled_is_not_forgotten(quorate_cluster, waits):
     @task("flow")
@@ -128,7 +126,6 @@ def test_a_task_that_never_ran_does_not_hide_a_forgotten_step(quorate_cluster):
     assert "without waiting for step 'mail#1'" in started(quorate_cluster, flow).task()["error"]
 
 
-@pytest.mark.slow
 def test_a_function_in_the_background_gets_its_attempts_after_the_return(quorate_cluster):
     @task("flow")
     async def flow(context):
@@ -141,7 +138,6 @@ def test_a_function_in_the_background_gets_its_attempts_after_the_return(quorate
     assert (handle.result(timeout=30), statuses(handle)["mail#1"]) == (False, "completed")
 
 
-@pytest.mark.slow
 def test_a_child_can_be_awaited_again_after_its_wait_was_cancelled(quorate_cluster):
     @task("flow")
     async def flow(context):
@@ -177,7 +173,6 @@ async def with_wait(step, seconds):
 LIMITS = pytest.mark.parametrize("limited", [with_wait_for, with_timeout, with_wait])
 
 
-@pytest.mark.slow
 @LIMITS
 @pytest.mark.parametrize(("seconds", "expected"), [(100, "sent"), (400, "late")])
 def test_a_timeout_of_asyncio_outlasts_a_suspension(quorate_cluster, limited, seconds, expected):
@@ -255,7 +250,6 @@ def test_the_clock_does_not_overtake_a_replay(quorate_cluster, is_cancelled):
     assert answers == {"in time"}
 
 
-@pytest.mark.slow
 def test_a_timeout_ends_a_compensation_for_which_a_cancel_waits(quorate_cluster):
     @task("flow")
     async def flow(context):
@@ -272,7 +266,6 @@ def test_a_timeout_ends_a_compensation_for_which_a_cancel_waits(quorate_cluster)
     assert handle.status() == "cancelled"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_nested", [False, True])
 def test_a_cancel_reaches_a_branch_that_waits_for_a_semaphore(quorate_cluster, is_nested):
     paid = []
@@ -295,7 +288,6 @@ def test_a_cancel_reaches_a_branch_that_waits_for_a_semaphore(quorate_cluster, i
     assert (handle.ended(timeout=30)["status"], paid) == ("cancelled", ["a"])
 
 
-@pytest.mark.slow
 def test_an_uncaught_timeout_of_asyncio_starts_anew_with_the_next_attempt(quorate_cluster):
     @task("flow")
     async def flow(context):
@@ -305,7 +297,6 @@ def test_an_uncaught_timeout_of_asyncio_starts_anew_with_the_next_attempt(quorat
     assert started(quorate_cluster, flow).result(timeout=30) == 0
 
 
-@pytest.mark.slow
 def test_uncaught_timeouts_of_asyncio_use_up_the_attempts(quorate_cluster):
     @task("flow", max_attempts=3)
     async def flow(context):
@@ -316,7 +307,6 @@ def test_uncaught_timeouts_of_asyncio_use_up_the_attempts(quorate_cluster):
     assert (ended["status"], ended["attempts"]) == ("failed", 3)
 
 
-@pytest.mark.slow
 def test_a_loop_of_steps_ends_although_its_deadline_is_not_caught(quorate_cluster):
     @task("flow", max_attempts=2)
     async def flow(context):
@@ -333,7 +323,6 @@ def test_a_loop_of_steps_ends_although_its_deadline_is_not_caught(quorate_cluste
     assert handle.status() == "blocked"
 
 
-@pytest.mark.slow
 def test_a_timeout_is_kept_although_the_type_has_run_without_steps(quorate_cluster):
     @task("flow")
     async def flow(context, waits: bool = False):
@@ -362,7 +351,6 @@ def test_a_timeout_that_was_saved_interrupts_a_function_of_a_later_run(quorate_c
     assert handle.ended(timeout=30)["status"] == "completed"
 
 
-@pytest.mark.slow
 def test_a_timeout_keeps_its_name_if_the_steps_are_read_late(quorate_cluster):
     answers = set()
 
@@ -425,7 +413,6 @@ def test_the_others_wait_for_a_branch_that_does_io_before_its_step(quorate_clust
     assert orders == 2 * [["a", True]]
 
 
-@pytest.mark.slow
 def test_a_step_that_was_removed_from_a_branch_is_skipped_once(quorate_cluster):
     @task("flow")
     async def flow(context):
@@ -463,7 +450,6 @@ def uses_threads(context):
         list(pool.map(lambda name: context.step(name, both.wait).result(), "ab"))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("function", "text"),
     [
@@ -482,7 +468,6 @@ def test_what_cannot_be_ordered_is_shown_on_the_task_and_logged(
     assert caplog.text.count(warning) == 1
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("replay", [False, True])
 def test_a_replay_logs_no_line_again(quorate_cluster, caplog, replay):
     @task("flow")

@@ -13,6 +13,8 @@ from tests.gateway.access.providers.okta import Okta
 from tests.gateway.access.providers.stand_in import EMAIL, SECRET, key
 from tests.gateway.access.providers.terminal import log_in
 
+pytestmark = pytest.mark.slow
+
 NAMES = {Keycloak: "ann", Entra: OBJECT_ID, Okta: EMAIL, Google: EMAIL}
 BY_GROUP_ID = {'roles = "billing"': f'groups = "{UUID(int=199)}"'}
 each_provider = pytest.mark.parametrize("kind", NAMES)
