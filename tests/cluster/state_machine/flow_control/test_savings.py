@@ -188,6 +188,25 @@ def test_units_are_saved_for_a_task_whose_worker_was_lost(driver):
     assert ends_until_start(driver, "big") == 3
 
 
+def test_tasks_of_many_types_yield_to_a_task_whose_worker_was_lost(driver):
+    driver.limit("api", concurrency=4)
+    driver.submit("big", type="big", limits=THREE)
+    for lost in ("u", "v"):
+        driver.worker(lost, types=("big",))
+        driver.after(20_000)
+        driver.after(20_000)
+    driver.worker(slots=9, types=("t", "x", "y"))
+    driver.submit("s0", "s1", limits=ONE)
+    driver.worker("new", types=("big",))
+
+    for type_ in "xy":
+        driver.submit(type_, type=type_, limits=ONE)
+    waiting = driver.running()
+    driver.complete("s0")
+
+    assert (waiting, driver.running()) == (["s0", "s1"], ["s1", "big"])
+
+
 def test_a_task_gets_two_limits_that_others_keep_busy(driver):
     driver.limit("api", concurrency=1)
     driver.limit("disk", concurrency=1)

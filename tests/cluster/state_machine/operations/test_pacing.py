@@ -8,6 +8,7 @@ from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance, EndMaintenance
 from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.new_task import Backoff
+from quorate.cluster.state_machine.operations.archived_tasks import PlanAction
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, CancelOperation, RetryDead
 from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.operations.records import OperationKind
@@ -89,6 +90,16 @@ def test_another_operation_goes_first_and_its_tasks_lose_their_turns(driver):
 
     assert [driver.pending_after(ms) for ms in (0, 1_000)] == ["a", "ac"]
     assert driver.find("b") is None
+
+
+def test_no_rest_follows_a_turn_whose_task_was_deleted_after_the_search(driver):
+    driver.do(PACED)
+    turn = driver.machine.answer(PlanAction())
+    driver.delete("a")
+
+    driver.do(turn)
+
+    assert [driver.pending_after(ms) for ms in (0, 999, 1)] == ["b", "b", "bc"]
 
 
 def test_two_paces_run_side_by_side(driver):

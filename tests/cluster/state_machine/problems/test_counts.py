@@ -177,6 +177,21 @@ def test_a_lost_worker_counts_for_ten_minutes():
     assert [stuck(driver, n * MINUTE_MS) for n in (9, 10)] == [{"lost_worker w": 1}, {}]
 
 
+def test_a_task_that_kills_workers_explains_only_the_lost_workers_of_its_queue():
+    driver = Driver()
+    driver.submit("killer")
+    driver.worker("elsewhere", queues=("other",))
+    for lost in ("u", "v"):
+        driver.worker(lost)
+        driver.after(20_000)
+        driver.after(20_000)
+
+    found = stuck(driver)
+
+    assert "crashing_tasks default t" in found
+    assert [each for each in found if each.startswith("lost_worker")] == ["lost_worker elsewhere"]
+
+
 def test_blocked_slots_and_refused_starts_are_counted(driver):
     driver.worker()
     driver.submit("a")

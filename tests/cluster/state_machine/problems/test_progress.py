@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.cluster.state_machine.flow_control.commands import SetLimit, SetQueue
+from quorate.cluster.state_machine.flow_control.commands import ResumeLimit, SetLimit, SetQueue
 from quorate.cluster.state_machine.new_task import Backoff, Extras, NewTask
 from quorate.cluster.state_machine.output.commands import Emit
 from quorate.cluster.state_machine.problems.observations import Observations
@@ -12,13 +12,14 @@ from quorate.cluster.state_machine.schedules.commands import PutSchedule, RunSch
 from quorate.cluster.state_machine.schedules.records import Definition, Timing
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
+    Heartbeat,
     Leave,
     Offer,
     PauseQueue,
     Register,
     ResumeQueue,
 )
-from quorate.cluster.state_machine.tasks.commands import Report, Submit
+from quorate.cluster.state_machine.tasks.commands import Fail, Report, Submit
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewAttempt, NewStep, Suspend
 from tests.cluster.state_machine.problems.sites import HANGS, HOUR, MINUTE, Site
 
@@ -151,6 +152,32 @@ def test_a_limit_that_only_a_timed_out_run_holds_is_left_to_the_blocked_slots(si
     site.run(2)
 
     assert (site.tables.tasks["t121"].status, site.problems()) == ("pending", [])
+
+
+def test_a_limit_that_only_a_run_without_a_lease_holds_is_no_stall(site):
+    site.do(SetLimit("gpu", LimitSettings(1)))
+    takes(site, HANGS)
+    ids = site.submit(2, limits=(("gpu", 1),), timeout_ms=1_000, max_attempts=1)
+    site.run(2)
+    site.do(Heartbeat("w", (site.token(ids[0]),), "n1"))
+    site.run(3 * MINUTE, step=60)
+
+    assert [site.tables.tasks[each].status for each in ids] == ["failed", "pending"]
+    assert site.problems() == []
+
+
+def test_a_hung_task_stalls_a_paused_limit_only_after_the_pause(site):
+    site.do(SetLimit("gpu", LimitSettings(2)))
+    takes(site, HANGS)
+    _hung, refused = site.submit(2, limits=(("gpu", 1),))
+    site.submit(limits=(("gpu", 2),))
+    site.do(Fail(refused, site.token(refused), "429", retry_after_ms=HOUR * 1000, pause="gpu"))
+    paused = site.watch(3 * MINUTE, every=60, step=60)
+
+    site.do(ResumeLimit("gpu"))
+
+    assert "stalled" not in alarms(paused)
+    assert "stalled" in [each["kind"] for each in site.problems()]
 
 
 def test_a_limit_of_zero_is_intended(site):
