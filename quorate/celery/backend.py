@@ -95,6 +95,10 @@ class Backend(KeyValueStoreBackend):
     def delete(self, key: str) -> None:
         send_soon(self._link, partial(self._results.delete, valid_name(key)))
 
+    def meta_from_decoded(self, meta: Object) -> Any:
+        """Programs see the same fields as with Celery's own backends."""
+        return super().meta_from_decoded({k: v for k, v in meta.items() if k != RUNS_AS})
+
     def _forget(self, task_id: str) -> None:
         # A task that forgets its own result must not wait for its end.
         running = get_current_worker_task()
