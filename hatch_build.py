@@ -163,9 +163,12 @@ def _obstacle() -> str:
 
 def _copy_package(root: Path) -> Path:
     """Copy the package into *root* as a wheel has it, so that no link is needed. Returns *root*."""
-    shutil.copytree(ROOT / "quorate", root / "quorate", ignore=shutil.ignore_patterns(*PARTS))
+    # Any Python that runs from the checkout writes and renames files there during the copy.
+    caches = "__pycache__"
+    links_and_caches = shutil.ignore_patterns(*PARTS, caches)
+    shutil.copytree(ROOT / "quorate", root / "quorate", ignore=links_and_caches)
     for part in PARTS:
-        shutil.copytree(ROOT / part, root / "quorate" / part)
+        shutil.copytree(ROOT / part, root / "quorate" / part, ignore=shutil.ignore_patterns(caches))
     return root
 
 

@@ -17,6 +17,8 @@ import pytest
 from hatchling.builders.sdist import SdistBuilder
 from hatchling.builders.wheel import WheelBuilder
 
+from tests.copies import copy_sources
+
 pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -78,8 +80,7 @@ def clone_without_links(tmp_path):
     """The sources as git writes them with `core.symlinks=false`: a link is a file with its path."""
     clone = tmp_path / "clone"
     for name in ("quorate", *PACKAGES):
-        ignored = shutil.ignore_patterns("__pycache__")
-        shutil.copytree(ROOT / name, clone / name, symlinks=True, ignore=ignored)
+        copy_sources(ROOT / name, clone / name)
     for name in ("pyproject.toml", "hatch_build.py", "README.md", "LICENSE", ".gitignore"):
         shutil.copy(ROOT / name, clone)
     for name in PACKAGES:

@@ -13,6 +13,8 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
+from tests.copies import copy_sources
+
 ROOT = Path(__file__).resolve().parent.parent
 
 FAKE_PYTHON = """#!/bin/sh
@@ -31,7 +33,7 @@ def checkout(tmp_path: Path) -> Path:
     for name in ("Makefile", "pyproject.toml"):
         shutil.copy(ROOT / name, tmp_path)
     for name in ("scripts", ".ci"):
-        shutil.copytree(ROOT / name, tmp_path / name)
+        copy_sources(ROOT / name, tmp_path / name)
     return tmp_path
 
 

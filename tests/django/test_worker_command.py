@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import signal
 import subprocess
 import sys
@@ -23,6 +22,7 @@ from shop.models import Order
 from quorate import BlockingClient
 from quorate.django.models import OutboxRow
 from quorate.testing.cluster import MemoryCluster
+from tests.copies import copy_sources
 from tests.tokens import with_least_rights
 from tests.waiting import until
 
@@ -139,7 +139,7 @@ def test_it_submits_what_a_crash_left_in_the_outbox(environment, finish):
 
 
 def test_it_names_a_handler_that_is_no_task_of_django(environment, tmp_path):
-    project = shutil.copytree(Path(__file__).parent, tmp_path / "project")
+    project = copy_sources(Path(__file__).parent, tmp_path / "project")
     with (project / "shop" / "tasks.py").open("a") as source:
         source.write("import quorate\n@quorate.task\ndef stray(): ...\n")
     command = (sys.executable, "manage.py", "quorate_worker")
@@ -154,7 +154,7 @@ def test_it_names_a_handler_that_is_no_task_of_django(environment, tmp_path):
 
 
 def test_it_reloads_changed_code(environment, finish, tmp_path):
-    project = shutil.copytree(Path(__file__).parent, tmp_path / "project")
+    project = copy_sources(Path(__file__).parent, tmp_path / "project")
     source = project / "shop" / "tasks.py"
     order = Order.objects.create(item="tea")
     manage = (sys.executable, "manage.py", "quorate_worker")

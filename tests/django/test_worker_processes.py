@@ -1,13 +1,13 @@
 """`manage.py quorate_worker` treats its processes as `quorate worker` does."""
 
 import os
-import shutil
 import signal
 import sys
 from pathlib import Path
 
 import pytest
 
+from tests.copies import copy_sources
 from tests.ports import next_port
 from tests.processes import children_of
 from tests.waiting import until
@@ -44,7 +44,7 @@ NO_ARGUMENTS = {"args": [], "kwargs": {}}
 
 @pytest.fixture
 def host(command_line, database, tmp_path):
-    shutil.copytree(Path(__file__).parent, tmp_path, dirs_exist_ok=True)
+    copy_sources(Path(__file__).parent, tmp_path)
     with (tmp_path / "shop" / "tasks.py").open("a") as source:
         source.write(TASKS)
     os.mkfifo(tmp_path / "pipe")
