@@ -90,12 +90,12 @@ if _typing.TYPE_CHECKING:
     from quorate.worker.resources import resource as resource
     from quorate.worker.retry import Retry as Retry
     from quorate.worker.schedules import schedule as schedule
+    from quorate.worker.settings import WorkerSettings as WorkerSettings
     from quorate.worker.steps.errors import StepFailed as StepFailed
     from quorate.worker.steps.step import Step as Step
     from quorate.worker.tasks import task as task
     from quorate.worker.webhooks import webhook as webhook
     from quorate.worker.worker import Worker as Worker
-    from quorate.worker.worker import WorkerSettings as WorkerSettings
 
     __version__: str
 else:  # Type checkers would accept every name if they saw `__getattr__`.

@@ -45,7 +45,8 @@ _TABLE = {
     "worker.steps.step": ("Step",),
     "worker.tasks": ("task",),
     "worker.webhooks": ("webhook",),
-    "worker.worker": ("Worker", "WorkerSettings"),
+    "worker.settings": ("WorkerSettings",),
+    "worker.worker": ("Worker",),
 }  # fmt: skip
 # The module of each name, without `quorate.`.
 HOMES = {name: home for home, names in _TABLE.items() for name in names}

@@ -73,7 +73,7 @@ WORKER_LAYERS = {
     "outcomes": ("exceptions", "outcomes", "batches"),
     "the session": ("session",),
     "running handlers": ("steps", "runs", "processes", "executor", "batch_run"),
-    "the worker": ("burst", "worker"),
+    "the worker": ("burst", "settings", "worker"),
 }  # fmt: skip
 # The only imports in the other direction, all for type checking alone.
 WORKER_UPWARD = {

@@ -326,7 +326,7 @@ EXACT_SCHEDULES_FROM: Final = 11
 DELETED_KEYS_FROM: Final = 11
 # A request that adds no step can restart a task's timeout (`workflows/adding.py`).
 STAYS_FROM: Final = 11
-# A worker may prefetch as many types as it can register (`gateway/resources/workers.py`).
+# A worker may prefetch as many types as it can register (`gateway/resources/worker_requests.py`).
 ALL_TYPES_PREFETCHED_FROM: Final = 11
 # The state has what the list of problems needs to name hung lines, unread signals, endless snoozes
 # and stopped schedules. No other rule reads these values.

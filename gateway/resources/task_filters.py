@@ -10,7 +10,7 @@ from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.records.error_groups import NO_VARIANT, cause_of
 from quorate.cluster.state_machine.records.error_patterns import pattern_of
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.gateway.resources import workers
+from quorate.gateway.resources import worker_requests
 from quorate.gateway.responses.steps import check_signal_name
 from quorate.gateway.schema import problems
 from quorate.gateway.schema.queries import QueryParser, dotted, query_shape
@@ -110,7 +110,7 @@ WORKER = Field(
 )
 CODE_VERSION = Field(
     "code_version",
-    workers.CODE_VERSION.check,
+    worker_requests.CODE_VERSION.check,
     "Filter by the version of the code that runs the task, or ran it last.",
 )
 CREATED_AFTER = Field("created_after", _check_date(), "Only tasks submitted at this time or later.")

@@ -12,10 +12,10 @@ from collections.abc import Collection, Mapping, Sequence
 from itertools import chain, product
 from typing import Any
 
-from quorate.client.calls import TaskFilters
 from quorate.client.client import Client
 from quorate.client.declarations import Queue, name_of
 from quorate.client.errors import RequestRefused, TaskUnknown
+from quorate.client.filters import TaskFilters
 from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.state_machine.queue_patterns import matches

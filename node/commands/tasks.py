@@ -12,9 +12,10 @@ from typing import Any
 
 import click
 
-from quorate.client.calls import PAGE_LIMIT, SEARCH_SECONDS, as_parameters
+from quorate.client.calls import PAGE_LIMIT, SEARCH_SECONDS
 from quorate.client.client import Client
 from quorate.client.errors import RequestRefused
+from quorate.client.filters import as_parameters
 from quorate.node.checking.exports import write_export
 from quorate.node.checking.saved_tasks import read_task
 from quorate.node.commands.calls import with_client

@@ -75,7 +75,8 @@ from quorate.worker.processes.watched_process import (
 )
 from quorate.worker.runs.hung_runs import Restarter, restarter
 from quorate.worker.runs.run_logs import log_thread, mark_all_records
-from quorate.worker.worker import Worker, WorkerSettings, default_name, describe
+from quorate.worker.settings import WorkerSettings, default_name, describe
+from quorate.worker.worker import Worker
 
 WORKERS_MAX = 256
 RUNS_MAX = 1_000_000_000

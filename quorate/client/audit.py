@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator
 from typing import TypedDict, Unpack
 
-from quorate.client.calls import Calls, as_fields, page_body
+from quorate.client.calls import Calls, page_body
+from quorate.client.filters import as_fields
 from quorate.protocol import types
 from quorate.protocol.wire.timestamps import PointInTime
 

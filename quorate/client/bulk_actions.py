@@ -5,24 +5,24 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Literal, Unpack, cast
 
-from quorate.client.calls import (
-    SEARCH_SECONDS,
+from quorate.client.calls import SEARCH_SECONDS
+from quorate.client.failover import REPLY_SECONDS
+from quorate.client.filters import (
     ActionFilters,
     DeletionFilters,
     PacedFilters,
-    Pages,
     PreviewFilters,
     ResumeFilters,
     ResumeOptions,
     as_fields,
     resume_fields,
 )
-from quorate.client.failover import REPLY_SECONDS
+from quorate.client.tasks import Tasks
 from quorate.protocol import types
 from quorate.protocol.wire.ids import new_id
 
 
-class BulkActions(Pages):
+class BulkActions(Tasks):
     """Operations on many tasks."""
 
     async def resume_tasks(self, **filters: Unpack[ResumeFilters]) -> str:

@@ -12,8 +12,9 @@ import asyncio
 from collections.abc import AsyncIterator, Mapping
 from typing import Any, NamedTuple, Unpack
 
-from quorate.client.calls import Pages, TaskFilters
 from quorate.client.errors import QueueFull, RequestRefused, TaskUnknown
+from quorate.client.filters import TaskFilters
+from quorate.client.tasks import Tasks
 from quorate.protocol import types
 
 ROUND_MAX = 9_999
@@ -41,7 +42,7 @@ class Copied(NamedTuple):
     skipped: int = 0
 
 
-class Copies(Pages):
+class Copies(Tasks):
     """Copies of tasks."""
 
     async def copy_tasks(

@@ -9,9 +9,9 @@ from collections.abc import AsyncGenerator, AsyncIterator, Generator
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Any, Generic, NoReturn, TypeVar, Unpack, cast, overload
 
-from quorate.client.calls import ResumeOptions
 from quorate.client.current_run import waits
 from quorate.client.errors import NO_RESULTS, readable
+from quorate.client.filters import ResumeOptions
 from quorate.client.following import FINAL, OnGap, OnRestart, OnRewind, Page, changes, output_pages
 from quorate.client.signals import Signal
 from quorate.cluster.errors import NotCommitted, OutcomeUnknown

@@ -20,7 +20,8 @@ from quorate.worker.handler import Handler
 from quorate.worker.loading.handlers import Surroundings
 from quorate.worker.resources import Resource
 from quorate.worker.runs.open_resources import stop_requested
-from quorate.worker.worker import Worker, WorkerSettings
+from quorate.worker.settings import WorkerSettings
+from quorate.worker.worker import Worker
 
 POLL_SECONDS = 1.0
 QUEUES_MAX = 64  # A worker cannot register more. The queues that were found first are dropped.

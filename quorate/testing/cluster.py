@@ -55,8 +55,9 @@ from quorate.worker.loading.handlers import (
 )
 from quorate.worker.middleware import RunMiddleware
 from quorate.worker.runs.open_resources import Resources
+from quorate.worker.settings import WorkerSettings
 from quorate.worker.webhook_pace import is_paced
-from quorate.worker.worker import Worker, WorkerSettings
+from quorate.worker.worker import Worker
 
 R = TypeVar("R")
 

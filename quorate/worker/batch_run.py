@@ -14,7 +14,7 @@ from quorate.client.submissions import ALL_ARGUMENTS
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.worker.batches import Rows
 from quorate.worker.context import NotStarted, StopReason
-from quorate.worker.executor import HandlerRun, judge_start
+from quorate.worker.executor import HandlerRun
 from quorate.worker.outcomes import (
     CANCELLED,
     STOPPED,
@@ -25,6 +25,7 @@ from quorate.worker.outcomes import (
     failure,
 )
 from quorate.worker.runs.contexts import RunListener
+from quorate.worker.runs.failed_runs import judge_start
 from quorate.worker.runs.large_values import LargeValues
 from quorate.worker.runs.traces import span_of_item
 from quorate.worker.session.actions import Object

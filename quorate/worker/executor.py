@@ -24,7 +24,6 @@ from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.system.clocks import monotonic_seconds
 from quorate.conversion.scrubbing import RunSecrets, run_secrets
 from quorate.worker.context import Context, NotStarted, StopReason
-from quorate.worker.exceptions import log_failure
 from quorate.worker.handler import Handler
 from quorate.worker.outcomes import (
     CANCELLED,
@@ -43,6 +42,7 @@ from quorate.worker.readings import ambiguities
 from quorate.worker.resources import Resource
 from quorate.worker.runs.calling import Unfinished, on_loop, on_thread, with_steps
 from quorate.worker.runs.contexts import Reporter, RunListener, context_of
+from quorate.worker.runs.failed_runs import judge_start, log_failed, log_stop
 from quorate.worker.runs.garbage import GARBAGE
 from quorate.worker.runs.handler_threads import HandlerThread, HandlerThreads, Job
 from quorate.worker.runs.kept_logs import keep_logs
@@ -63,15 +63,7 @@ from quorate.worker.steps.workflow import Shell, Workflow
 
 END_SECONDS = 3.0  # How long an async handler may clean up when its worker stops.
 KILL_SECONDS = 3.0  # How long a cancelled workflow in a process may take to react.
-# How many times workers try to start a task whose data the submitter did not check against the
-# handler's parameters. Together, these tries take about 15 seconds.
-UNCHECKED_STARTS_MAX = 5
 _LINK_LOCK = threading.Lock()  # One is enough for all runs, because each holds it only briefly.
-
-_THREAD_GOES_ON = (
-    "a thread cannot be stopped, so it keeps its slot. Call context.raise_if_cancelled() in the"
-    " handler, or use process=True"
-)
 
 log = logging.getLogger(__name__)
 
@@ -347,7 +339,7 @@ class HandlerRun:
             self._timed_out_at = monotonic_seconds()
         if self._is_stopped:
             return
-        self.variables_for_logs().run(self._log_stop, reason)
+        self.variables_for_logs().run(log_stop, self._handler, self._lease, self.context, reason)
         self._is_stopped = True
         self.context.cancelled.set(reason)
         if link is not None:
@@ -528,7 +520,7 @@ class HandlerRun:
         advises = self.context.parent is None
         failed = judge_start(self._lease, variables.run(failure, error, advises=advises))
         failed = self._with_cause(failed, error)
-        variables.run(self._log, failed, error)
+        variables.run(log_failed, self._lease, self.context, failed, error)
         return failed
 
     def _with_cause(self, failed: Failed, error: BaseException) -> Failed:
@@ -559,66 +551,6 @@ class HandlerRun:
                 self._watch(expects_steps=bool(uses))
         if self.context.cancelled.reason is not None:
             work.cancel()
-
-    def _log_stop(self, reason: StopReason) -> None:
-        task = f"task {self.context.task_id} of type {self.context.type}"
-        if reason == "timeout":
-            can_stop = self._handler.is_async or self._handler.in_process
-            effect = "stopping it" if can_stop else _THREAD_GOES_ON
-            log.warning("%s timed out after %g s: %s", task, self._lease.get("timeout"), effect)
-        elif reason == "lease lost":
-            # This is routine, as when a child is retried. A lost session has its own warning.
-            log.info("the cluster took %s back: stopping this run", task)
-
-    def _log(self, failed: Failed, error: BaseException) -> None:
-        if failed.is_snooze:
-            return
-        task = f"task {self.context.task_id} of type {self.context.type}"
-        if failed.is_returned:
-            log.info("%s returns to its queue: %s", task, failed.error)
-        elif not failed.started:
-            log.warning("%s could not be started and is tried again: %s", task, failed.error)
-        else:
-            retried = self._describe_retried(task, failed)
-            what = retried or f"{task} failed in attempt {self.context.attempt}"
-            raised = None if failed.exception is None else error
-            log_failure(log, what, failed.error, raised, is_final=retried is None)
-
-    def _describe_retried(self, task: str, failed: Failed) -> str | None:
-        """Describe a failure that will be retried. Returns None if it may be final."""
-        context, cause = self.context, failed.cause or {}
-        if size := self._lease.get("batch_size"):
-            return f"a batch of {size} tasks of type {context.type} failed, and will be split"
-        if not failed.retry or "crashed" in cause:  # A crash may have used a step's last attempt.
-            return None
-        if "step" in cause:
-            return f"{task}: step {cause['step']!r} failed, and has attempts left"
-        if context.is_last_attempt:
-            return None
-        return f"{task} failed in attempt {context.attempt} of {context.max_attempts}"
-
-
-def judge_start(lease: Mapping[str, Any], failed: Failed) -> Failed:
-    """Turn repeated start failures into a final failure if nobody checked the task's data.
-
-    A program that submits a task through its own `@task` handler checks the data, and sets the
-    submission's `argument` field. If such data does not fit this worker's handler, the worker
-    probably runs another version of the program. Workers with the right version will probably
-    start soon, so the cluster retries for ten minutes.
-
-    Data from other sources, such as `curl`, is unchecked. A task with such data gets a few
-    tries, because workers with another version may be connected. If all tries fail, the data is
-    probably wrong, and the task fails without another retry, so that the sender soon notices
-    the mistake. But the data of a workflow that has begun has already fitted a handler.
-    """
-    if failed.started or failed.is_returned or lease.get("argument") is not None:
-        return failed
-    times = lease.get("failed_starts", 0) + 1
-    if times < UNCHECKED_STARTS_MAX or is_resumed(lease.get("steps")):
-        return failed
-    # Operators search for these words, which the cluster uses too.
-    error = f"{failed.error} (workers have tried {times} times to start the task)"
-    return replace(failed, error=error, started=True, retry=False)
 
 
 class _EndedRun:

@@ -11,12 +11,8 @@ import asyncio
 import contextlib
 import contextvars
 import logging
-import os
-import socket
 import sys
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
-from pathlib import Path
 from typing import Any
 
 from quorate.client.credentials import Credentials
@@ -59,71 +55,15 @@ from quorate.worker.runs.thread_pools import POOL_SUBMIT
 from quorate.worker.runs.traces import traced
 from quorate.worker.runs.waits import Waiting
 from quorate.worker.session import watch_board
-from quorate.worker.session.description import Description
 from quorate.worker.session.output import OutputSender, RunOutput
 from quorate.worker.session.session_driver import SessionDriver
+from quorate.worker.settings import WorkerSettings, describe
 from quorate.worker.steps.core.replay import Replay
 from quorate.worker.steps.interpreter import compensation, self_check
 from quorate.worker.steps.running.link import WorkerSteps
 from quorate.worker.steps.running.saving import Shared
-from quorate.worker.tasks import options_of, queues_of
 
 log = logging.getLogger(__name__)
-
-
-def default_name() -> str:
-    """Return a worker's default name: its host name and process id."""
-    return f"{socket.gethostname()}-{os.getpid()}"
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class WorkerSettings:
-    """The settings of a worker. Only omitted credentials come from environment variables.
-
-    Args:
-        urls: the nodes' addresses, as a list or a string with commas.
-        name: the worker's name in lists. By default, its host name and process id.
-        slots: the concurrency: how many tasks may run at the same time.
-        lease_ahead: whether to prefetch short tasks while all slots are busy.
-        queues: the queues to consume. By default, `default` and those of the handlers.
-        tags: what the worker offers to tasks with the option `requires`.
-        code_version: the version of your program, such as a commit.
-        drain_seconds: how long running tasks may continue after `stop`.
-        uses_processes: if false, `process=True` handlers run on threads, for debugging.
-        process_runs_max: replace the process of such a handler after this many tasks.
-        process_memory_bytes_max: replace it if it uses more memory than this after a task.
-        restart_when_blocked: stop when this many slots are blocked by handlers that cannot be
-            stopped. By default, never.
-        keep_logs: whether to store what runs log with their tasks.
-        burst: whether to end once nothing runs and none of the worker's tasks is due.
-        replay: for tests, whether to replay a handler after each of its steps.
-        token: as for `Client`. By default `QUORATE_TOKEN`.
-        ca_file: as for `Client`. By default `QUORATE_CA_FILE`.
-        client_cert: as for `Client`. By default `QUORATE_CLIENT_CERT`.
-        client_key: as for `Client`. By default `QUORATE_CLIENT_KEY`.
-        token_file: as for `Client`. By default `QUORATE_TOKEN_FILE`.
-    """
-
-    urls: str | Iterable[str]
-    name: str = field(default_factory=default_name)
-    slots: int = 4
-    lease_ahead: bool = True
-    queues: Sequence[str] | None = None
-    tags: Sequence[str] = ()
-    code_version: str | None = None
-    drain_seconds: float = 20.0
-    uses_processes: bool = True
-    process_runs_max: int | None = None
-    process_memory_bytes_max: int | None = None
-    restart_when_blocked: int | None = None
-    keep_logs: bool = False
-    burst: bool = False
-    replay: bool = False
-    token: str | None = field(default=None, repr=False)
-    ca_file: str | Path | None = None
-    client_cert: str | Path | None = None
-    client_key: str | Path | None = None
-    token_file: str | Path | None = None
 
 
 class Worker:
@@ -608,23 +548,3 @@ class _Runner(SessionDriver):
             self._threads,
         )
         run.start()
-
-
-def describe(handlers: Mapping[str, Handler[..., Any]], settings: WorkerSettings) -> Description:
-    """The worker's registration. Raises `ConfigurationError` if it exceeds a limit."""
-    # A program declares no options, so its type keeps those that are stored.
-    declaring = {type_: handler for type_, handler in handlers.items() if not handler.is_program}
-    programs = dict.fromkeys(handlers.keys() - declaring.keys())  # Older nodes need the null.
-    return Description(
-        name=settings.name,
-        slots=settings.slots,
-        queues=tuple(queues_of(handlers) if settings.queues is None else settings.queues),
-        types=tuple(sorted(handlers)),
-        tags=tuple(settings.tags),
-        code_version=settings.code_version,
-        options=options_of(declaring) | programs,
-        has_child_processes=all(h.in_process or h.is_program for h in handlers.values()),
-        takes_large=True,
-        lease_ahead=settings.lease_ahead,
-        batches={type_: h.batching for type_, h in handlers.items() if h.batching},
-    )

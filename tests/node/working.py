@@ -9,7 +9,8 @@ from pathlib import Path
 from typing import Any
 
 from quorate.worker.handler import Handler
-from quorate.worker.worker import Worker, WorkerSettings
+from quorate.worker.settings import WorkerSettings
+from quorate.worker.worker import Worker
 
 
 @contextlib.asynccontextmanager

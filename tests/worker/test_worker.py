@@ -20,8 +20,9 @@ from quorate.testing.cluster import MemoryCluster
 from quorate.worker.context import Context
 from quorate.worker.handler import Handler
 from quorate.worker.runs.handler_threads import HandlerThread
+from quorate.worker.settings import WorkerSettings
 from quorate.worker.tasks import task
-from quorate.worker.worker import Worker, WorkerSettings
+from quorate.worker.worker import Worker
 from tests.node.working import working
 from tests.waiting import wait_until
 from tests.worker import process_handlers

@@ -11,7 +11,7 @@ from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.results import Consistency
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import Backoff, Extras, Policy, TypeOptions, UniqueAmong
-from quorate.gateway.resources import searches, workers
+from quorate.gateway.resources import searches, worker_requests, workers
 from quorate.gateway.resources.catalogue import CALLS
 from quorate.gateway.schema import problems, queries
 from quorate.gateway.schema.problems import Problem
@@ -126,7 +126,7 @@ def test_the_options_that_a_submission_omits_are_marked() -> None:
 
 def test_a_worker_states_the_limits_of_a_type() -> None:
     body = {"types": ["ask"], "options": {"ask": {"limits": {"openai": 1}}}}
-    stated = workers.registration_of(body, PLAIN, node="n", rules=11).options
+    stated = worker_requests.registration_of(body, PLAIN, node="n", rules=11).options
 
     assert stated is not None
     assert stated.options == (TypeOptions("ask", limits=(("openai", 1),)),)
@@ -310,8 +310,8 @@ def test_limits_and_waits_beyond_the_most_are_capped() -> None:
 
     assert (tasks.limit, tasks.filter.status) == (1_000, TaskStatus.FAILED)
     assert wait_seconds == 60
-    assert workers.poll_of({"wait": 3_600}).wait_seconds == 60
-    assert workers.poll_of({"wait": 4e8}).wait_seconds == 60
+    assert worker_requests.poll_of({"wait": 3_600}).wait_seconds == 60
+    assert worker_requests.poll_of({"wait": 4e8}).wait_seconds == 60
 
 
 def test_a_read_is_linearizable_unless_it_says_otherwise() -> None:

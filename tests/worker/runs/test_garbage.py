@@ -12,8 +12,7 @@ import pytest
 
 from quorate import middleware, task
 from quorate.cluster.system.own_memory import MemoryGrowth
-from quorate.worker import executor
-from quorate.worker.runs import garbage
+from quorate.worker.runs import failed_runs, garbage
 from quorate.worker.runs.run_logs import LOGGER_HANDLE, log_thread
 from tests.waiting import until
 from tests.worker.test_executor import Begun
@@ -85,9 +84,9 @@ def innermost_variables(error):
 def logger(monkeypatch):
     """The logger of failures, without pytest's handlers, which keep each exception."""
     alive.clear()
-    logger = logging.Logger(executor.log.name)  # noqa: LOG001 - pytest finds all registered ones.
+    logger = logging.Logger(failed_runs.log.name)  # noqa: LOG001 - pytest finds all registered ones.
     logger.addHandler(logging.NullHandler())
-    monkeypatch.setattr(executor, "log", logger)
+    monkeypatch.setattr(failed_runs, "log", logger)
     return logger
 
 

@@ -35,8 +35,8 @@ from quorate.worker.loading.handlers import by_type, handlers_in, queue_of, surr
 from quorate.worker.loading.unserved import listed, log
 from quorate.worker.processes.process_exit import end_process
 from quorate.worker.runs.thread_state import emptied_locals
+from quorate.worker.settings import WorkerSettings
 from quorate.worker.tasks import queues_of
-from quorate.worker.worker import WorkerSettings
 
 # The project's settings and checks replace some options of `quorate worker`.
 OPTIONS = Parameters(worker, without={"url", "commands", "wants_check", "modules"})

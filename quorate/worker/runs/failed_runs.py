@@ -1,0 +1,97 @@
+"""Runs that fail or are stopped: when a failure to start is final, and what the log says."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Any
+
+from quorate.worker.context import Context, StopReason
+from quorate.worker.exceptions import log_failure
+from quorate.worker.handler import Handler
+from quorate.worker.outcomes import (
+    Failed,
+)
+from quorate.worker.steps.core.journal import is_resumed
+
+# How many times workers try to start a task whose data the submitter did not check against the
+# handler's parameters. Together, these tries take about 15 seconds.
+UNCHECKED_STARTS_MAX = 5
+
+_THREAD_GOES_ON = (
+    "a thread cannot be stopped, so it keeps its slot. Call context.raise_if_cancelled() in the"
+    " handler, or use process=True"
+)
+
+log = logging.getLogger("quorate.worker.executor")  # Users and `quorate/sentry.py` name it.
+
+
+def judge_start(lease: Mapping[str, Any], failed: Failed) -> Failed:
+    """Turn repeated start failures into a final failure if nobody checked the task's data.
+
+    A program that submits a task through its own `@task` handler checks the data, and sets the
+    submission's `argument` field. If such data does not fit this worker's handler, the worker
+    probably runs another version of the program. Workers with the right version will probably
+    start soon, so the cluster retries for ten minutes.
+
+    Data from other sources, such as `curl`, is unchecked. A task with such data gets a few
+    tries, because workers with another version may be connected. If all tries fail, the data is
+    probably wrong, and the task fails without another retry, so that the sender soon notices
+    the mistake. But the data of a workflow that has begun has already fitted a handler.
+    """
+    if failed.started or failed.is_returned or lease.get("argument") is not None:
+        return failed
+    times = lease.get("failed_starts", 0) + 1
+    if times < UNCHECKED_STARTS_MAX or is_resumed(lease.get("steps")):
+        return failed
+    # Operators search for these words, which the cluster uses too.
+    error = f"{failed.error} (workers have tried {times} times to start the task)"
+    return replace(failed, error=error, started=True, retry=False)
+
+
+def log_stop(
+    handler: Handler[..., Any], lease: Mapping[str, Any], context: Context, reason: StopReason
+) -> None:
+    """Log why a run is stopped, unless a user has asked for it."""
+    task = f"task {context.task_id} of type {context.type}"
+    if reason == "timeout":
+        effect = "stopping it" if handler.is_async or handler.in_process else _THREAD_GOES_ON
+        log.warning("%s timed out after %g s: %s", task, lease.get("timeout"), effect)
+    elif reason == "lease lost":
+        # This is routine, as when a child is retried. A lost session has its own warning.
+        log.info("the cluster took %s back: stopping this run", task)
+
+
+def log_failed(
+    lease: Mapping[str, Any], context: Context, failed: Failed, error: BaseException
+) -> None:
+    """Log that a run has ended with *error*, and what becomes of its task."""
+    if failed.is_snooze:
+        return
+    task = f"task {context.task_id} of type {context.type}"
+    if failed.is_returned:
+        log.info("%s returns to its queue: %s", task, failed.error)
+    elif not failed.started:
+        log.warning("%s could not be started and is tried again: %s", task, failed.error)
+    else:
+        retried = _describe_retried(lease, context, task, failed)
+        what = retried or f"{task} failed in attempt {context.attempt}"
+        raised = None if failed.exception is None else error
+        log_failure(log, what, failed.error, raised, is_final=retried is None)
+
+
+def _describe_retried(
+    lease: Mapping[str, Any], context: Context, task: str, failed: Failed
+) -> str | None:
+    """Describe a failure that will be retried. Returns None if it may be final."""
+    cause = failed.cause or {}
+    if size := lease.get("batch_size"):
+        return f"a batch of {size} tasks of type {context.type} failed, and will be split"
+    if not failed.retry or "crashed" in cause:  # A crash may have used a step's last attempt.
+        return None
+    if "step" in cause:
+        return f"{task}: step {cause['step']!r} failed, and has attempts left"
+    if context.is_last_attempt:
+        return None
+    return f"{task} failed in attempt {context.attempt} of {context.max_attempts}"
