@@ -14,8 +14,6 @@ from typing import Final
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.model import FINAL, KeptException
 from quorate.cluster.state_machine.new_task import (
-    EXTRAS_FIELDS_V3,
-    NO_NEWER_EXTRAS,
     SPEC_FIELDS_V3,
     TYPE_OPTIONS_FIELDS_V3,
     Extras,
@@ -145,15 +143,18 @@ def new_task_bytes(new: NewTask, version: int) -> int:
 
 def extras_bytes(extras: Extras) -> int:
     """Size of the fields that few tasks use."""
-    size = EXTRAS_BYTES + text_bytes(extras.traceparent) + text_bytes(extras.submitted_by)
-    if extras.key is not None:
-        size += KEYED_BYTES + text_bytes(extras.key)
-    if extras.unique is not None:
+    meta, trace, by, key, unique, origin, parent, step, depends_on, _, tenant, _, debounce = extras
+    size = EXTRAS_BYTES
+    for text in (trace, by, key, origin, parent, step, tenant, *depends_on):
+        if text is not None:
+            size += text_bytes(text)
+    if key is not None:
+        size += KEYED_BYTES
+    if unique is not None:
         size += UNIQUE_BYTES
-    newer: tuple[object, ...] = extras[EXTRAS_FIELDS_V3:]
-    if newer != NO_NEWER_EXTRAS:
-        size += values_bytes(newer) + (0 if extras.debounce is None else DEBOUNCED_BYTES)
-    return size + pairs_bytes(extras.meta)
+    if debounce is not None:
+        size += DEBOUNCED_BYTES
+    return size + pairs_bytes(meta) if meta else size
 
 
 def values_bytes(values: tuple[object, ...]) -> int:
@@ -266,7 +267,8 @@ def timeline_bytes(timeline: event_history.Packed) -> int:
     """Size of a task's timeline (its transitions after submission), including error messages."""
     size = 0
     for at in range(event_history.FIELDS, len(timeline), event_history.FIELDS):
-        size += ENTRY_BYTES + text_bytes(timeline[at])  # The error is the last field of an entry.
+        error = timeline[at]  # It is the last field of an entry.
+        size += ENTRY_BYTES if error is None else ENTRY_BYTES + text_bytes(error)
     return size
 
 

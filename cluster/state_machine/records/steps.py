@@ -109,9 +109,11 @@ def outcome_size(outcome: StepOutcome | None) -> int:
     """How much of `STEPS_BYTES_MAX` an outcome takes before version 5, and of a `StepPage`."""
     if outcome is None:
         return 0
+    size = payloads.size_of(outcome.result)
     if payloads.is_large(outcome.result):
-        return payloads.size_of(outcome.result) // LARGE_DIVISOR
-    size = payloads.size_of(outcome.result) + payloads.size_of(outcome.exception)
+        return size // LARGE_DIVISOR
+    if outcome.exception is not None:
+        size += payloads.size_of(outcome.exception)
     return size if outcome.error is None else size + len(outcome.error)
 
 
