@@ -85,7 +85,8 @@ def test_the_course_tells_of_every_experiment() -> None:
     index = (course / "README.md").read_text()
 
     for sheet in SHEETS.values():
-        assert f"`{sheet.name}` | {sheet.question} |" in index
+        assert f"`{sheet.name}`" in index
+        assert any(sheet.question in " ".join(chapter.split()) for chapter in chapters)
         assert any(f"quorate chaos run {sheet.name}" in chapter for chapter in chapters)
         assert any(sheet.prediction in " ".join(chapter.split()) for chapter in chapters)
 
