@@ -15,12 +15,13 @@ from quorate.node.commands.calls import ListGroup
 from quorate.node.commands.filters import filter_options
 from quorate.node.commands.options import Size, client_options
 from quorate.node.commands.task_flags import task_flags
-from scripts.manual.reference.markup import escaped, names, number, size, table
+from scripts.manual.reference.markup import ALIAS, escaped, names, number, size, table
 
 COLUMNS = ("option", "description")
 CLIENT_OPTIONS = click.command()(client_options(lambda: None)).params
 Rows = dict[str, tuple[str, str]]  # The name and the description of each option, by its flag.
-SHARED_MIN = 3  # Fewer options are easier to read in place than behind a link.
+REPEATS = "Can be repeated."
+SHARED_MIN = 2  # A single option is easier to read in place than behind a link.
 NAMED_MAX = 10  # If a command takes more of a group, the page names those that it lacks.
 
 
@@ -32,17 +33,26 @@ def commands(*configured: str) -> Iterator[str]:
             yield from _describe(_command(name), [name], is_configured=name in configured)
     yield "## Shared options"
     for heading, shared in _shared_options().items():
-        yield from (f"### {heading}", table(COLUMNS, shared.values()))
+        yield f"### {heading}"
+        if heading == "Task options":
+            yield from _task_flags(shared)
+        else:
+            yield table(COLUMNS, shared.values())
 
 
 def settings(name: str) -> Iterator[str]:
-    """List the options of a command."""
-    yield _options(_command(name).params)
+    """List the options of a command. Those that a node has too are only named."""
+    own = _rows(_command(name).params)
+    of_node = {} if name == "node" else _rows(_command("node").params)
+    shared = [flag for flag, row in own.items() if of_node.get(flag) == row]
+    yield table(COLUMNS, (row for flag, row in own.items() if flag not in shared))
+    if shared:
+        yield f"As for a [node](#node), with the same variables: {names(shared)}."
 
 
 def client_settings() -> Iterator[str]:
     """List the options that the commands for a running cluster share."""
-    yield _options(CLIENT_OPTIONS)
+    yield table(COLUMNS, _rows(CLIENT_OPTIONS).values())
 
 
 def exit_statuses() -> Iterator[str]:
@@ -62,14 +72,24 @@ def _command(*path: str) -> click.Command:
 @cache
 def _shared_options() -> dict[str, Rows]:
     """Return the options that the page prints only once, by their heading."""
-    retry, replay = _rows(_command("retry").params), _rows(_command("chaos", "replay").params)
+    resume, replay = _rows(_command("resume").params), _rows(_command("chaos", "replay").params)
     bulk = ("--over", "--all", "--dry-run", "--yes", "--wait")
     return {
         "Task options": _rows(click.command()(task_flags(lambda: None)).params),
         "Filters": _rows(click.command()(filter_options()(lambda: 0)).params),
-        "Bulk options": {flag: retry[flag] for flag in bulk},
+        "Bulk options": {flag: resume[flag] for flag in bulk},
         "Simulation options": {flag: replay[flag] for flag in ("--nodes", "--profile", "--bug")},
     }
+
+
+def _task_flags(flags: Rows) -> Iterator[str]:
+    """Describe only the flags for lists and objects, because configuration.md has the others."""
+    plain = [flag for flag, row in flags.items() if "=" not in row[0] and REPEATS not in row[1]]
+    yield (
+        "These set the [option](configuration.md#options-of-a-task) of the same name: "
+        f"{names(plain)}. The others stand for lists or objects:"
+    )
+    yield table(COLUMNS, (row for flag, row in flags.items() if flag not in plain))
 
 
 def _describe(
@@ -84,7 +104,7 @@ def _describe(
     yield from _paragraphs(command.help)
     if is_configured:
         yield f"[Configuration](configuration.md#{path[0]}) lists the options."
-    else:
+    elif not (command.help or "").startswith(ALIAS):
         yield from _own_and_shared_options(command)
     yield from _paragraphs(command.epilog)
     if isinstance(command, click.Group):
@@ -126,10 +146,6 @@ def _usage(argument: click.Argument) -> str:
     name = str(argument.name).upper()
     shown = name if argument.required else f"[{name}]"
     return argument.metavar or (shown if argument.nargs == 1 else f"{shown}...")
-
-
-def _options(parameters: Iterable[click.Parameter]) -> str:
-    return table(COLUMNS, _rows(parameters).values())
 
 
 def _rows(parameters: Iterable[click.Parameter]) -> Rows:

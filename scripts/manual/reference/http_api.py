@@ -17,10 +17,11 @@ from quorate.protocol.validation.task_options import (
     SUBMISSION,
     Option,
 )
-from scripts.manual.reference.markup import escaped, names, number, table
+from scripts.manual.reference.markup import ALIAS, escaped, names, number, table
 
 OF_MOST_READS = ("consistency", "min_index")
 FILTERS = [field.name for field in BODY_FIELDS]
+OPTIONS = [field.name for field in SUBMISSION.fields if isinstance(field, Option)]
 UNITS = {"maxLength": "characters", "maxItems": "items", "maxProperties": "entries"}
 
 
@@ -29,8 +30,10 @@ def routes() -> Iterator[str]:
     rows = defaultdict(list)
     for route in CALLS.values():
         request = "WebSocket only" if route.method == CALL else f"`{route.method} {route.path}`"
-        text = escaped(route.summary) + _fields("Query", route.query.shape)
-        text += _fields("Body", route.body.shape) if route.body else ""
+        text = escaped(route.summary)
+        if not text.startswith(ALIAS):
+            text += _fields("Query", route.query.shape)
+            text += _fields("Body", route.body.shape) if route.body else ""
         row = f"{request}<br>`{route.name}`", text, ", ".join(route.roles) or "no token"
         rows[route.path.split("/")[1]].append(row)
     for stream in STREAMS:
@@ -89,6 +92,9 @@ def _fields(label: str, shape: Shape) -> str:
     if set(FILTERS) < set(own):
         others = names(name for name in own if name not in FILTERS)
         return f"<br>{label}: the [filters](#filters), {others}."
+    if set(OPTIONS) < set(own):
+        others = names(name for name in own if name not in OPTIONS)
+        return f"<br>{label}: {others}, the [options](configuration.md#options-of-a-task)."
     listed = names(own)
     return listed and f"<br>{label}: {listed}."
 

@@ -3,6 +3,8 @@
 import re
 from collections.abc import Iterable, Sequence
 
+ALIAS = "Another name of "  # The description of an alias begins so, and names the original.
+
 
 def table(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     """Return a table, or nothing if there are no rows."""

@@ -17,12 +17,26 @@ from typing import Any, NamedTuple, is_typeddict
 
 from quorate.exports import HOMES
 from scripts.manual import ROOT
+from scripts.manual.reference.markup import ALIAS
 
 Function = ast.FunctionDef | ast.AsyncFunctionDef
 Definition = Function | ast.ClassDef
 HEADINGS = {"Args": "Arguments", "Attributes": "Attributes", "Raises": "Raises"}
 SECTION = re.compile(r"^(Args|Attributes|Raises|Examples):\n((?:    .*\n?|\n)+)", re.MULTILINE)
-DESCRIBED_AT_TOP = {("task_id", "the task's id.")}  # The page's introduction has these arguments.
+# The page's own text says these once, for all entries that have them.
+SAID_ONCE = (
+    r"\w+: the \w+'s (id|name)\.",
+    r"lease_token: that of the task's lease\.",
+    r"cursor: the `next` of the page before,.*",
+    r"limit: the most entries on the page, up to 1,000\.",
+    r"\*\*filters: the `\w+` that a \w+ must match(, or `all=True`)?\.",
+    r"InvalidRequest: there is neither a filter nor `all=True`\.",
+    r"RequestRefused: .*\((`lease_lost`, `task_unknown`|`operations_full`|`schedule_unknown`)\)\.",
+)
+# Other pages have a table of the fields of these types, so their comments are left out.
+IN_TABLES = {"TaskOptions", "SubmitOptions", "FailureFilters", "TaskFilters"}
+# In a summary, this names a method that does the same.
+TWIN = re.compile(rf"(?:^{ALIAS}|^Like |as (?=\S+ does))`([\w.]+)`")
 LINE_LENGTH = 88
 
 
@@ -66,9 +80,22 @@ class Entry(NamedTuple):
         return text + more[more.index("\n") :] if "Args:" in more else text
 
     @property
+    def twin(self) -> "Entry | None":
+        """The method that does the same, if the summary of this method names one."""
+        owner = self.name.rpartition(".")[0]
+        if not owner or not (found := TWIN.search(self.docstring.partition("\n")[0])):
+            return None
+        return Entry.of(found[1] if "." in found[1] else f"{owner}.{found[1]}")
+
+    @property
     def fields(self) -> list[str]:
         """The attributes that a class describes."""
         return self.described("Attributes")
+
+    def items(self, section: str) -> list[str]:
+        """Return the items in a section of the docstring, each on one line."""
+        text = textwrap.dedent(dict(SECTION.findall(self.docstring)).get(section, ""))
+        return [" ".join(item.split()) for item in re.split(r"\n(?=\S)", text) if item.strip()]
 
     def described(self, section: str) -> list[str]:
         """Return the names in a section of the docstring, such as "Args"."""
@@ -77,20 +104,24 @@ class Entry(NamedTuple):
 
 
 def entries(*words: str) -> Iterator[str]:
-    """Describe each of these names."""
+    """Describe each of these names. Of those in a row from one file, the first links to it."""
+    file = None
     for entry in map(Entry.of, words):
         yield f"### {entry.name}"
-        source = f"[Source](../../{entry.file})"
+        source = "" if entry.file == file else f"[Source](../../{entry.file})"
+        file = entry.file
         if is_typeddict(entry.value):  # Its comments describe its fields.
             lines = (ROOT / entry.file).read_text(encoding="utf-8").splitlines()
             quoted = lines[entry.definition.lineno - 1 : entry.definition.end_lineno]
+            if entry.name in IN_TABLES:
+                quoted = [line.partition("  # ")[0] for line in quoted if line.strip()[:1] != "#"]
             yield from ("\n".join(["```python", *quoted, "```"]), source)
             continue
         yield f"```python\n{_with_values(_signature(entry), entry)}\n```"
-        yield f"{SECTION.sub('', entry.docstring).strip()} {source}"
+        yield f"{SECTION.sub('', entry.docstring).strip()} {source}".rstrip()
         sections = {name: textwrap.dedent(text) for name, text in SECTION.findall(entry.docstring)}
         for name, heading in HEADINGS.items():
-            if items := _items(sections.get(name, ""), are_arguments=name == "Args"):
+            if items := "\n".join(_items(entry, name)):
                 yield from (f"**{heading}**", items)
         if "Examples" in sections:
             yield from ("**Example**", sections["Examples"].strip())
@@ -106,13 +137,18 @@ def _members(owner: ast.Module | Definition) -> dict[str, Definition]:
     return {each.name: each for each in owner.body if isinstance(each, Definition)}
 
 
-def _items(section: str, *, are_arguments: bool) -> str:
-    items = (" ".join(item.split()).partition(": ") for item in re.split(r"\n(?=\S)", section))
-    return "\n".join(
-        f"- [`{name}`](#{name.lower()})" if _repeats_entry(name, text) else f"- `{name}`: {text}"
-        for name, _, text in items
-        if name and not (are_arguments and (name, text) in DESCRIBED_AT_TOP)
-    )
+def _items(entry: Entry, section: str) -> Iterator[str]:
+    """List a section, without what the entry's twin or the page's own text says."""
+    of_twin = entry.twin.items(section) if entry.twin else []
+    for item in entry.items(section):
+        is_said = section != "Attributes" and any(re.fullmatch(each, item) for each in SAID_ONCE)
+        name, _, text = item.partition(": ")
+        if is_said or item in of_twin or (of_twin and re.fullmatch(r"as in `\w+`\.", text)):
+            continue
+        if _repeats_entry(name, text):
+            yield f"- [`{name}`](#{name.lower()})"
+        else:
+            yield f"- `{name}`: {text}"
 
 
 def _repeats_entry(name: str, text: str) -> bool:
