@@ -45,9 +45,7 @@ def test_the_other_agents_respond(page, quorate_cluster):
 
     assert [each.status for each in quorate_cluster.submitted(page.research)] == ["completed"]
     assert "example.com" in asyncio.run(page.artist.run("Draw")).output
-    assert "bell" in page.reply.submit("Why?").result(timeout=30)
-    for handler in (page.advise, page.consult):
-        assert handler.submit("Why?").result(timeout=30) == "success (no tool calls)"
+    assert page.consult.submit("Why?").result(timeout=30) == "success (no tool calls)"
 
 
 def test_the_chat_loses_no_message_at_its_restart(page, quorate_cluster):

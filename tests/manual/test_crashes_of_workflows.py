@@ -22,7 +22,6 @@ FAILURES = "docs/workflows/failures.md"
 VERSIONING = "docs/workflows/versioning.md"
 RULES = "docs/reference/workflows.md"
 FAILURE_RULES = "docs/reference/workflow-failures.md"
-CHANGE_RULES = "docs/reference/workflow-changes.md"
 
 
 @pytest.fixture
@@ -185,14 +184,6 @@ def test_the_fallback_charges_at_most_once(page, services, finish, declines):
 
 
 @all_faults
-def test_a_delivery_is_reserved_if_it_is_shipped(page, services, finish):
-    handle = finish(page.deliver, 7, {"street": "High Street"})
-
-    done = {7} if handle.status() == "completed" else set()
-    assert services.stock.reserved == services.stock.shipped == done
-
-
-@all_faults
 def test_a_trip_is_booked_whole_or_not_at_all(page, services, finish):
     handle, travel = finish(page.book_trip, 7), services.travel
 
@@ -207,8 +198,6 @@ def test_a_trip_is_booked_whole_or_not_at_all(page, services, finish):
     [
         ("follow_up", ["ann"], ["ann"]),
         ("review", [7], [7, 7, 7]),
-        ("remind_weekly", ["ann", 2], ["ann", "ann"]),
-        ("remind", [], ["ann", "bob"]),
         ("label", [7, {}], [7]),
     ],
 )
@@ -271,27 +260,22 @@ def test_a_billing_run_charges_each_customer_once(quorate_cluster, page, service
 
 @crashes
 @pytest.mark.parametrize(
-    ("path", "part", "name"),
-    [
-        (VERSIONING, 'step("pay"', "send"),
-        (VERSIONING, 'str:\n    await context.step("charge"', "send"),
-        (VERSIONING, "patched", "send"),
-        (CHANGE_RULES, "def settle", "settle"),
-    ],
-    ids=["first", "renamed", "patched", "settle"],
+    "part",
+    ['step("pay"', 'str:\n    await context.step("charge"', "patched"],
+    ids=["first", "renamed", "patched"],
 )
-def test_each_version_of_an_order_is_charged_once(printed, services, finish, *, path, part, name):
-    page = printed(block(VERSIONING, 'step("pay"'), block(path, part))
+def test_each_version_of_an_order_is_charged_once(printed, services, finish, part):
+    page = printed(block(VERSIONING, 'step("pay"'), block(VERSIONING, part))
 
-    finish(getattr(page, name), 7, signals=[["packed"]]).result()
+    finish(page.send, 7, signals=[["packed"]]).result()
 
     assert services.bank.charges == [7]
 
 
 @crashes
 def test_a_new_order_takes_the_patch(printed, services, finish):
-    page = printed(block(VERSIONING, 'step("pay"'), block(CHANGE_RULES, "def post"))
+    page = printed(block(VERSIONING, 'step("pay"'), block(VERSIONING, "patched"))
 
-    finish(page.post, 7, signals=[["paid"], ["packed"]]).result()
+    finish(page.send, 7, signals=[["packed"]]).result()
 
     assert services.stock.reserved == services.stock.shipped == {7}

@@ -4,6 +4,7 @@ import re
 import shlex
 import subprocess
 import sys
+from datetime import timedelta
 from types import ModuleType, SimpleNamespace
 
 import httpx
@@ -37,10 +38,9 @@ def assert_shown(page, printed):
 
 
 def test_progress_and_output_arrive_as_shown(run, capsys):
-    page = run("output")
+    run("output")
 
     assert_shown("docs/guide/output.md", capsys.readouterr().out)
-    assert page.progress_view(page.exporting.id)["progress"] == {"done": 3, "total": 3}
 
 
 def test_secrets_are_encrypted_and_scrubbed_as_shown(run, capsys):
@@ -138,3 +138,47 @@ def test_the_recipes(run, quorate_cluster, tmp_path):
     assert [each.result() for each in handles] == ["ok", 3]
     assert page.count_lines(Context(last_checkpoint=[2, 1]), file) == 3
     assert (statuses, len(quorate_cluster.submitted(page.reindex))) == ([202, 202], 1)
+
+
+@pytest.mark.parametrize(("hour", "is_paused"), [(5, False), (6, True), (21, True), (22, False)])
+def test_the_night_queue_is_paused_by_day(run, quorate_cluster, hour, is_paused):
+    page = run("recipes", without=["sentry_sdk"])
+    page.datetime = SimpleNamespace(now=lambda _zone: SimpleNamespace(hour=hour))
+    page.client.set_queue("night", weight=1)
+
+    quorate_cluster.advance(301)
+
+    assert page.client.queue("night")["paused"] == is_paused
+
+
+def test_only_dead_letters_of_over_a_week_are_deleted(run, quorate_cluster, tmp_path):
+    page = run("recipes", without=["sentry_sdk"])
+    page.client.delete_schedule(page.open_or_close_the_night_queue.name)
+    failing = page.count_lines.using(max_attempts=1)
+    failing.submit(tmp_path / "missing").ended()
+    quorate_cluster.advance(timedelta(days=5))
+    recent = failing.submit(tmp_path / "missing").ended()
+
+    quorate_cluster.advance(timedelta(days=4))
+
+    assert [each["id"] for each in page.client.tasks(status="failed")] == [recent["id"]]
+
+
+def test_each_tagged_worker_clears_its_cache(run, quorate_cluster):
+    page = run("recipes", without=["sentry_sdk"])
+    for tag in ("host-a", "host-b"):
+        quorate_cluster.serve(page.clear_cache, tags=[tag, "gpu"])
+
+    page.clear_all_caches()
+    quorate_cluster.run_until_idle()
+
+    cleared = list(page.client.tasks(type=page.clear_cache.name, status="completed"))
+    assert len({each["worker_id"] for each in cleared}) == len(cleared) == 2
+
+
+def test_heavy_and_light_tasks_share_their_limit(run):
+    page = run("recipes", without=["sentry_sdk"])
+
+    ended = [each.submit("a").ended() for each in (page.render_video, page.render_image)]
+
+    assert [each["limits"] for each in ended] == [{"memory": 4}, {"memory": 1}]

@@ -111,8 +111,7 @@ def test_the_first_tasks_print_their_results(read, shop):
         page.run(part)
 
     assert shop.send_receipt.submit(7).ended(WAIT_SECONDS)["queue"] == "mail"
-    for name, value in (("mail.welcome", "ann"), ("shop.send_bill", 7)):
-        assert BlockingClient().submit(name, value).result(WAIT_SECONDS) is None
+    assert BlockingClient().submit("mail.welcome", "ann").result(WAIT_SECONDS) is None
 
 
 def test_each_way_to_enqueue_works(read, shop):

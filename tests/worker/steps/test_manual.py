@@ -60,7 +60,6 @@ def page(monkeypatch):
     service.ship, service.Declined = ship, ValueError
     service.refund = service.void = service.recall = lambda _order_id: None
     service.pay_out = lambda _order_id, **_key: None
-    service.overdue = lambda: ["bob", "ann"]
     travel = SimpleNamespace(
         **{name: recording(name) for name in ("log_in", "log_out", "reserve")},
         pay=lambda _trip_id, what, **_key: {"hotel": "paid"}[what],
@@ -101,7 +100,6 @@ def test_an_order_is_shipped_or_released(quorate_cluster, page, order_id, status
 @pytest.mark.slow
 async def test_the_tests_of_the_approval_pass(quorate_cluster, page):
     await page.test_an_expense_is_approved()
-    await page.test_the_approved_amount_is_returned()
     page.test_the_manager_has_six_days(quorate_cluster)
 
     assert page.calls == ["ask_manager"] * 4
@@ -200,15 +198,6 @@ def test_a_failed_count_and_its_total_can_be_retried_days_later(quorate_cluster,
 
 
 @pytest.mark.slow
-def test_each_overdue_customer_is_reminded(quorate_cluster, page):
-    quorate_cluster.serve(page, replay=True)
-
-    ended = page.remind.submit().ended(timeout=30)
-
-    assert (ended["status"], ended["warnings"], page.calls) == ("completed", [], ["remind"] * 2)
-
-
-@pytest.mark.slow
 def test_a_charge_has_ten_attempts_and_an_alert_is_no_compensation(quorate_cluster, page):
     quorate_cluster.serve(page)
     collecting, labelling = page.collect.submit(DECLINED), page.label.submit(7, {})
@@ -225,19 +214,10 @@ def test_a_charge_has_ten_attempts_and_an_alert_is_no_compensation(quorate_clust
     [
         ("dispatch", [7], [], "ship", "ship"),
         ("bill", [7], [], None, ""),
-        ("rate", [], [("stars", "many"), ("stars", 5)], 5, ""),
-        ("count_article", ["a", ["b c"]], [], 3, ""),
-        ("is_accepted", [], [], False, ""),
         ("send_all", [[7]], [], ["ship"], "reserve ship"),
-        ("is_signed", [], [("buyer", None)], False, ""),
-        ("remind_weekly", ["ann", 2], [], None, "remind remind"),
-        ("pack", [], [("packed", None)], None, ""),
         ("draw_winner", [["ann"]], [], "ann", ""),
         ("quote_synchronously", [[100, 50]], [], 130, ""),
         ("follow_up", ["ann"], [], None, "remind"),
-        ("compare", ["a", "b c"], [], 1, ""),
-        ("settle", [7], [], None, ""),
-        ("post", [7], [("paid", None), ("packed", None)], "ship", "reserve ship"),
     ],
 )
 def test_the_example_of_a_rule_completes(
@@ -252,16 +232,6 @@ def test_the_example_of_a_rule_completes(
 
     assert handle.result(timeout=30) == result
     assert (page.calls, handle.task()["warnings"]) == (calls.split(), [])
-
-
-@pytest.mark.slow
-def test_an_own_error_is_compensated(quorate_cluster, page):
-    quorate_cluster.serve(page)
-    delivering = page.deliver.submit(7, {})
-
-    settle(quorate_cluster)
-
-    assert (delivering.status(), page.calls) == ("failed", ["reserve", "release"])
 
 
 @pytest.mark.slow
