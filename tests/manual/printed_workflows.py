@@ -57,9 +57,6 @@ class Bank:
     def subscribers(self, _day):
         return [1, 2]
 
-    def overdue(self):
-        return ["ann", "bob"]
-
 
 class Stock:
     """It keeps one reservation and one shipment for each order."""

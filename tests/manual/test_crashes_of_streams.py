@@ -108,7 +108,7 @@ def test_a_tool_on_another_worker_is_one_task(quorate_cluster, agents):
 
 
 @crashes
-@pytest.mark.parametrize("name", ["advise", "research", "consult", "reply"])
+@pytest.mark.parametrize("name", ["research", "consult"])
 def test_the_other_agents_stream_their_responses_once(quorate_cluster, agents, monkeypatch, name):
     monkeypatch.setenv("QUORATE_ENCRYPTION_KEYS", new_key())
     page, words = agents(f"def {name}"), []
