@@ -64,7 +64,8 @@ WORKER_LAYERS = {
     "what handlers import": (
         "steps.errors", "steps.interpreter.blocks", "steps.interpreter.compensation", "steps.step",
         "resources", "retry",
-        "batch_item", "kept_values", "context", "signatures", "progress", "renames", "inbox",
+        "batch_item", "kept_values", "cancellation", "task_log", "context", "signatures",
+        "progress", "renames", "inbox",
         "readings", "other_verbs", "outcome_options", "many_items", "handler", "typed_handlers",
         "tasks", "schedules", "middleware",
         "webhook_pace", "webhook_requests", "webhooks", "builtin_tasks",
@@ -77,6 +78,7 @@ WORKER_LAYERS = {
 }  # fmt: skip
 # The only imports in the other direction, all for type checking alone.
 WORKER_UPWARD = {
+    ("task_log", "context"): "a logger asks its context whether the run is replaying",
     ("context", "steps.workflow"): "a context passes its steps to the run's workflow",
     ("context", "steps.running.engine"): "its progress and output pass the run's engine",
     ("steps.step", "steps.workflow"): "a step belongs to a workflow",

@@ -13,7 +13,8 @@ from typing import Any
 from quorate.client.submissions import ALL_ARGUMENTS
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.worker.batches import Rows
-from quorate.worker.context import NotStarted, StopReason
+from quorate.worker.cancellation import StopReason
+from quorate.worker.context import NotStarted
 from quorate.worker.executor import HandlerRun
 from quorate.worker.outcomes import (
     CANCELLED,

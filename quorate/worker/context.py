@@ -9,15 +9,14 @@ import asyncio
 import builtins
 import importlib
 import inspect
-import logging
 import threading
-from collections.abc import Awaitable, Callable, Iterable, Mapping, MutableMapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from contextvars import ContextVar
 from dataclasses import InitVar, dataclass, field
 from datetime import datetime, timedelta
 from functools import partial
-from typing import TYPE_CHECKING, Any, Literal, NoReturn, ParamSpec, Protocol, TypeVar, overload
+from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar, overload
 
 from quorate.client.current_run import Effect, current_run, log_fields
 from quorate.client.signals import Signal, hint_of
@@ -25,16 +24,17 @@ from quorate.conversion.annotations import Annotation
 from quorate.conversion.reports import UNDECLARED, Report, ReportTypes, write_encrypted
 from quorate.conversion.scrubbing import RunSecrets
 from quorate.worker.batch_item import BatchItem
+from quorate.worker.cancellation import Cancellation
 from quorate.worker.kept_values import kept
 from quorate.worker.resources import Resource
-from quorate.worker.steps.errors import is_saved
 from quorate.worker.steps.interpreter import compensation
 from quorate.worker.steps.step import Step
+from quorate.worker.task_log import TaskLog, log
 
 if TYPE_CHECKING:
     from quorate.client.submissions import Submission, Submittable
     from quorate.worker.steps.running.engine import Engine
-    from quorate.worker.steps.workflow import Workflow
+    from quorate.worker.steps.workflow import Workflow, WorkflowSource
 
 T = TypeVar("T")
 P = ParamSpec("P")
@@ -45,13 +45,8 @@ T4 = TypeVar("T4")
 T5 = TypeVar("T5")
 T6 = TypeVar("T6")
 
-# The last two end a run with steps: it waits or restarts, or one of its steps fails the attempt.
-StopReason = Literal["cancelled", "timeout", "lease lost", "shutdown", "suspended", "failed"]
 SleepTime = float | timedelta | datetime
 
-SECRETS_FIELD = "_quorate_secrets"  # A log record's field; no log handler ever sees it.
-
-log = logging.getLogger("quorate.task")
 # The context that a test has passed to a handler. Unlike `current_run`, only `current` reads it.
 _test_context: ContextVar[Context | None] = ContextVar("quorate.of_test", default=None)
 
@@ -64,56 +59,10 @@ class NotStarted(GiveUp):
     """The handler was not started, because the task does not match this version of the program."""
 
 
-class TaskLog(logging.LoggerAdapter[logging.Logger]):
-    """A logger that begins each message with the task's id, and is silent during a replay."""
-
-    context: Context | None = None
-
-    def isEnabledFor(self, level: int) -> bool:  # noqa: N802 - Python's name.
-        if self.context is not None and self.context.is_replaying:
-            error = compensation.current().error
-            if not isinstance(error, Exception) or is_saved(error):  # Other errors may be new.
-                return False
-        return super().isEnabledFor(level)
-
-    def process(
-        self, msg: Any, kwargs: MutableMapping[str, Any]
-    ) -> tuple[Any, MutableMapping[str, Any]]:
-        task_id = self.extra["task_id"] if self.extra else ""
-        # The caller may be a thread of the handler's own, which lacks the run's context variables.
-        kwargs["extra"] = {**(self.extra or {}), **(kwargs.get("extra") or {})}
-        if self.context is not None and self.context._secrets is not None:
-            kwargs["extra"][SECRETS_FIELD] = self.context._secrets
-        return f"task {task_id}: {msg}", kwargs
-
-
 def ignore(_value: Any) -> None:
     """Do nothing. This is the default callback, for a context that a test creates."""
 
 
-class WorkflowSource(Protocol):
-    """The run that a context belongs to."""
-
-    @property
-    def is_resumed(self) -> bool:
-        """Whether the handler is running, and an earlier run has reached a step."""
-
-    @property
-    def sorts_sets(self) -> bool:
-        """Whether the sets in the task's data must iterate in sorted order."""
-
-    @property
-    def stops_at_effects(self) -> bool:
-        """Whether the handler has been called, and must not submit between its steps."""
-
-    def open_workflow(self, context: Context) -> Workflow:
-        """Create the steps of the run, which has just used its first one."""
-
-    def warn(self, text: str) -> None:
-        """Give the task a warning, also if it has no steps or they have ended."""
-
-
-_EVENT_LOCK = threading.Lock()
 _WORKFLOW_LOCK = threading.RLock()
 _REPEATED_MAP = (
     "a map outside a step submits the tasks of {} again in each replay: move it into a step's"
@@ -123,52 +72,6 @@ _REPEATED_LOCK = (
     "the lock {!r} is taken outside a step, so a workflow gives it up whenever it waits, and takes"
     " it again in each replay: move the `with` block into a step's function"
 )
-
-
-class Cancellation:
-    """Whether a handler should stop. Set on the worker's event loop, and readable on any thread."""
-
-    __slots__ = ("__weakref__", "_event", "is_overdue", "reason", "was_noticed")
-
-    def __init__(self) -> None:
-        # Why the run was stopped, or None. Reading this does not count as noticing.
-        self.reason: StopReason | None = None
-        self.was_noticed = False  # Whether the handler has learnt that it should stop.
-        self.is_overdue = False  # Whether a thread has timed out, but still has its lease.
-        # Created only when `wait` is called, because few handlers call it.
-        self._event: threading.Event | None = None
-
-    @property
-    def is_merely_late(self) -> bool:
-        """Whether the outcome counts in spite of a timeout, which the thread has not seen."""
-        return self.is_overdue and not self.was_noticed
-
-    def set(self, reason: StopReason = "cancelled") -> None:
-        """Ask the handler to stop."""
-        self.reason = reason
-        if self._event is not None:
-            self._event.set()
-
-    def clear(self) -> None:
-        """Let the handler go on, so that it can undo its steps."""
-        self.reason = None
-        self.was_noticed = False
-        self._event = None
-
-    def is_set(self) -> bool:
-        """Whether the handler was asked to stop. If so, it now counts as having noticed that."""
-        if self.reason is None:
-            return False
-        self.was_noticed = True
-        return True
-
-    def wait(self, timeout: float | None = None) -> bool:
-        """Wait until the handler is asked to stop, or for *timeout* seconds. Returns `is_set`."""
-        with _EVENT_LOCK:
-            event = self._event = self._event or threading.Event()
-        if self.reason is None:  # Read after the event exists, so that no `set` is missed.
-            event.wait(timeout)
-        return self.is_set()
 
 
 class _Dependencies:

@@ -23,7 +23,8 @@ from quorate.client.middleware import Middleware, entered
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.system.clocks import monotonic_seconds
 from quorate.conversion.scrubbing import RunSecrets, run_secrets
-from quorate.worker.context import Context, NotStarted, StopReason
+from quorate.worker.cancellation import StopReason
+from quorate.worker.context import Context, NotStarted
 from quorate.worker.handler import Handler
 from quorate.worker.outcomes import (
     CANCELLED,

@@ -26,7 +26,8 @@ from quorate.conversion.annotations import Annotation
 from quorate.protocol.wire import timestamps
 from quorate.protocol.wire.encoding import Format, encode
 from quorate.protocol.wire.ids import new_id, normalized, unix_ms_of, wall_ms
-from quorate.worker.context import Cancellation, Context, GiveUp
+from quorate.worker.cancellation import Cancellation
+from quorate.worker.context import Context, GiveUp
 from quorate.worker.handler import Handler
 from quorate.worker.retry import Retry
 from quorate.worker.tasks import task

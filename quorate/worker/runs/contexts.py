@@ -13,7 +13,8 @@ from typing import Any, Protocol
 
 from quorate.conversion.reports import UNDECLARED
 from quorate.protocol.wire import timestamps
-from quorate.worker.context import Cancellation, Context, ignore
+from quorate.worker.cancellation import Cancellation
+from quorate.worker.context import Context, ignore
 from quorate.worker.kept_values import kept, kept_checkpoint
 from quorate.worker.outcomes import Outcome
 from quorate.worker.progress import NO_PROGRESS, Progress

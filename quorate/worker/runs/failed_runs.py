@@ -7,7 +7,8 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from quorate.worker.context import Context, StopReason
+from quorate.worker.cancellation import StopReason
+from quorate.worker.context import Context
 from quorate.worker.exceptions import log_failure
 from quorate.worker.handler import Handler
 from quorate.worker.outcomes import (

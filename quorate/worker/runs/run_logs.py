@@ -22,9 +22,10 @@ from quorate.client.current_run import current_run, log_fields
 from quorate.conversion.scrubbing import NO_RUN, OWN, RunSecrets, run_secrets
 from quorate.logs import TASK_FIELDS, extra_fields, formatter_for, may_block
 from quorate.runtime.terminal import echo_text
-from quorate.worker.context import SECRETS_FIELD, Context
+from quorate.worker.context import Context
 from quorate.worker.outcomes import CANCELLED, STOPPED, Completed, Failed, Outcome, Suspended
 from quorate.worker.runs.wrapped_methods import Method, WrappedMethod
+from quorate.worker.task_log import SECRETS_FIELD
 
 BACKLOG_MAX = 1_000  # How many records may wait for the log thread.
 FLUSH_SECONDS = 5.0  # How long a worker that ends waits for the log thread.

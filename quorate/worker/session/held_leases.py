@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable, Iterator
 from enum import Enum, auto
 from typing import Any, Final, Protocol
 
-from quorate.worker.context import StopReason
+from quorate.worker.cancellation import StopReason
 from quorate.worker.outcomes import (
     Completed,
     Outcome,

@@ -25,7 +25,7 @@ from dataclasses import replace
 from typing import Any
 
 from quorate.cluster.state_machine.step_values import NEWEST_REPLAY
-from quorate.worker.context import StopReason
+from quorate.worker.cancellation import StopReason
 from quorate.worker.outcomes import TIMED_OUT, Outcome
 from quorate.worker.session.actions import NOW, Action, Ask, Calls, Joined, MoveOn, Object, TimeOut
 from quorate.worker.session.description import Description

@@ -87,6 +87,28 @@ _TOO_MANY = (
 step_checks: set[Callable[[], str | None]] = set()
 
 
+class WorkflowSource(Protocol):
+    """The run that a context belongs to."""
+
+    @property
+    def is_resumed(self) -> bool:
+        """Whether the handler is running, and an earlier run has reached a step."""
+
+    @property
+    def sorts_sets(self) -> bool:
+        """Whether the sets in the task's data must iterate in sorted order."""
+
+    @property
+    def stops_at_effects(self) -> bool:
+        """Whether the handler has been called, and must not submit between its steps."""
+
+    def open_workflow(self, context: Context) -> Workflow:
+        """Create the steps of the run, which has just used its first one."""
+
+    def warn(self, text: str) -> None:
+        """Give the task a warning, also if it has no steps or they have ended."""
+
+
 class Shell(Protocol):
     """How one kind of handler waits for its steps: see `shells/`."""
 

@@ -9,18 +9,15 @@ from __future__ import annotations
 import math
 from collections import deque
 from collections.abc import Iterable
-from functools import partial
 from typing import Any
 
 from quorate.cluster.errors import EncryptionError
 from quorate.cluster.state_machine.step_values import AFTER_FAILURE, CANCEL, STEPS_MAX
-from quorate.conversion import step_results
-from quorate.conversion.encryption.envelopes import is_envelope, opened
-from quorate.conversion.results import ANYTHING, ResultType
+from quorate.conversion.results import ResultType
 from quorate.conversion.scrubbing import NO_RUN
-from quorate.conversion.sorted_sets import with_sorted_sets
 from quorate.worker.context import GiveUp, NotStarted
 from quorate.worker.session.actions import Object
+from quorate.worker.steps.core import saved_results
 from quorate.worker.steps.core.journal import Journal, base_of
 from quorate.worker.steps.core.phases import Event, Phases
 from quorate.worker.steps.core.unsaved import Backlog, Unsaved
@@ -181,23 +178,7 @@ class Replay:
 
     def result_of(self, name: str, returns: ResultType) -> Any:
         """The saved result of a completed step, converted. Raises `Misfit` if it does not fit."""
-        result, annotation, read = self.saved[name].result(), returns.annotation, returns.read
-        if annotation.is_encrypted:  # The caller may lack the run's context variables.
-            result = self.secrets.run(annotation.decrypted, result)
-            read = partial(annotation.privately, returns.read_clear)
-        elif type(result) is dict and is_envelope(result) and self._opens(name, returns):
-            result = self.secrets.run(opened, result)
-            read = partial(annotation.privately, returns.read)
-        keeps_types = self.rules.keeps_types and self.saved[name].kind == "function"
-        value = step_results.restored(result, returns, read) if keeps_types else read(result)
-        return with_sorted_sets(value) if returns.has_sets and self.rules.sorts_sets else value
-
-    def _opens(self, name: str, returns: ResultType) -> bool:
-        """Whether the step's result may have been encrypted for want of a type."""
-        kind = self.saved[name].kind
-        if self.rules.encrypts_untyped:
-            return kind != "signal"
-        return kind == "task" and returns is not ANYTHING and returns.annotation.is_untyped
+        return saved_results.converted(self.saved[name], returns, self.rules, self.secrets)
 
     def review(self) -> list[Wait]:
         """Remove and return all waits that have ended, and start the others."""
@@ -554,15 +535,6 @@ class Replay:
                     text = f"{cause} has ended a compensation that waited for {name!r}"
                     may_be_fallback = step.compensates == AFTER_FAILURE and not step.is_protected
                     self.backlog.warn(text + _IF_FALLBACK if may_be_fallback else text)
-
-    def warn_of_forgotten_compensations(self) -> None:
-        """Warn of each compensation that the handler has created, but not waited for."""
-        for step in list(self.unawaited):
-            if isinstance(step, Part) and step.is_protected:
-                self.backlog.warn(
-                    f"the compensation {step.name!r} never started, because the handler did not"
-                    " wait for it: await it, or call its result() in a plain handler"
-                )
 
     def _withdraw(self, step: Single) -> bool:
         """Take back a started step, if it has had no effect yet."""

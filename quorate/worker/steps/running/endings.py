@@ -12,6 +12,7 @@ from quorate.cluster.state_machine.step_values import CANCEL
 from quorate.worker.context import GiveUp
 from quorate.worker.outcomes import Suspended
 from quorate.worker.steps.errors import is_saved
+from quorate.worker.steps.kinds import Part
 from quorate.worker.steps.patches import OtherPath
 
 if TYPE_CHECKING:
@@ -92,6 +93,28 @@ def conflict(engine: Engine) -> GiveUp | None:
     matching, is_running = engine.replay.matching, engine.phases.handler == "running"
     is_strict = engine.shared.replays and not (matching.mode == "inputs" and is_running)
     return matching.conflict() or (matching.missed_step() if is_strict else None)
+
+
+def suspension(engine: Engine, ending: Suspended) -> Suspended:
+    """*ending* with what the cluster must know for the next run. This caches the journal."""
+    replay, fields = engine.replay, dict(ending.fields)
+    if replay.rules.is_versioned:
+        fields |= {"replay": replay.rules.version, "seen": replay.shown_position}
+    if replay.rules.reports_reads and replay.read:
+        fields["read"] = dict(replay.read)
+    if engine.shared.cache.keep(engine.context.task_id, replay.journal):
+        fields["cursor"] = replay.journal.cursor
+    return Suspended(ending.call, fields)
+
+
+def warn_of_forgotten_compensations(engine: Engine) -> None:
+    """Warn of each compensation that the handler has created, but not waited for."""
+    for step in list(engine.replay.unawaited):
+        if isinstance(step, Part) and step.is_protected:
+            engine.replay.backlog.warn(
+                f"the compensation {step.name!r} never started, because the handler did not"
+                " wait for it: await it, or call its result() in a plain handler"
+            )
 
 
 def _has_undone_all(engine: Engine, error: BaseException) -> bool:

@@ -356,7 +356,7 @@ class Engine:
             if error is None and self.phases.lease != "ended":
                 self.replay.matching.warn_of_changed_inputs()
             elif self.phases.lease != "ended" and not has_branches:
-                self.replay.warn_of_forgotten_compensations()
+                endings.warn_of_forgotten_compensations(self)
             is_busy = self.phases.lease != "ended" and (self.saver.is_busy or has_branches)
             if is_busy or self.replay.running:
                 self._finishing = Future()
@@ -383,21 +383,12 @@ class Engine:
             raise GiveUp(str(ending))  # A test must not pass because a later try is lucky.
         if isinstance(ending, BaseException):
             raise ending
-        reports_reads = self.replay.rules.reports_reads and self.replay.read
         if ending is None:
+            reports_reads = self.replay.rules.reports_reads and self.replay.read
             if reports_reads or self.replay.journal.has_messages:
                 self.link.tell("read", dict(self.replay.read))
             return result
-        if ending.call != "suspend":
-            return ending
-        fields, journal = dict(ending.fields), self.replay.journal
-        if self.replay.rules.is_versioned:
-            fields |= {"replay": self.replay.rules.version, "seen": self.replay.shown_position}
-        if reports_reads:
-            fields["read"] = dict(self.replay.read)
-        if self.shared.cache.keep(self.context.task_id, journal):
-            fields["cursor"] = journal.cursor
-        return Suspended(ending.call, fields)
+        return endings.suspension(self, ending) if ending.call == "suspend" else ending
 
     # The event loop.
 

@@ -16,7 +16,8 @@ from typing import Any, Protocol
 from quorate.cluster.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
 from quorate.conversion import step_results
 from quorate.conversion.encryption.envelopes import is_envelope
-from quorate.worker.context import Cancellation, Context, GiveUp, StopReason
+from quorate.worker.cancellation import Cancellation, StopReason
+from quorate.worker.context import Context, GiveUp
 from quorate.worker.kept_values import kept_encrypted, kept_result, kept_with_size
 from quorate.worker.loading import flask_context
 from quorate.worker.outcomes import Completed, UnreportableError, exited, failure

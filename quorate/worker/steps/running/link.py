@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from quorate.cluster.state_machine.step_values import CANCEL, WARNING_CHARACTERS_MAX
-from quorate.worker.context import StopReason
+from quorate.worker.cancellation import StopReason
 from quorate.worker.session.actions import Object, OnReply
 from quorate.worker.session.output import RunOutput
 from quorate.worker.steps.running.engine import Notice
