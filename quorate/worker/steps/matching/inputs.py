@@ -200,7 +200,7 @@ class Serializer:
         if issubclass(kind, Enum):
             return f".{value.name}"
         if issubclass(kind, str | bytes):
-            return self._of_text(value)
+            return self.of_text(value)
         if issubclass(kind, CHANGING):
             return str(value) if self._is_exact else LEFT_OUT
         if issubclass(kind, _NAMED):
@@ -209,7 +209,7 @@ class Serializer:
             return LEFT_OUT
         return self._of_parts(value, budget, depth - 1) if depth else self._leave_out()
 
-    def _of_text(self, value: str | bytes) -> str:
+    def of_text(self, value: str | bytes) -> str:
         if len(value) <= _SHORT or self._is_exact:
             return ascii(str.__str__(value) if isinstance(value, str) else value)
         checksum = 0

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from functools import lru_cache, partial
 from types import (
     BuiltinFunctionType,
@@ -30,6 +30,7 @@ from quorate.worker.steps.matching import inputs
 
 _DIGEST_BYTES = 3
 _CODES_MAX = 1_024
+_NAMED = (FunctionType, BuiltinFunctionType, MethodDescriptorType)
 
 
 class Marks(NamedTuple):
@@ -61,16 +62,25 @@ class Marked:
     __slots__ = ("changeable", "is_identified", "marks")
 
     def __init__(self, salt: str, step: Single) -> None:
+        work, resources = step.call[0], step.workflow.context.resources
         values, outer = _values_of(step.call)
-        opened = list(step.workflow.context.resources.values())
-        # Any code may have the same None or small number as a resource.
-        resources = {id(each) for each in opened if not (each is None or isinstance(each, int))}
-        serializer = _Serializer(is_exact=False)
-        fixed, changeable, number = [], [], len(values)
+        opened = {id(each) for each in list(resources.values())} if resources else ()
+        fixed, changeable, code, number = [], [], [*_names(work)], len(values)
+        if step.kind == "function":  # Also a callable object, such as one of `sync_to_async`.
+            code.append(str(getattr(work, "__name__", type(work).__name__)))
         self.changeable: list[Any] = []
+        serializer = _Serializer(is_exact=False)
         for value in values:
-            if id(value) in resources:  # A worker's settings or connections name no item.
+            kind = type(value)
+            if value is None or kind is bool or (kind is int and value.bit_length() < 64):
+                fixed.append(str(value))  # The usual values take a shortcut to the same text.
+                continue
+            # A worker's settings or connections name no item. Any code may have the same number.
+            if id(value) in opened and not issubclass(kind, int):
                 fixed.append(inputs.LEFT_OUT)
+            elif kind is str or kind is bytes:
+                fixed.append(serializer.of_text(value))
+                continue
             elif _can_change(value):
                 changeable.append(serializer.text(value))
                 self.changeable.append(value)
@@ -78,27 +88,38 @@ class Marked:
                 fixed.append(serializer.text(value))
             if _is_record(value):
                 number += len(inputs.fields_of(value) or ())
-        code = [name for value in (step.call[0], *values, *outer) for name in _names(value)]
-        if step.kind == "function":  # Also a callable object, such as one of `sync_to_async`.
-            code.append(str(getattr(step.call[0], "__name__", type(step.call[0]).__name__)))
-        code += (serializer.text(value) for value in outer if not _can_change(value))
-        digests = (_hashed(salt, texts) for texts in (fixed, changeable, code))
-        self.marks = Marks(str(number), *digests)
+            code += _names(value)
+        for value in outer:
+            code += _names(value)
+            if _can_change(value):
+                serializer.has_left_out = True
+            else:
+                code.append(serializer.text(value))
+        self.marks = Marks(
+            str(number), _hashed(salt, fixed), _hashed(salt, changeable), _hashed(salt, code)
+        )
         # A name such as f"bill {customer.name}" may be all that tells two opaque objects apart.
-        is_whole = not (serializer.has_left_out or any(map(_can_change, outer)))
-        self.is_identified = is_whole or _is_literal(base_of(step.name))
+        self.is_identified = not serializer.has_left_out or _is_literal(base_of(step.name))
 
 
 def _is_literal(name: str) -> bool:
     """Whether the code that calls `context.step` has *name* as a constant."""
-    caller = next(frame for frame in _stack() if not _is_ours(frame))
+    caller = sys._getframe(1)
+    while caller.f_back and str(caller.f_globals.get("__name__")).startswith("quorate.worker."):
+        caller = caller.f_back
     return name in caller.f_code.co_consts
 
 
 def _values_of(call: Call) -> tuple[list[Any], list[Any]]:
     """The values that the run gives to a call, and those of its function that outlive the run."""
     work, args, kwargs = call
-    values, outer = [*args, *kwargs.values()], list[Any]()
+    values = [*args, *kwargs.values()]
+    outer: list[Any] = []
+    if type(work) is FunctionType:
+        if "<" in work.__qualname__:  # `<lambda>` or `<locals>`.
+            own, outer = _variables_of(work)
+            values += own
+        return values, outer
     if type(work) is Submission:
         values += work.data.values() if type(work.data) is dict else (work.data,)
     if type(work) is Submission or isinstance(work, Handler):
@@ -106,12 +127,9 @@ def _values_of(call: Call) -> tuple[list[Any], list[Any]]:
     elif type(work) is partial:
         inner, outer = _values_of((work.func, work.args, work.keywords))
         values += inner
-    elif type(work) is not FunctionType:
+    else:
         for owner in inputs.captured(work):  # One that can change is a service, and not an item.
             (outer if _can_change(owner) else values).append(owner)
-    elif "<" in work.__qualname__:  # `<lambda>` or `<locals>`.
-        own, outer = _variables_of(work)
-        values += own
     return values, outer
 
 
@@ -120,24 +138,15 @@ def _variables_of(function: FunctionType) -> tuple[list[Any], list[Any]]:
     code = function.__code__
     defaults = [*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()]
     outer_name = code.co_qualname.rpartition(".")[0].removesuffix(".<locals>")
-    codes = (frame.f_code for frame in _stack())
-    definer = next((each for each in codes if each.co_qualname == outer_name), None)
+    definer: FrameType | None = sys._getframe(1)
+    while definer is not None and definer.f_code.co_qualname != outer_name:
+        definer = definer.f_back
     own, outer = (defaults, []) if definer else ([], defaults)
+    own_names = definer.f_code.co_cellvars if definer else ()
     for name, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):
         with contextlib.suppress(ValueError):  # The variable has no value yet.
-            (own if definer and name in definer.co_cellvars else outer).append(cell.cell_contents)
+            (own if name in own_names else outer).append(cell.cell_contents)
     return own, outer
-
-
-def _stack() -> Iterator[FrameType]:
-    frame: FrameType | None = sys._getframe()
-    while frame is not None:
-        yield frame
-        frame = frame.f_back
-
-
-def _is_ours(frame: FrameType) -> bool:
-    return str(frame.f_globals.get("__name__")).startswith("quorate.worker.")
 
 
 def _names(value: Any) -> Sequence[str]:
@@ -149,7 +158,7 @@ def _names(value: Any) -> Sequence[str]:
         return (type(value.__self__).__qualname__, *_names(value.__func__))
     if kind is FunctionType and "<" in value.__qualname__:
         return _names_in(value.__code__)
-    if kind in (FunctionType, BuiltinFunctionType, MethodDescriptorType) or issubclass(kind, type):
+    if kind in _NAMED or issubclass(kind, type):
         return (f"{getattr(value, '__module__', '')}.{value.__qualname__}",)
     return ()
 
@@ -166,7 +175,7 @@ def _hashed(salt: str, texts: list[str]) -> str:
 
 
 def _can_change(value: Any) -> bool:
-    if issubclass(type(value), list | dict | set):
+    if issubclass(type(value), (list, dict, set)):
         return True
     return _is_record(value) and not inputs.is_unchangeable(value)
 
