@@ -85,6 +85,7 @@ class User:
         return operation["done"]
 
     async def _await_end(self, patience_seconds):
+        cancelled_after = self.ledger.cancelled_after
         ending = await self._ending(self._handle, patience_seconds)
         unseen = [self.task_id]
         while unseen:
@@ -104,6 +105,11 @@ class User:
             unseen = [e for e in unseen if e != self.task_id and e not in ending.descendants]
         while self._requests:
             await asyncio.wrap_future(self._requests.pop())
+        # 1. The workflow fails, while a child is still cleaning up.
+        # 2. The child comes to the point of the cancel, which wakes the failed workflow.
+        # 3. So the ending that was read above may not be its last.
+        if self.ledger.cancelled_after != cancelled_after:
+            return await self._await_end(patience_seconds)
         self.ledger.endings.append(ending)
         self.ledger.lines.append(f"user: sees {replace(ending, descendants={})}")
         return ending.status
