@@ -30,7 +30,7 @@ from quorate.gateway.access.watched_files import POLL_SECONDS, WatchedFiles
 from quorate.gateway.schema.problems import Problem
 from quorate.protocol.wire import timestamps
 from quorate.protocol.wire.ids import wall_ms
-from quorate.protocol.wire.saved_text import as_utf8
+from quorate.protocol.wire.saved_text import text_of
 
 OPTION = "--tokens-file"
 _BEARER = "bearer"
@@ -213,7 +213,7 @@ def _unauthorized(headers: Mapping[str, str]) -> Problem:
 
 def _read(path: Path) -> _Trusted:
     try:
-        entries = tokens.read(as_utf8(path.read_bytes()).decode(), path.parent)
+        entries = tokens.read(text_of(path.read_bytes()), path.parent)
         if entries.issuers:
             check_installed()
         return _Trusted(KnownTokens(entries.tokens), entries.issuers)

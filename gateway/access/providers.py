@@ -25,7 +25,7 @@ from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.access.callers import REALM
 from quorate.gateway.access.issuers import Issuer, Login, Source, as_list, checked_url
 from quorate.gateway.schema.problems import Problem
-from quorate.protocol.wire.saved_text import as_utf8
+from quorate.protocol.wire.saved_text import text_of
 
 if TYPE_CHECKING:
     from quorate.protocol import types
@@ -337,6 +337,6 @@ def _client_credentials(login: Login, method: str) -> tuple[dict[str, str], dict
 
 def _secret_in(path: Path) -> str:
     try:
-        return as_utf8(path.read_bytes()).decode(errors="replace").strip()
+        return text_of(path.read_bytes(), "replace").strip()
     except OSError as error:
         raise _Failed(f"{path} cannot be read: {error.strerror}") from None

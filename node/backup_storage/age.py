@@ -17,7 +17,7 @@ from typing import Any, NewType
 from quorate.cluster.errors import ConfigurationError, StorageDamaged, StorageError, how_to_install
 from quorate.cluster.snapshots.targets import Target, Writing
 from quorate.cluster.system.volumes import describe_error
-from quorate.protocol.wire.saved_text import as_utf8
+from quorate.protocol.wire.saved_text import text_of
 
 Recipient = NewType("Recipient", object)  # A public key.
 Identity = NewType("Identity", object)  # A private key.
@@ -56,7 +56,7 @@ def read_identities(path: Path) -> list[Identity]:
         raise ConfigurationError("give the name of a file with the private key, not the key itself")
     try:
         with path.open("rb") as file:
-            text = as_utf8(file.read(_IDENTITY_FILE_BYTES_MAX)).decode(errors="replace")
+            text = text_of(file.read(_IDENTITY_FILE_BYTES_MAX), "replace")
     except OSError as error:
         raise ConfigurationError(f"cannot read {path}: {describe_error(error)}") from None
     keys = [line for line in map(str.strip, text.splitlines()) if line and line[0] != "#"]

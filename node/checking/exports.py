@@ -17,7 +17,7 @@ from quorate.cluster.system.volumes import describe_error
 from quorate.node.checking.saved_tasks import SavedTask
 from quorate.protocol import types
 from quorate.protocol.wire.encoding import Format, Undecodable, decode, encode
-from quorate.protocol.wire.saved_text import as_utf8
+from quorate.protocol.wire.saved_text import text_of
 
 FORMAT = "quorate-task"
 VERSION = 1
@@ -78,16 +78,14 @@ def read_export(path: str | os.PathLike[str]) -> SavedTask:
         ConfigurationError: it is unreadable, cut off or damaged, or is no export.
     """
     try:
-        text = as_utf8(Path(path).read_bytes())
+        content = Path(path).read_bytes()
     except OSError as error:
         raise ConfigurationError(f"cannot read {path}: {describe_error(error)}") from None
     not_an_export = f"{path} is not a file that `quorate task ID --export` has written"
     try:
-        contents: Any = decode(text, Format.JSON, around=_LEVELS)
-    except Undecodable as error:
-        # An export names its format near its start. UTF-16 that is cut within a character was not
-        # converted, so its zero bytes are removed here.
-        if f'"{FORMAT}"'.encode() not in text[:200].replace(b"\0", b""):
+        contents: Any = decode(text_of(content).encode(), Format.JSON, around=_LEVELS)
+    except (Undecodable, UnicodeDecodeError) as error:
+        if f'"{FORMAT}"' not in text_of(content[:800], "replace"):  # An export names it early.
             raise ConfigurationError(not_an_export) from None
         raise ConfigurationError(f"{path} is cut off or damaged: {error}") from None
     if not isinstance(contents, dict) or contents.get("format") != FORMAT:

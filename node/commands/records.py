@@ -7,21 +7,19 @@ or semicolons between columns. The caller decides what the records mean.
 from __future__ import annotations
 
 import csv
-import json
 import re
-from codecs import BOM_UTF8
 from collections.abc import Callable, Collection, Iterable, Iterator
-from itertools import chain, islice
+from itertools import chain, dropwhile, islice, starmap
 from typing import IO, Any, NamedTuple
 
 from quorate.cluster.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
 from quorate.protocol.wire.encoding import Format, Undecodable, decode
+from quorate.protocol.wire.saved_text import open_text
 
 SEPARATORS = ",;\t|"  # Spreadsheets use semicolons in locales with a decimal comma.
 TITLE_LINES_MAX = 20
 TEXT_BYTES_MAX = 4 * LARGE_BYTES_MAX  # For one task. This allows for whitespace and escapes.
-_PIECE_BYTES = 1 << 20
-_SNIFFED_BYTES = 4  # The encoding is detected from this many bytes at the start.
+_PIECE_CHARACTERS = 1 << 20
 # A line such as `sep=;` before the header tells Excel the separator.
 _STATED_SEPARATOR = re.compile(r'"?sep=([,;\t|])"?\s*$')
 _QUOTED = re.compile(r'"[^"]*"')
@@ -45,13 +43,13 @@ class Line(NamedTuple):
 
 
 def bounded_lines(file: IO[bytes]) -> Iterator[bytes]:
-    """Yield the lines of *file*.
+    """Yield the lines of *file* in UTF-8, as they are read.
 
     Raises:
-        Unreadable: a line is too long. The rest of it is not read.
+        Unreadable: a line is too long, and the rest of it is not read. Or the file is damaged.
     """
     number, size, pieces = 1, 0, []
-    while piece := file.readline(_PIECE_BYTES):
+    for piece in _pieces(file):
         pieces.append(piece)
         size += len(piece)
         if size > TEXT_BYTES_MAX:
@@ -59,11 +57,22 @@ def bounded_lines(file: IO[bytes]) -> Iterator[bytes]:
                 f"line {number} has more than {TEXT_BYTES_MAX:,} bytes, which is the limit: write"
                 " one task on each line"
             )
-        if piece.endswith(b"\n"):
+        if piece.endswith((b"\n", b"\r")):
             line, number, size, pieces = b"".join(pieces), number + 1, 0, []
             yield line
     if pieces:
         yield b"".join(pieces)
+
+
+def _pieces(file: IO[bytes]) -> Iterator[bytes]:
+    """Bytes that are not UTF-8 pass unchanged, so that the error can name their line."""
+    try:
+        with open_text(file, "surrogateescape") as text:
+            while piece := text.readline(_PIECE_CHARACTERS):
+                yield piece.encode(errors="surrogateescape")
+    except UnicodeDecodeError as error:
+        encoding = error.encoding.upper()
+        raise Unreadable(f"the file is not valid {encoding}: {error.reason}") from None
 
 
 def json_records(file: Iterable[bytes]) -> Iterator[Record]:
@@ -112,29 +121,8 @@ def _begins_json(line: Line) -> bool:
 
 
 def _lines(file: Iterable[bytes]) -> Iterator[Line]:
-    """Yield each line as UTF-8, with its line number. Blank lines at the start are skipped.
-
-    Lines are yielded as they are read. A file in UTF-16 or UTF-32 is read completely first.
-    """
-    pieces = iter(file)
-    start = b""
-    while len(start) < _SNIFFED_BYTES and (piece := next(pieces, b"")):
-        start += piece
-    encoding = json.detect_encoding(start)  # Looks for a byte-order mark or for zero bytes.
-    if encoding.startswith("utf-8"):
-        pieces = chain([start.removeprefix(BOM_UTF8)], pieces)
-    else:
-        try:
-            text = b"".join([start, *pieces]).decode(encoding)
-        except UnicodeDecodeError as error:
-            raise Unreadable(f"the file is not valid {encoding.upper()}: {error.reason}") from None
-        pieces = iter([text.encode(errors="surrogatepass")])
-    lines = chain.from_iterable(piece.splitlines(keepends=True) for piece in pieces)
-    is_blank = True
-    for number, line in enumerate(lines, start=1):
-        is_blank = is_blank and not line.strip()
-        if not is_blank:
-            yield Line(number, line)
+    """Number the lines. Blank lines at the start are skipped."""
+    return dropwhile(lambda line: not line.content.strip(), starmap(Line, enumerate(file, start=1)))
 
 
 def _json_records(lines: Iterator[Line]) -> Iterator[Record]:

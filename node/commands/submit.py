@@ -26,7 +26,7 @@ from quorate.node.commands.records import TEXT_BYTES_MAX, Unreadable, bounded_li
 from quorate.node.commands.task_flags import chosen_options, task_flags
 from quorate.node.commands.waiting import wait_for_end, wait_options
 from quorate.protocol import types
-from quorate.protocol.wire.saved_text import as_utf8
+from quorate.protocol.wire.saved_text import text_of
 from quorate.runtime.terminal import echo
 
 if TYPE_CHECKING:
@@ -168,7 +168,10 @@ def _standard_input() -> str:
             f"the input has more than {TEXT_BYTES_MAX:,} bytes, and the limit for a task's data is"
             f" {LARGE_BYTES_MAX:,}"
         )
-    return as_utf8(content).decode(errors="surrogateescape")
+    try:
+        return text_of(content)
+    except UnicodeDecodeError as error:
+        raise click.UsageError(f"the input is not valid {error.encoding.upper()}") from None
 
 
 def _explain_duplicate(body: Object, task: Object) -> str:

@@ -5,16 +5,18 @@ It is for files and standard input. The bodies of requests must be UTF-8.
 
 from __future__ import annotations
 
+import io
 import json
+from typing import IO, Any
 
 
-def as_utf8(content: bytes) -> bytes:
-    """Return text in UTF-8, UTF-16 or UTF-32 as UTF-8, without a byte-order mark.
+def open_text(file: IO[bytes], errors: str = "strict") -> IO[str]:
+    """Read UTF-8, UTF-16 or UTF-32 as it arrives. Line ends stay, and a byte-order mark goes."""
+    source: Any = file
+    buffered = source if isinstance(source, io.BufferedReader) else io.BufferedReader(source)
+    return io.TextIOWrapper(buffered, json.detect_encoding(buffered.peek()), errors, newline="")
 
-    Other content is returned as it is, so the caller's decoder reports it.
-    """
-    try:
-        # This looks for a byte-order mark or for zero bytes, so it fits any text.
-        return content.decode(json.detect_encoding(content)).encode()
-    except UnicodeDecodeError:
-        return content
+
+def text_of(content: bytes, errors: str = "strict") -> str:
+    """The same for the content of a whole file."""
+    return open_text(io.BytesIO(content), errors).read()

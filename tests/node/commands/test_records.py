@@ -3,10 +3,16 @@
 from __future__ import annotations
 
 import io
+import os
 
 import pytest
 
-from quorate.node.commands.records import Unreadable, json_records, rows_or_json_records
+from quorate.node.commands.records import (
+    Unreadable,
+    bounded_lines,
+    json_records,
+    rows_or_json_records,
+)
 
 TASKS = [{"type": "a", "data": "ä €"}, {"type": "b", "data": [1, {"c": None}]}]
 LINES = '{"type": "a", "data": "ä €"}\n{"type": "b", "data": [1, {"c": null}]}\n'
@@ -17,7 +23,7 @@ TABLE = 'name,zip,note\nZoë,007,"a ""b"",\nc"\nAl,,\n'
 
 def values(text: str | bytes, *, encoding: str = "utf-8") -> list[object]:
     content = text if isinstance(text, bytes) else text.encode(encoding)
-    return [record.value for record in rows_or_json_records(io.BytesIO(content))]
+    return [record.value for record in rows_or_json_records(bounded_lines(io.BytesIO(content)))]
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-32"])
@@ -87,8 +93,10 @@ def test_csv_without_a_type_is_named() -> None:
         json_records([b"a,b\n", b"1,2\n"])
 
 
-def test_no_record_waits_for_the_next_line() -> None:
-    lines = iter([b'{"a": 1}\n', b'{"a": 2}\n'])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-be"])
+def test_no_record_waits_for_the_next_line(encoding: str) -> None:
+    reading, writing = os.pipe()
+    with os.fdopen(reading, "rb") as file, os.fdopen(writing, "wb", buffering=0) as pipe:
+        pipe.write('{"a": 1}\n'.encode(encoding))
 
-    assert next(json_records(lines)).value == {"a": 1}
-    assert next(lines) == b'{"a": 2}\n'
+        assert next(json_records(bounded_lines(file))).value == {"a": 1}

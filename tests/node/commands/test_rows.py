@@ -13,7 +13,7 @@ from pydantic import AwareDatetime
 from quorate import BlockingClient, Context, task
 from quorate.node.commands.cells import Notation
 from quorate.node.commands.checked_tasks import Application
-from quorate.node.commands.records import Unreadable
+from quorate.node.commands.records import Unreadable, bounded_lines
 from quorate.node.commands.rows import Rows
 from quorate.testing.cluster import MemoryCluster
 from tests.conversion.generated_types import Colour, Level
@@ -37,7 +37,9 @@ def cell(hint, text, **notation):
 
 def data_in(type_, text, *skipped):
     file = io.BytesIO(text.encode())
-    tasks = Application([invoicing.__name__]).tasks_of_type(type_, file, {}, Notation(), skipped)
+    tasks = Application([invoicing.__name__]).tasks_of_type(
+        type_, bounded_lines(file), {}, Notation(), skipped
+    )
     return [each["data"] for _, each in tasks]
 
 
