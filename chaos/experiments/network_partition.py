@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Sequence
 
 from quorate.chaos.experiments.sheet import Sheet
-from quorate.chaos.lab.history import Type, duration, outage
+from quorate.chaos.lab.history import Type, format_outage, outage
 from quorate.chaos.lab.lab import Lab
 from quorate.chaos.lab.observer import format_reply
 from quorate.chaos.lab.recording_client import Process
@@ -69,7 +69,7 @@ async def _split_cluster(lab: Lab, with_leader: Sequence[str], others: Sequence[
         took = outage([row for row in lab.recorder.rows if row.args["node"] in others], since)
         lab.expect(
             f"the side without the leader elects one and writes within {RECOVERY_SECONDS:g} s",
-            duration(took),
+            format_outage(took),
             is_met=took <= RECOVERY_SECONDS,
         )
         write = await lab.submit(Process("smaller-half"), with_leader[0])

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from quorate.chaos.experiments.sheet import Sheet
-from quorate.chaos.lab.history import Type, duration, outage
+from quorate.chaos.lab.history import Type, format_outage, outage
 from quorate.chaos.lab.lab import START_SECONDS, Lab
 from quorate.chaos.lab.setting import Setting
 
@@ -32,7 +32,7 @@ async def method(lab: Lab) -> None:
         took = outage(lab.recorder.rows, majority_at)
         lab.expect(
             f"once a majority runs, the cluster acknowledges writes within {limit:g} s",
-            duration(took),
+            format_outage(took),
             is_met=took <= limit,
         )
 

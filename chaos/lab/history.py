@@ -209,7 +209,7 @@ def outage(rows: Iterable[Row], since: float) -> float:
     return min(acknowledgements(began_since), default=FOREVER) - since
 
 
-def duration(seconds: float) -> str:
+def format_outage(seconds: float) -> str:
     """Format a duration that `outage` returned."""
     return f"{seconds:.2f} s" if seconds < FOREVER else "never during the run"
 

@@ -13,6 +13,7 @@ from quorate.chaos.lab.setting import USUAL, Setting
 from quorate.chaos.report.findings import other_findings, task_findings
 from quorate.chaos.report.summary import summary
 from quorate.chaos.soak.runner import PROMISES, SoakResult
+from quorate.runtime.wording import format_count
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -129,12 +130,8 @@ def _reason(outcome: Outcome, *, is_broken: bool) -> str:
 
 def _ran_on(setting: Setting, place: ClusterSite) -> str:
     where = "in Docker containers" if place.target == DOCKER else "as processes on one host"
-    nodes, workers = _pluralize(setting.nodes, "node"), _pluralize(setting.workers, "worker")
+    nodes, workers = format_count(setting.nodes, "node"), format_count(setting.workers, "worker")
     text = f"{nodes} and {workers}, {where}"
     if setting.pace != USUAL.pace:
         text += f", elections {setting.pace:g} times slower"
     return f"{text}, with the bug {setting.bug} planted" if setting.bug else text
-
-
-def _pluralize(count: int, what: str) -> str:
-    return f"{count} {what}" if count == 1 else f"{count} {what}s"

@@ -23,8 +23,8 @@ from quorate.cluster.state_machine.problems.progress import (
 from quorate.cluster.state_machine.problems.troubled_workers import Blocked
 from quorate.gateway.problems.kinds import format_summary
 from quorate.protocol import types
+from quorate.runtime.wording import format_ms, format_number
 
-_UNITS = (("days", 86_400_000), ("h", 3_600_000), ("min", 60_000))
 _HELD = {
     SLOTS: "all slots of its workers",
     KEY: "the ordering key",
@@ -46,7 +46,7 @@ _FAILING_ADVICE = "More workers would not help while most attempts fail. Look at
 def add_stall(problem: types.WorkProblem, stall: Stall) -> None:
     """Say what the tasks wait for, and use a task that holds it as the problem's example."""
     worst = stall.worst
-    quiet = _duration(worst.quiet_ms)
+    quiet = format_ms(worst.quiet_ms)
     held = _HELD[worst.kind].format(worst.name)
     if worst.is_retrying:
         problem["summary"] += f" behind a task that has been retrying for {quiet}"
@@ -54,7 +54,7 @@ def add_stall(problem: types.WorkProblem, stall: Stall) -> None:
     elif worst.usual_ms is not None:
         problem["summary"] += (
             f", and nothing in the way has ended or reported progress for {quiet},"
-            f" while a run usually takes {_duration(worst.usual_ms)}"
+            f" while a run usually takes {format_ms(worst.usual_ms)}"
         )
     elif worst.has_runs:
         problem["summary"] += f" behind work that has run for {quiet}"
@@ -73,19 +73,19 @@ def add_long_runs(problem: types.WorkProblem, runs: LongRuns, now_ms: int) -> No
     """Say how long the tasks have run, and compare that with recent runs if there are any."""
     ran_ms = now_ms - (runs.since_ms or 0)
     up_to = "up to " if runs.count > 1 else ""
-    problem["summary"] += f" for {up_to}{_duration(ran_ms)}"
-    if _duration(runs.quiet_ms) != _duration(ran_ms):
-        problem["summary"] += f", the last {_duration(runs.quiet_ms)} without progress"
+    problem["summary"] += f" for {up_to}{format_ms(ran_ms)}"
+    if format_ms(runs.quiet_ms) != format_ms(ran_ms):
+        problem["summary"] += f", the last {format_ms(runs.quiet_ms)} without progress"
     if runs.longest_ms is not None:
-        problem["summary"] += f", while the longest run lately took {_duration(runs.longest_ms)}"
+        problem["summary"] += f", while the longest run lately took {format_ms(runs.longest_ms)}"
     _add_held_up(problem, runs)
 
 
 def add_repeats(problem: types.WorkProblem, runs: LongRuns, now_ms: int) -> None:
     """Say for how long the tasks have repeated, and compare that with recent tasks."""
-    problem["summary"] += f", for {_duration(now_ms - (runs.since_ms or 0))}"
+    problem["summary"] += f", for {format_ms(now_ms - (runs.since_ms or 0))}"
     if runs.longest_ms is not None:
-        problem["summary"] += f", while the longest task lately took {_duration(runs.longest_ms)}"
+        problem["summary"] += f", while the longest task lately took {format_ms(runs.longest_ms)}"
     _add_held_up(problem, runs)
 
 
@@ -107,7 +107,7 @@ def add_skips(problem: types.WorkProblem, skips: Skips) -> None:
 
 def _add_old_runs(problem: types.WorkProblem, runs: Obstacle) -> None:
     holders = _holders(runs, _HELD[SLOTS])
-    problem["subject"] += f"; for {_duration(runs.quiet_ms)}, {holders}{_at(runs.place)}"
+    problem["subject"] += f"; for {format_ms(runs.quiet_ms)}, {holders}{_at(runs.place)}"
     if runs.holders:
         problem["task_id"] = runs.holders[0].id
 
@@ -124,7 +124,7 @@ def add_slow_runs(problem: types.WorkProblem, runs: SlowRuns) -> None:
     """Give the durations, and the rates of the queue."""
     now_ms, before_ms = runs.slowdown.median_ms, runs.slowdown.earlier_median_ms
     problem["summary"] += (
-        f" about {_duration(now_ms)} each, instead of {_duration(before_ms)}; {_rates(runs.flow)}"
+        f" about {format_ms(now_ms)} each, instead of {format_ms(before_ms)}; {_rates(runs.flow)}"
     )
 
 
@@ -141,10 +141,10 @@ def add_backlog(problem: types.WorkProblem, backlog: Backlog) -> None:
     if backlog.is_growing:
         problem["summary"] += f", and their number has grown for minutes; {_rates(backlog.flow)}"
     elif (ends_in_ms := backlog.flow.drained_in_ms()) is not None:
-        problem["summary"] += f", and at this pace all will start within {_duration(ends_in_ms)}"
+        problem["summary"] += f", and at this pace all will start within {format_ms(ends_in_ms)}"
         problem["advice"] = "If that is too late, start more workers."
     elif backlog.usual_wait_ms is not None:
-        problem["summary"] += f", and that usually takes {_duration(backlog.usual_wait_ms)}"
+        problem["summary"] += f", and that usually takes {format_ms(backlog.usual_wait_ms)}"
         problem["advice"] = "If that is too late, start more workers."
     else:
         problem["summary"] += f"; {_rates(backlog.flow)}"
@@ -183,21 +183,10 @@ def _holders(obstacle: Obstacle, held: str) -> str:
 def _rates(flow: Flow) -> str:
     arrived = max(0, flow.ended + flow.growth) / TREND_MINUTES
     ended = flow.ended / TREND_MINUTES
-    tasks = "1 task" if _format_number(arrived) == "1" else f"{_format_number(arrived)} tasks"
+    tasks = "1 task" if format_number(arrived) == "1" else f"{format_number(arrived)} tasks"
     has_just_stopped = flow.ended and flow.has_stopped
-    stop = f", but none in the last {_duration(flow.quiet_ms)}" if has_just_stopped else ""
+    stop = f", but none in the last {format_ms(flow.quiet_ms)}" if has_just_stopped else ""
     return (
         f"in the last {TREND_MINUTES} min, the queue got {tasks} a minute, and ended"
-        f" {_format_number(ended)}{stop}"
+        f" {format_number(ended)}{stop}"
     )
-
-
-def _format_number(value: float) -> str:
-    return f"{value:,.0f}" if value >= 10 else f"{value:.2g}"
-
-
-def _duration(ms: int) -> str:
-    for unit, unit_ms in _UNITS:
-        if ms >= 2 * unit_ms:
-            return f"{ms // unit_ms:,} {unit}"
-    return f"{_format_number(ms / 1000)} s" if ms >= 1000 else f"{ms} ms"

@@ -27,6 +27,7 @@ from quorate.protocol import types
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import Check
 from quorate.protocol.validation.fields import Field, FieldValues
+from quorate.runtime.wording import format_count
 
 resource = Resource("/tasks")
 
@@ -149,12 +150,12 @@ def _format_spared(names: list[str]) -> str:
 
 def _summary(tasks: int, figures: Counter[Figure], action: OperationKind) -> str:
     workflows, children = figures["workflows"], figures["children"]
-    subject = format_count(tasks, "task", "tasks")
+    subject = format_count(tasks, "task")
     if children:
         their = "its" if workflows == 1 else "their"
         of_children = f"{their} {format_count(children, 'child', 'children')}"
-        others = format_count(tasks - workflows, "other task", "other tasks")
-        subject = format_count(workflows, "workflow", "workflows")
+        others = format_count(tasks - workflows, "other task")
+        subject = format_count(workflows, "workflow")
         subject += f", {of_children} and {others}" if tasks > workflows else f" and {of_children}"
     is_deletion = action is OperationKind.DELETE
     one, many = _STAY_HIDDEN if is_deletion else _CANCELLED_HIDDEN
@@ -176,8 +177,3 @@ def _summary(tasks: int, figures: Counter[Figure], action: OperationKind) -> str
     )
     clauses = [format_count(count, *words) for count, *words in parts if count]
     return "; ".join([subject, *clauses])
-
-
-def format_count(count: int, one: str, many: str) -> str:
-    """*count*, with the singular or the plural."""
-    return f"{count:,} {one if count == 1 else many}"

@@ -22,13 +22,13 @@ from quorate.cluster.state_machine.searches.resume_preview import (
     Relative,
 )
 from quorate.cluster.state_machine.tasks.commands import Retry
-from quorate.gateway.resources.previews import format_count
 from quorate.gateway.resources.search_steps import end_of_search, next_step
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.outcomes import or_404
 from quorate.gateway.schema.problems import Problem, of_refusal, upgrade_pending
 from quorate.gateway.server.service import Service
 from quorate.protocol import types
+from quorate.runtime.wording import format_count
 
 GROUPS_MAX = 20
 CHILDREN_MAX = 1_000
@@ -189,7 +189,7 @@ class Survey:
         rows = [group.serialize(discards_signals=self._retry.discards_signals) for group in groups]
         discards = any(row["resumed"] and row["signalled"] for row in rows)
         days = self._age_ms // _DAY_MS
-        age = [_AGE.format(format_count(days, "day", "days"))] if days else []
+        age = [_AGE.format(format_count(days, "day"))] if days else []
         children = sorted(self._children, key=lambda child: child.action == "resume")
         return {
             "summary": "; ".join(self._summary()),
@@ -232,7 +232,7 @@ class Survey:
     def _summary(self) -> Iterator[str]:
         step = self._retry.from_step
         start = "" if step is None else f" from {step!r}"
-        yield f"{format_count(self._counts[None], 'task', 'tasks')} would be resumed{start}"
+        yield f"{format_count(self._counts[None], 'task')} would be resumed{start}"
         children = Counter((child.status, child.action) for child in self._children)
         for (status, action), count in children.items():
             word, (one, many) = "missing" if status == "gone" else status, _ACTIONS[action]

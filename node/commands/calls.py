@@ -21,6 +21,7 @@ from quorate.node.commands.options import Span, client_options
 from quorate.node.commands.output import as_json
 from quorate.protocol import types
 from quorate.runtime.terminal import echo, echo_progress, escaped_line
+from quorate.runtime.wording import format_count
 
 T = TypeVar("T")
 
@@ -227,7 +228,7 @@ def check_strict(*, is_strict: bool, waits: bool) -> None:
 
 def number_of_tasks(count: int) -> str:
     """Format *count* as `1 task` or `2 tasks`."""
-    return "1 task" if count == 1 else f"{count:,} tasks"
+    return format_count(count, "task")
 
 
 def _show_progress(operation: types.Operation, done: str) -> None:

@@ -26,6 +26,7 @@ from quorate.node.commands.apply import application_option
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json
 from quorate.runtime.terminal import echo, echo_heading, echo_progress, echo_text
+from quorate.runtime.wording import format_count
 
 EXIT_PROBLEMS = 1
 EXIT_INCOMPLETE = 3
@@ -184,7 +185,7 @@ def _print_section(heading: str, entries: list[list[str]]) -> None:
 
 def _lines_of(group: Group) -> list[str]:
     text = " ".join(group.text.split())
-    head = f"{group.type}: {group.kind}, {_plural(group.count, group.of)}"
+    head = f"{group.type}: {group.kind}, {format_count(group.count, group.of)}"
     details = (text, group.remedy, _examples(group.examples, group.count))
     return [f"  {head}", *(f"    {detail}" for detail in details if detail)]
 
@@ -205,19 +206,17 @@ def _examples(examples: list[str], count: int) -> str:
 
 def _summary(survey: Survey, by_level: dict[str, list[Group]]) -> str:
     tasks, workflows, schedules = (
-        _plural(survey.counts[f"{noun}s"], noun) for noun in ("task", "workflow", "schedule")
+        format_count(survey.counts[f"{noun}s"], noun) for noun in ("task", "workflow", "schedule")
     )
     count = len(by_level["problem"])
-    problems = _plural(count, "problem") if count else "no problems"
+    problems = format_count(count, "problem") if count else "no problems"
     text = f"Found {problems} in {tasks}, {workflows} and {schedules}."
     if unchecked := sum(group.count for group in by_level["unchecked"]):
         text += f" {unchecked:,} of them could not be checked."
     if survey.counts["workflows"]:
         text += "\nEach workflow was judged up to its first unsaved step."
     if survey.dead_letters:
-        text += f"\nLeft out: {_plural(survey.dead_letters, 'dead letter')}. --failed checks them."
+        text += (
+            f"\nLeft out: {format_count(survey.dead_letters, 'dead letter')}. --failed checks them."
+        )
     return text
-
-
-def _plural(count: int, noun: str) -> str:
-    return f"{count:,} {noun}" + ("" if count == 1 else "s")

@@ -16,6 +16,7 @@ from quorate.node.commands.options import combine
 from quorate.node.commands.output import Row, print_table
 from quorate.node.commands.repeats import Filter
 from quorate.runtime.terminal import echo
+from quorate.runtime.wording import format_ms
 
 FIGURES = ("completed", "failed", "failure_rate", "wait", "wait_p95", "run", "run_p95")
 DROP_FIRST = ("wait_p95", "failed", "first_seen", "wait", "run_p95")
@@ -96,8 +97,8 @@ def _format_row(row: Row) -> Row:
     if row["attempts"]:
         cells["failure_rate"] = f"{row['failure_rate']:.1%}"
         for name in ("wait", "run"):
-            cells[name] = _format_duration(row[name]["median_seconds"])
-            cells[f"{name}_p95"] = _format_duration(row[name]["p95_seconds"])
+            cells[name] = format_ms(1000 * row[name]["median_seconds"], with_tenths=True)
+            cells[f"{name}_p95"] = format_ms(1000 * row[name]["p95_seconds"], with_tenths=True)
     return cells
 
 
@@ -110,10 +111,3 @@ def _format_change(change: Row) -> str:
     }
     verdict = verdicts.get(change["verdict"], change["verdict"].replace("_", " "))
     return f"{change['code_version'] or 'no version'}: {verdict}"
-
-
-def _format_duration(seconds: float) -> str:
-    for unit, length in (("h", 3600), ("min", 60), ("s", 1)):
-        if seconds >= length:
-            return f"{seconds / length:.1f} {unit}"
-    return f"{seconds * 1000:.0f} ms"

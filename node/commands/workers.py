@@ -9,6 +9,7 @@ from quorate.node.commands.calls import ListGroup, client_command, defer_to_subc
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json, print_table
 from quorate.runtime.terminal import echo
+from quorate.runtime.wording import format_count
 
 COLUMNS = ("id", "name", "status", "node", "queues", "slots", "current_tasks", "tasks_processed")
 # These columns are shown only if at least one worker has a value in them.
@@ -47,7 +48,5 @@ async def drain(client: Client, *, worker_id: str, wants_json: bool) -> int:
     if wants_json:
         echo(as_json({"id": worker_id, "current_tasks": running}))
         return 0
-    count = len(running)
-    tasks = "1 task" if count == 1 else f"{count} tasks"
-    echo(f"{worker_id} gets no new tasks; {tasks} still running")
+    echo(f"{worker_id} gets no new tasks; {format_count(len(running), 'task')} still running")
     return 0

@@ -12,9 +12,10 @@ from quorate.cluster.raft.membership import LOST_MAJORITY, majority_is_lost
 from quorate.cluster.raft.retirement import OLD_NODES
 from quorate.cluster.state_machine.rule_versions import FIRST_VERSION
 from quorate.gateway.access.shared_settings import SharedSettings
-from quorate.node.doctor.findings import Finding, Level, duration, origin
+from quorate.node.doctor.findings import Finding, Level, origin
 from quorate.node.doctor.progress import BEHIND_ENTRIES, is_led_by, progress
 from quorate.node.doctor.survey import Node, Survey
+from quorate.runtime.wording import format_ms
 
 CLOCK_SECONDS = 1.0  # How far a node's clock may be from the majority's.
 OWN_CLOCK_SECONDS = 5.0  # And from this host's, which is measured less exactly.
@@ -234,7 +235,7 @@ def clocks(survey: Survey) -> Iterator[Finding]:
             if abs(error) <= OWN_CLOCK_SECONDS:
                 continue
         direction = "ahead of" if error > 0 else "behind"
-        message = f"its clock is {duration(abs(error))} {direction} {other}"
+        message = f"its clock is {format_ms(1000 * abs(error))} {direction} {other}"
         yield Finding(Level.WARNING, message, "Check NTP on the hosts.", (node.id,))
 
 

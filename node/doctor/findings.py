@@ -11,7 +11,6 @@ from typing import NamedTuple
 from urllib.parse import urlsplit
 
 _SIZES = (("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10))
-_DURATIONS = (("days", 86_400), ("hours", 3_600), ("minutes", 60))
 
 
 class Level(StrEnum):
@@ -49,14 +48,6 @@ def size(count: float) -> str:
     """A number of bytes, such as `1.5 GiB`."""
     unit, factor = next(((unit, size) for unit, size in _SIZES if count >= size), _SIZES[-1])
     return f"{count / factor:.1f} {unit}"
-
-
-def duration(seconds: float) -> str:
-    """A time, such as `3 days`."""
-    for unit, factor in _DURATIONS:
-        if seconds >= 2 * factor:
-            return f"{seconds // factor:.0f} {unit}"
-    return f"{seconds:.3g} s"
 
 
 def origin(url: str) -> str:

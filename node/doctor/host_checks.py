@@ -9,9 +9,10 @@ from collections.abc import Iterator
 from urllib.parse import urlsplit
 
 from quorate.node.config import Address
-from quorate.node.doctor.findings import Finding, Level, duration, origin, size
+from quorate.node.doctor.findings import Finding, Level, origin, size
 from quorate.node.doctor.survey import Node, Survey
 from quorate.protocol.wire import timestamps
+from quorate.runtime.wording import format_ms
 
 LOW_SPACE_SHARE = 0.1  # Of the disk quota.
 SMALL_NODE_SHARE = 0.95  # Of the cluster's quota.
@@ -91,7 +92,7 @@ def disks(survey: Survey) -> Iterator[Finding]:
         if node.metric("disk_too_slow"):
             yield Finding(Level.ERROR, "its disk is too slow to serve requests", advice, ids)
         elif seconds > SLOW_SYNC_SECONDS:
-            message = f"syncs took up to {duration(seconds)} in the last minute"
+            message = f"syncs took up to {format_ms(1000 * seconds)} in the last minute"
             yield Finding(Level.WARNING, message, advice, ids)
         if count := node.view["damaged_files"]:
             advice = "Check the disk, and replace it if this happens again."
@@ -117,9 +118,8 @@ def backups(survey: Survey) -> Iterator[Finding]:
             continue
         has_backups = True
         if age > BACKUP_INTERVALS * interval:
-            message = (
-                f"has made no backup for {duration(age)}, instead of one in {duration(interval)}"
-            )
+            since, usual = format_ms(1000 * age), format_ms(1000 * interval)
+            message = f"has made no backup for {since}, instead of one in {usual}"
             yield Finding(Level.ERROR, message, advice, (node.id,))
         elif node.metric("backup_failing"):
             message = "the backup that was last due has failed, or is incomplete"
@@ -148,9 +148,9 @@ def certificates(survey: Survey) -> Iterator[Finding]:
 def _expiry(what: str, expiry_ms: int, survey: Survey, advice: str) -> Iterator[Finding]:
     left = (expiry_ms - survey.now_ms) / 1000
     if left <= 0:
-        yield Finding(Level.ERROR, f"{what} expired {duration(-left)} ago", advice)
+        yield Finding(Level.ERROR, f"{what} expired {format_ms(-1000 * left)} ago", advice)
     elif left < EXPIRY_SECONDS:
-        yield Finding(Level.WARNING, f"{what} expires in {duration(left)}", advice)
+        yield Finding(Level.WARNING, f"{what} expires in {format_ms(1000 * left)}", advice)
 
 
 _ACCESS_FAULTS = {
@@ -177,7 +177,7 @@ def tokens(survey: Survey) -> Iterator[Finding]:
             if name == "quorate_token_remaining_seconds" and value < EXPIRY_SECONDS:
                 text = "a token has expired"
                 if value > 0:
-                    text = f"a token expires in {duration(value)}"
+                    text = f"a token expires in {format_ms(1000 * value)}"
                 yield Finding(Level.WARNING, text, advice, (node.id,), labels["token"])
             elif name == "quorate_access_faults" and value and labels["kind"] in _ACCESS_FAULTS:
                 yield Finding(Level.WARNING, *_ACCESS_FAULTS[labels["kind"]], (node.id,))

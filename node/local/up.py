@@ -32,6 +32,7 @@ from quorate.node.local.narration import Narrator, is_routine
 from quorate.runtime.event_loop import unless_set
 from quorate.runtime.signals import restart_signal, stop_signals
 from quorate.runtime.source_changes import SourceChanges, watched
+from quorate.runtime.wording import format_count
 
 _BUILT_IN_TASK = {"type": "process", "data": "Hello World"}
 _SIZE_FILE = "up.json"  # This file in the data directory stores the cluster's number of nodes.
@@ -194,7 +195,7 @@ async def _start(
     workers = sum(map(cluster.is_running, cluster.worker_names))
     narrator.say(
         "ready",
-        f"{_pluralize(nodes, 'node')} and {_pluralize(workers, 'worker')} are ready"
+        f"{format_count(nodes, 'node')} and {format_count(workers, 'worker')} are ready"
         f" after {seconds:.1f} s; {leader} is the leader.",
         leader=leader,
         seconds=round(seconds, 3),
@@ -258,7 +259,7 @@ def _prepare(data: Path, *, nodes: int) -> None:
         raise ConfigurationError(f"--data {data} cannot be used: {reason}") from None
     if made_for is not None and made_for != nodes:
         raise ConfigurationError(
-            f"--data {data} has a cluster of {_pluralize(made_for, 'node')}, not {nodes}:"
+            f"--data {data} has a cluster of {format_count(made_for, 'node')}, not {nodes}:"
             f" use --nodes {made_for} or another directory"
         )
     if not os.access(data, os.W_OK | os.X_OK):
@@ -312,7 +313,3 @@ def _print_failed_nodes(cluster: LocalCluster, narrator: Narrator) -> None:
     for name, reason in cluster.given_up.items():
         text = f"{name} cannot start, so the cluster runs without it: {reason}."
         narrator.say("given_up", text, node=name, reason=reason)
-
-
-def _pluralize(number: int, what: str) -> str:
-    return f"{number} {what}" if number == 1 else f"{number} {what}s"

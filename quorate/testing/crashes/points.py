@@ -15,6 +15,8 @@ from enum import Enum
 from itertools import groupby
 from typing import NamedTuple
 
+from quorate.runtime.wording import format_count
+
 POINTS_MAX = 100
 _NAMES_MAX = 8  # How many points a report lists by name.
 _LINES_MAX = 6  # How many source lines it quotes for a fault.
@@ -176,7 +178,8 @@ class Report:
     def summary(self) -> str:
         """What was tried, with a further line for each kind of thing that was not."""
         files = ", ".join(sorted({point.line[0] for point in self.points if point.line}))
-        parts = [f"{_crashes(self.tried)} in {files or 'no line of your code'}"]
+        tried = format_count(self.tried, "crash", "crashes")
+        parts = [f"{tried} in {files or 'no line of your code'}"]
         if self.broken:
             parts[0] += f"; it fails at {len(self.broken)}"
         if self.unreached:
@@ -204,10 +207,8 @@ class Report:
             what = f"{first.fault.what} (visit {number} to that place)"
             first = first._replace(fault=first.fault._replace(what=what))
         verdict = "break it. The first:" if others else "breaks it:"
-        parts = [
-            f"{len(self.broken)} of {_crashes(self.tried)} {verdict}\n{first.fault}",
-            first.error,
-        ]
+        tried = format_count(self.tried, "crash", "crashes")
+        parts = [f"{len(self.broken)} of {tried} {verdict}\n{first.fault}", first.error]
         if others:
             parts.append(f"It also fails at {_listed([other.point for other in others])}")
         command = shlex.join(["pytest", test, f"--quorate-crash={first.point}"])
@@ -256,10 +257,6 @@ def _places(points: Sequence[Point]) -> str:
     for file, group in groupby(lines, lambda line: line[0]):
         names.append(f"{file}:{','.join(str(number) for _, number in group)}")
     return ", ".join(names)
-
-
-def _crashes(count: int) -> str:
-    return "1 crash" if count == 1 else f"{count} crashes"
 
 
 def _listed(points: Sequence[Point]) -> str:

@@ -59,7 +59,7 @@ def test_clocks_that_agree_with_each_other_can_differ_from_this_hosts():
 
     (found,) = cluster_checks.clocks(Survey([node]))
 
-    assert found.message == "its clock is 10 minutes behind this host's"
+    assert found.message == "its clock is 10 min behind this host's"
 
 
 def test_an_empty_node_of_a_restored_cluster_is_neither_old_nor_far_behind():
