@@ -3,6 +3,14 @@
 Such a task *yields* to an earlier task for which the units are saved (`flow_control/savings.py`).
 Or it waits for space for its notification, or for the outcomes of a batch. Almost any command can
 end such a wait, so lists are hidden only within a scheduler pass.
+
+Hiding must skip no task that could start, and should skip many that cannot. So `_widest_waiting`
+chooses among the lists that contain a task (`records/ready/sub_queues.py`):
+
+    lane            the tasks of one tenant with the same type and limits
+    sub-queue       those lanes of all tenants
+    bundle          the sub-queues of one type, which have some limits in common
+    tenant bundle   the lanes of one tenant in a bundle
 """
 
 from __future__ import annotations
@@ -15,6 +23,7 @@ from quorate.cluster.state_machine.model import PENDING
 from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.ready.precedence import weighted_order
 from quorate.cluster.state_machine.records.ready.sub_queues import Lane, SubQueue, TaskList
+from quorate.cluster.state_machine.records.ready.tenant_bundles import TenantBundle
 from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroup
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.rule_versions import ONE_ORDER_FROM
@@ -65,19 +74,12 @@ class HiddenLists:
 
         *with_bundle* says that the saver is ahead of all tasks behind it in its bundle too.
         """
-        task_list, limiter = list_of(task), saving.limiter
-        if isinstance(task_list, Lane):
-            # A lane is one tenant's list. Widen it to the largest list that needs this limiter.
-            tenant_bundle = task_list.bundled_in
-            if limiter.siblings is None:  # All tenants share the limiter.
-                # The other members of a bundle do not need this member's own limits.
-                is_common = with_bundle and task_list.sub_queue not in limiter.waiters
-                task_list = task_list.offered_in() if is_common else task_list.sub_queue
-            elif with_bundle and tenant_bundle is not None and tenant_bundle in limiter.waiters:
-                tenant_bundle.yields_from = task.sort_key
-                task_list = tenant_bundle
-        saver = saving.saver
-        # Earlier rules show all lists at once, in the order in which they were hidden.
+        saver, limiter = saving.saver, saving.limiter
+        task_list = _widest_waiting(task, limiter, with_bundle=with_bundle)
+        if isinstance(task_list, TenantBundle):
+            task_list.yields_from = task.sort_key  # Its earlier lanes may be ahead of the saver.
+        # `_Yielding` checks quickly whether the saver still saves. Earlier rules have no such
+        # check: they show all lists after each lease, in the order in which they were hidden.
         has_check = with_bundle and self._state.machine_version >= ONE_ORDER_FROM
         if saver is None or savings.is_suspect(saver) or not has_check:
             _hide(task_list, self._others)
@@ -98,8 +100,8 @@ class HiddenLists:
         ended = [key for key, group in self._yielding.items() if not group.still_holds(self._state)]
         if ended or self._others:
             # A lane that is shown may be ahead of the saver to which its whole sub-queue yields.
-            # So also show what yields for a limiter (`key[1]`) that all tenants share.
-            ended += [key for key in self._yielding if key[1].siblings is None]
+            # So also show what yields for a limiter that all tenants share.
+            ended += [key for key, each in self._yielding.items() if _is_shared(each.claim.limiter)]
         for key in dict.fromkeys(ended):
             _show(self._yielding.pop(key).lists, to_check)
         _show(self._others, to_check)
@@ -122,6 +124,26 @@ def task_to_lease(state: State, task: Task) -> Task | None:
     newest = notification_space.unfinished_newest(state)
     is_behind = newest is not None and list_of(task).tasks.get(newest.sort_key) is newest
     return newest if is_behind else None
+
+
+def _widest_waiting(task: Task, limiter: Limiter, *, with_bundle: bool) -> TaskList:
+    """The largest list around *task* in which all tasks need *limiter*."""
+    lane = list_of(task)
+    if not isinstance(lane, Lane):
+        return lane
+    if _is_shared(limiter):
+        # A sub-queue that waits for the limiter itself does not have it in common with its bundle.
+        is_common = with_bundle and lane.sub_queue not in limiter.waiters
+        return lane.offered_in() if is_common else lane.sub_queue
+    tenant_bundle = lane.bundled_in
+    if with_bundle and tenant_bundle is not None and tenant_bundle in limiter.waiters:
+        return tenant_bundle
+    return lane
+
+
+def _is_shared(limiter: Limiter) -> bool:
+    """Whether all tenants share *limiter*. A per-tenant limit has a limiter for each."""
+    return limiter.siblings is None
 
 
 def _hide(task_list: TaskList, hidden: list[TaskList]) -> None:
