@@ -5,8 +5,9 @@ The option `origin` is the id of the task whose handler makes the submission.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from copy import copy
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from quorate.client.current_run import begin_effect, origin_fields
 from quorate.client.defaults import sources
@@ -24,9 +25,8 @@ def before_submit(outgoing: Outgoing) -> None:
         outgoing.tasks = [prepared(submission).body() for submission in outgoing.submissions]
     elif origin := origin_fields():
         for task in outgoing.tasks:
-            # A task that names another origin must not get the other fields of this one.
-            if task.setdefault("origin", origin["origin"]) == origin["origin"]:
-                task.update(origin)
+            task.setdefault("origin", origin["origin"])
+            _complete_origin(task, origin)
 
 
 def prepared(submission: Submission[R]) -> Submission[R]:
@@ -43,11 +43,15 @@ def prepared(submission: Submission[R]) -> Submission[R]:
         submission.options.setdefault("origin", origin["origin"])
     if sources.before_submit:
         submission = _apply_functions(submission)
-    # The origin's tenant comes last, because a function may have chosen another origin.
-    if "origin_tenant" in origin and submission.options.get("origin") == origin["origin"]:
-        submission = _copied(submission)
-        submission.options.update(origin)
+    if origin:  # This comes last, because a function may have chosen another origin.
+        _complete_origin(submission.options, origin)
     return submission
+
+
+def _complete_origin(options: dict[str, Any], origin: Mapping[str, str]) -> None:
+    """Add the other fields of *origin*, such as its tenant, only to a task that names it."""
+    if options.get("origin") == origin["origin"]:
+        options.update(origin)
 
 
 def _apply_functions(submission: Submission[R]) -> Submission[R]:
@@ -57,7 +61,7 @@ def _apply_functions(submission: Submission[R]) -> Submission[R]:
         submission = _copied(submission)
         result = function(submission)
         if isinstance(result, Submission):
-            submission = result
+            submission = _copied(result)  # The function may keep it.
         elif result is not None:
             raise TypeError(
                 f"{function!r} in before_submit returned {result!r}, expected a Submission or None"
