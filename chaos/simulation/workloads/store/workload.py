@@ -5,27 +5,31 @@ from quorate.chaos.simulation.workloads.store.clients import StoreUser
 from quorate.chaos.simulation.workloads.store.invariants import judge_store
 from quorate.chaos.simulation.workloads.workload import SMALL_TASKS, Workload, WorkloadProfile
 
+_VALUE_BYTES = 20_000  # The largest in `FULL_STORE`. Values of this size are stored in packs.
+_QUOTA_BYTES = 75 * _VALUE_BYTES  # So few values fit that a run uses up the quota.
+
 STORE = WorkloadProfile(
-    "clients compete for the keys of the store, and repeat their writes, while nodes fail",
-    (
+    why="clients compete for the keys of the store, and repeat their writes, while nodes fail",
+    fault_generators=(
         generators.change_leader,
         generators.kill,
         generators.isolate,
         generators.power_cut,
         generators.pause,
     ),
-    (1.5, 3.0),
-    {
+    pace=(1.5, 3.0),
+    shape={
         "nodes": (3,),
-        "seconds": (14.0,),
+        "seconds": (14.0,),  # Long enough for several faults at that pace.
         "store_users": (3,),
+        # A few tasks share the log with the store, and are kept rare so that runs are quick.
         "submitters": (1,),
         "workers": (1,),
         "readers": (0,),
-        "is_upgraded": (*[False] * 7, True),
+        "is_upgraded": (*[False] * 7, True),  # One run in eight begins with the last release.
         "pause_seconds": (0.6,),
         **SMALL_TASKS,
-        "snapshot_bytes": (4_000, 40_000),
+        "snapshot_bytes": (4_000, 40_000),  # Small, so that nodes load the store from snapshots.
     },
 )
 FULL_STORE = STORE._replace(
@@ -34,13 +38,14 @@ FULL_STORE = STORE._replace(
     shape={
         **STORE.shape,
         "is_upgraded": (False,),
-        "disk_quotas": ((*[1_500_000] * 3, 600_000, 3_000_000),),
-        "payload_bytes": (20_000,),
-        "body_bytes": (20_000,),
-        "pack_bytes": (200_000,),
-        "body_cache_bytes": (0, 50_000),
-        "erase_seconds": (6.0,),
-        "snapshot_bytes": (400_000,),
+        # Each start of a node takes the next quota, so the cluster's quota falls and rises.
+        "disk_quotas": ((*[_QUOTA_BYTES] * 3, 2 * _QUOTA_BYTES // 5, 2 * _QUOTA_BYTES),),
+        "payload_bytes": (_VALUE_BYTES,),
+        "body_bytes": (_VALUE_BYTES,),
+        "pack_bytes": (10 * _VALUE_BYTES,),
+        "body_cache_bytes": (0, 50_000),  # None, or two values, so that most reads go to the disk.
+        "erase_seconds": (6.0,),  # Deleted values leave the disks within a run.
+        "snapshot_bytes": (20 * _VALUE_BYTES,),
     },
 )
 WORKLOAD = Workload(
