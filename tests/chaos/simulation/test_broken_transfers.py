@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 
 from quorate.chaos.simulation.hosts.network import Link
-from tests.chaos.simulation.findings_stage import Stage
+from tests.chaos.simulation.stage import Stage
 
 
 @pytest.mark.timeout(600)

@@ -11,7 +11,7 @@ from quorate.cluster.state_machine.schedules.commands import PutSchedule
 from quorate.cluster.state_machine.schedules.records import Definition, Schedules, Timing
 from quorate.cluster.state_machine.scheduling.commands import Register
 from quorate.cluster.state_machine.tasks.commands import Submit
-from tests.chaos.simulation.findings_stage import Stage
+from tests.chaos.simulation.stage import Stage
 
 # The leader checks every 0.1 s, and a commit takes about 0.1 s. This limit allows twice the sum.
 REACTION_SECONDS = 0.4

@@ -11,7 +11,7 @@ from quorate.chaos.simulation.hosts.node import SimulatedNode
 from quorate.cluster.clock import CLOCK_REPLY_MS, TOLERANCE_MS
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.searches.queries import GetTask
-from tests.chaos.simulation.findings_stage import Stage
+from tests.chaos.simulation.stage import Stage
 
 HOUR_MS = 3_600_000
 

@@ -8,7 +8,7 @@ from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Submit
-from tests.chaos.simulation.findings_stage import Stage
+from tests.chaos.simulation.stage import Stage
 
 HOUR_MS = 3_600_000
 DAY_MS = 24 * HOUR_MS

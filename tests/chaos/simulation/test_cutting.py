@@ -8,7 +8,7 @@ import pytest
 
 from quorate.chaos.simulation.hosts.node import SimulatedNode
 from quorate.cluster.state_machine.tasks.commands import Cancel
-from tests.chaos.simulation.findings_stage import Stage, engine
+from tests.chaos.simulation.stage import Stage, engine
 
 
 @pytest.fixture

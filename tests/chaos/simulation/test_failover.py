@@ -6,7 +6,7 @@ from collections.abc import Iterator
 import pytest
 
 from quorate.chaos.simulation.hosts.node import SimulatedNode
-from tests.chaos.simulation.findings_stage import Stage, engine
+from tests.chaos.simulation.stage import Stage, engine
 
 SEEDS = [*range(10), *(pytest.param(seed, marks=pytest.mark.search) for seed in range(10, 40))]
 # Half of the shortest election timeout. A failover this fast cannot have waited for that timeout.

@@ -6,7 +6,7 @@ from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer, Register
 from quorate.cluster.state_machine.scheduling.queries import GetWorker
 from quorate.cluster.state_machine.tasks.commands import Submit
-from tests.chaos.simulation.findings_stage import Stage
+from tests.chaos.simulation.stage import Stage
 
 WORKERS = ("first", "a", "b", "c")
 

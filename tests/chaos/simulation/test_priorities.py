@@ -4,7 +4,7 @@ from contextlib import closing
 
 import pytest
 
-from tests.chaos.simulation.findings_stage import Stage
+from tests.chaos.simulation.stage import Stage
 
 pytestmark = pytest.mark.slow
 

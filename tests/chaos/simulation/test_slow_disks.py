@@ -6,7 +6,7 @@ import pytest
 
 from quorate.cluster.raft.disk_speed import FORGET_SECONDS
 from quorate.cluster.state_machine.tasks.commands import Cancel
-from tests.chaos.simulation.findings_stage import Stage
+from tests.chaos.simulation.stage import Stage
 
 
 @pytest.fixture
