@@ -60,6 +60,7 @@ if _typing.TYPE_CHECKING:
     from quorate.client.errors import TaskExpired as TaskExpired
     from quorate.client.errors import TaskFailed as TaskFailed
     from quorate.client.errors import TaskUnknown as TaskUnknown
+    from quorate.client.errors import WriteConflict as WriteConflict
     from quorate.client.handles import Handle as Handle
     from quorate.client.locks import BlockingLock as BlockingLock
     from quorate.client.locks import Lock as Lock

@@ -23,7 +23,7 @@ _TABLE = {
     "client.errors": (
         "ClusterFull", "EventsGone", "InvalidRequest", "LimitUnknown", "NoResult", "OutputGone",
         "QueueFull", "RequestRefused", "Restarted", "StepsFull", "TaskCancelled", "TaskEnded",
-        "TaskExpired", "TaskFailed", "TaskUnknown", "LockLost",
+        "TaskExpired", "TaskFailed", "TaskUnknown", "LockLost", "WriteConflict",
     ),
     "client.handles": ("Handle",),
     "client.locks": ("BlockingLock", "Lock"),
@@ -54,7 +54,7 @@ HOMES = {name: home for home, names in _TABLE.items() for name in names}
 _COMMON = {
     "BlockingBucket", "Bucket", "Entry", "Queue", "Signal", "Written", "middleware", "resource",
     "Encrypted", "EncryptionError", "decrypt", "scrubber", "Copied", "BlockingLock", "Lock",
-    "LockLost",
+    "LockLost", "WriteConflict",
 }  # fmt: skip
 STARRED = sorted(HOMES.keys() - _COMMON)
 

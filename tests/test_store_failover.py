@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from quorate import Client
+from quorate import Client, WriteConflict
 
 WRITERS, EACH = 4, 25
 
@@ -26,8 +26,11 @@ async def test_conditional_puts_count_exactly_through_a_killed_leader_and_a_rest
         async def add(count):
             known = first
             while count:
-                known = await bucket.put("n", known.value + 1, if_version=known.version)
-                count -= known.stored
+                try:
+                    known = await bucket.put("n", known.value + 1, if_version=known.version)
+                    count -= 1
+                except WriteConflict as conflict:
+                    known = conflict
 
         async def watch():
             async for entry in bucket.watch("n"):

@@ -113,7 +113,7 @@ def put(
     value = json_value(data)
 
     async def work(client: Client) -> int:
-        result = await client.bucket(bucket).put(key, value, **options)
+        result = await client.bucket(bucket)._try_put(key, value, **options)
         if wants_json:
             fields = {"stored": result.stored, "version": result.version, "count": result.count}
             echo(as_json(fields))
@@ -134,7 +134,7 @@ async def delete(
     client: Client, *, bucket: str, key: str, if_version: int | None, wants_json: bool
 ) -> int:
     """Delete KEY."""
-    if not await client.bucket(bucket).delete(key, if_version=if_version):
+    if not await client.bucket(bucket)._try_delete(key, if_version):
         version = "" if if_version is None else f" with version {if_version}"
         return _fail(f"there is no key {key}{version} in {bucket}")
     print_row({"key": key, "change": "deleted"}, wants_json=wants_json)

@@ -45,7 +45,7 @@ class Chord:
         entries.sort(key=lambda entry: entry.version)
         outcomes = [await self._ended.assemble(entry) for entry in entries]
         claim = chord.value | {"claimed_by": task_id}
-        won = await self._chords.put(self._key, claim, ttl=self.ttl, if_version=chord.version)
+        won = await self._chords._try_put(self._key, claim, ttl=self.ttl, if_version=chord.version)
         return outcomes if won else None
 
     async def delete(self) -> None:

@@ -102,7 +102,7 @@ class Revocations:
 
     async def _unpack_lists(self) -> None:
         try:
-            if not await self._bucket.put(LOCK_KEY, None, ttl=LOCK_SECONDS, if_version=0):
+            if not await self._bucket._try_put(LOCK_KEY, None, ttl=LOCK_SECONDS, if_version=0):
                 return
             for key, listed in self._lists.items():
                 task_ids, at_ms = list(listed), _time_of_list(key)

@@ -29,14 +29,14 @@ class Values:
         self._parts = link.bucket("parts")
 
     async def put(self, key: str, value: Value, **options: Any) -> Written:
-        """Store *value*, with the options of `Bucket.put`."""
+        """Store *value*, with the options of `Bucket.put`. A final value stays without an error."""
         content = value.encode() if isinstance(value, str) else value
         if len(content) <= PART_BYTES:
-            return await self.bucket.put(key, value, **options)
+            return await self.bucket._try_put(key, value, **options)
         starts = {new_id(): start for start in range(0, len(content), PART_BYTES)}
         for part, start in starts.items():
             await self._parts.put(part, content[start : start + PART_BYTES], **options)
-        return await self.bucket.put(key, list(starts), **options)
+        return await self.bucket._try_put(key, list(starts), **options)
 
     async def get_many(self, keys: list[str]) -> list[Value | None]:
         entries = await self.bucket.get_many(keys)

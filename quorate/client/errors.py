@@ -20,6 +20,7 @@ QuorateError
 │   ├── EventsGone          events that the reader has not received are no longer kept
 │   ├── OutputGone          values that the reader has not received are no longer kept
 │   └── InvalidRequest      `errors` names each wrong field
+├── WriteConflict           a key of the store has another version, or is final
 ├── LockLost                somebody else may have held a lock while its block ran
 ├── Restarted               a new run has replaced output that the reader has received
 └── NoResult                the task has ended without a result; `task` has its last state
@@ -185,6 +186,24 @@ def refusal_in(status: int, content: bytes) -> RequestRefused:
     except ValueError:
         problem = None
     return refusal(status, problem if isinstance(problem, dict) else {})
+
+
+class WriteConflict(QuorateError):
+    """A write to the store has changed nothing, because the key has another version or is final.
+
+    Attributes:
+        version: the key's version just afterwards, or 0 if it is missing.
+    """
+
+    def __init__(self, message: str, version: int = 0, value: Any = None) -> None:
+        super().__init__(message)
+        self.version = version
+        self._value = value  # A failed task stores public attributes, which other roles can read.
+
+    @property
+    def value(self) -> Any:
+        """The key's value just afterwards, or None if it is missing."""
+        return self._value
 
 
 class LockLost(QuorateError):

@@ -282,7 +282,7 @@ class Lock:
 
     async def _send_put(self) -> Written:
         sent_at = uptime_seconds()
-        outcome = await self._bucket.put(
+        outcome = await self._bucket._try_put(
             self.name, self._holder, ttl=self._ttl, if_version=self._version
         )
         # A refused put finds our own value if the response to an earlier one was lost.
@@ -318,12 +318,12 @@ class Lock:
             put.cancel()
 
     async def _delete(self) -> bool:
-        if self._version and await self._bucket.delete(self.name, if_version=self._version):
+        if self._version and await self._bucket._try_delete(self.name, self._version):
             return True
         entry = await self._bucket.get(self.name)  # A put without a response may have changed it.
         if entry is None or entry.value != self._holder:
             return False
-        return await self._bucket.delete(self.name, if_version=entry.version)
+        return await self._bucket._try_delete(self.name, entry.version)
 
 
 class BlockingLock:

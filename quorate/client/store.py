@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from quorate.client.blocking_methods import blocking, iterating
 from quorate.client.calls import PAGE_LIMIT, Calls
+from quorate.client.errors import WriteConflict
 from quorate.client.following import WAIT_SECONDS
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.conversion.sizes import check_size
@@ -48,13 +49,13 @@ class Entry:
 
 @dataclass(frozen=True, slots=True)
 class Written:
-    """The outcome of a put. It is true if the value was stored.
+    """The outcome of a put. Its truth value is `stored`.
 
     Attributes:
-        stored: whether the value was stored.
-        version: the new version, or else the present one.
+        stored: True, except in a workflow's step that has saved a conflict as its result.
+        version: the key's version.
         count: how many keys the bucket has.
-        value: the new value, or else the present one.
+        value: the key's value.
     """
 
     stored: bool
@@ -103,10 +104,7 @@ class Bucket:
         final: bool = False,
         linger: bool = False,
     ) -> Written:
-        """Store a value. The result is true if it was stored.
-
-        Otherwise the result has the key's present version and value, which somebody else may have
-        written. To take a lock, use `Client.lock`.
+        """Store a value. To take a lock, use `Client.lock`.
 
         Args:
             key: a text of 1 to 256 characters.
@@ -120,35 +118,39 @@ class Bucket:
 
         Raises:
             TypeError: the key is not a text, or the value cannot be serialized.
+            WriteConflict: the key does not have *if_version*, or its value is final.
             ClusterFull: there is no space for the value.
 
         Examples:
             ```python
             cursors = client.bucket("cursors")
-            if not await cursors.put("orders", {"after": 0}, if_version=0):
-                print("The cursor exists, and stays as it is.")
+            first = await cursors.put("orders", {"after": 0})
+            await cursors.put("orders", {"after": 100}, if_version=first.version)
             ```
         """
-        check_size(value, PAYLOAD_BYTES_MAX)
-        options = {
-            "ttl": in_seconds(ttl),
-            "if_version": if_version,
-            "evictable": evictable,
-            "final": final,
-            "linger": linger,
-        }
-        reply = await self._write("put_key", key=_checked(key), value=value, **options)
-        return Written(reply["stored"], reply["version"], reply["count"], reply.get("value", value))
+        options = {"evictable": evictable, "final": final, "linger": linger}
+        outcome = await self._try_put(key, value, ttl=ttl, if_version=if_version, **options)
+        if not outcome.stored:
+            raise self._conflict(key, if_version, outcome.version, outcome.value)
+        return outcome
 
     async def delete(self, key: str, *, if_version: int | None = None) -> bool:
-        """Delete a key. Returns False if it is missing, or does not have *if_version*.
+        """Delete a key. Returns False if it was missing already.
 
         Args:
             key: the key's name.
-            if_version: delete the key only if it has this version.
+            if_version: delete the key only if it has this version; 0 means a missing key.
+
+        Raises:
+            WriteConflict: the key does not have *if_version*.
         """
-        reply = await self._write("delete_key", key=_checked(key), if_version=if_version)
-        return bool(reply["deleted"])
+        if (was_deleted := await self._try_delete(key, if_version)) or if_version is None:
+            return was_deleted
+        if entry := await self.get(key):
+            raise self._conflict(key, if_version, entry.version, entry.value)
+        if if_version:
+            raise self._conflict(key, if_version, 0, None)
+        return False
 
     async def clear(self) -> None:
         """Delete all keys, up to 1,000 at a time."""
@@ -249,6 +251,27 @@ class Bucket:
             if not reply["more"]:
                 return list(found.values())
             known = {key: version for key, version in known.items() if key not in found}
+
+    async def _try_put(
+        self, key: str, value: Sendable, *, ttl: float | timedelta | None = None, **options: object
+    ) -> Written:
+        """Like `put`, for callers that expect conflicts. A conflict has the key's present state."""
+        check_size(value, PAYLOAD_BYTES_MAX)
+        fields = {"key": _checked(key), "value": value, "ttl": in_seconds(ttl), **options}
+        reply = await self._write("put_key", **fields)
+        return Written(reply["stored"], reply["version"], reply["count"], reply.get("value", value))
+
+    async def _try_delete(self, key: str, if_version: int | None) -> bool:
+        reply = await self._write("delete_key", key=_checked(key), if_version=if_version)
+        return bool(reply["deleted"])
+
+    def _conflict(self, key: str, expected: int | None, version: int, value: Any) -> WriteConflict:
+        if expected is None:
+            why = f"is final: to replace it, give its version {version}"
+        else:
+            why = f"has version {version}, not {expected}" if version else "is missing"
+        message = f"nothing was changed, because the key {key!r} in {self.name} {why}"
+        return WriteConflict(message, version, value)
 
     async def _write(self, name: str, **fields: object) -> Any:
         caller = self._client._caller

@@ -3,13 +3,13 @@
 import base64
 import os
 import sqlite3
-from contextlib import closing
+from contextlib import closing, suppress
 from datetime import datetime
 
 import httpx
 import pytest
 
-from quorate import BlockingClient, Context, task
+from quorate import BlockingClient, Context, WriteConflict, task
 from tests.manual.printed import printed as printed  # noqa: PLC0414 - A fixture.
 from tests.worker.webhook_receiver import receiving
 
@@ -224,7 +224,8 @@ def test_the_claim_of_the_faq_lets_work_start_at_most_once(quorate_cluster):
 
     @task("once")
     def once(context: Context) -> None:
-        if client.bucket("started").put(context.task_id, True, if_version=0, ttl=7 * 86_400):
+        with suppress(WriteConflict):
+            client.bucket("started").put(context.task_id, True, if_version=0, ttl=7 * 86_400)
             starts.append(context.deliveries)
 
     quorate_cluster.serve(once)

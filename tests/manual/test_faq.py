@@ -1,10 +1,19 @@
 """The answers of the FAQ that combine features are true."""
 
+from contextlib import suppress
 from functools import partial
 
 import pytest
 
-from quorate import BlockingClient, Context, RequestRefused, Submission, TaskUnknown, task
+from quorate import (
+    BlockingClient,
+    Context,
+    RequestRefused,
+    Submission,
+    TaskUnknown,
+    WriteConflict,
+    task,
+)
 
 
 @task("faq.add", queue="sums")
@@ -109,7 +118,8 @@ def test_a_claim_in_the_store_lets_work_start_at_most_once(quorate_cluster, clie
 
     @task("once")
     def once(context: Context) -> None:
-        if client.bucket("started").put(context.task_id, True, if_version=0):
+        with suppress(WriteConflict):
+            client.bucket("started").put(context.task_id, True, if_version=0)
             starts.append(context.attempt)
             raise OSError
 

@@ -1,12 +1,13 @@
 """A test lists the submitted tasks, runs them to their end, and lets time pass."""
 
 import threading
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta
 
 import pytest
 
-from quorate import BlockingClient, GiveUp, TaskFailed, TaskUnknown, schedule, task
+from quorate import BlockingClient, GiveUp, TaskFailed, TaskUnknown, WriteConflict, schedule, task
 from quorate.testing import idleness
 from quorate.worker.session.session import STALL_SECONDS
 
@@ -315,8 +316,9 @@ def test_an_async_handler_that_blocks_its_loop_does_not_block_the_node(quorate_c
 
 @task
 def greet_once() -> bool:
-    with BlockingClient() as client:
+    with BlockingClient() as client, suppress(WriteConflict):
         return client.bucket("greeted").put("ann", True, if_version=0, ttl=HOUR).stored
+    return False
 
 
 def test_a_handlers_key_expires_when_time_is_advanced(quorate_cluster):

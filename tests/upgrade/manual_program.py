@@ -210,6 +210,13 @@ async def take_locks(client):
     return {"tokens grow": tokens[0] < tokens[1]}
 
 
+async def is_first(bucket, holder):
+    try:
+        return bool(await bucket.put("export", holder, if_version=0))
+    except quorate.QuorateError:  # The last release has no `WriteConflict`.
+        return False
+
+
 async def run_a_workflow(client):
     handle = await client.submit(order, ["a", "b"])
     await handle.signal("answer", "yes")
@@ -225,7 +232,7 @@ async def run_a_workflow(client):
         "output": [each async for each in handle.output()],
         "joined": await joined.result(timeout=30),
         "large": len(await large.result(timeout=30)),
-        "locked": [bool(await locks.put("export", each, if_version=0)) for each in "ab"],
+        "locked": [await is_first(locks, each) for each in "ab"],
     }
 
 

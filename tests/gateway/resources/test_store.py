@@ -9,7 +9,16 @@ import pytest
 import pytest_asyncio
 from yarl import URL
 
-from quorate import BlockingClient, Client, InvalidRequest, RequestRefused, Written
+from quorate import (
+    BlockingClient,
+    Bucket,
+    Client,
+    InvalidRequest,
+    RequestRefused,
+    WriteConflict,
+    Written,
+)
+from quorate.conversion.results import of_function
 from quorate.gateway.resources.store import KEY_CHARACTERS_MAX
 from tests.gateway.calls import call
 from tests.gateway.conftest import serve_replica
@@ -48,13 +57,47 @@ async def test_lingering_puts_are_stored_although_no_other_write_follows(client,
 
 async def test_a_lock_has_one_holder_and_the_next_gets_a_higher_version(bucket):
     first = await bucket.put("lock", "ann", if_version=0)
-    second = await bucket.put("lock", "bob", if_version=0)
 
-    assert (bool(first), bool(second)) == (True, False)
-    assert second == Written(stored=False, version=first.version, count=1, value="ann")
-    assert not await bucket.delete("lock", if_version=first.version + 1)
+    with pytest.raises(WriteConflict, match=rf"'lock' .* has version {first.version}, not 0"):
+        await bucket.put("lock", "bob", if_version=0)
+
+    assert first == Written(stored=True, version=first.version, count=1, value="ann")
     assert await bucket.delete("lock", if_version=first.version)
     assert (await bucket.put("lock", "bob", if_version=0)).version > first.version
+
+
+@pytest.mark.parametrize(
+    "write",
+    [
+        lambda bucket, _: bucket.put("k", "new"),
+        lambda bucket, version: bucket.put("k", "new", if_version=version + 1),
+        lambda bucket, version: bucket.delete("k", if_version=version + 1),
+        lambda bucket, _: bucket.delete("k", if_version=0),
+    ],
+)
+async def test_a_write_that_changes_nothing_raises_with_the_present_state(bucket, write):
+    version = (await bucket.put("k", "private", final=True)).version
+
+    with pytest.raises(WriteConflict) as raised:
+        await write(bucket, version)
+
+    assert (raised.value.version, raised.value.value) == (version, "private")
+    assert "private" not in str(raised.value)
+    assert (await bucket.get("k")).version == version
+
+
+async def test_deleting_a_missing_key_raises_only_if_a_version_was_expected(bucket):
+    assert [await bucket.delete("k", if_version=each) for each in (None, 0)] == [False, False]
+    with pytest.raises(WriteConflict, match="is missing"):
+        await bucket.delete("k", if_version=7)
+
+
+async def test_a_step_that_has_saved_a_conflict_as_its_result_replays_it_as_false():
+    saved = {"stored": False, "version": 7, "count": 1, "value": "ann"}
+
+    replayed = of_function(Bucket.put).read(saved)
+
+    assert (replayed, bool(replayed)) == (Written(**saved), False)
 
 
 async def test_a_repeated_put_learns_that_it_won_even_if_the_key_is_gone(http, bucket):

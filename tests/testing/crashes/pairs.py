@@ -4,9 +4,10 @@ A comment marks the line that the report of a broken handler must show.
 """
 
 from asyncio import CancelledError
+from contextlib import suppress
 from uuid import uuid4
 
-from quorate import BlockingClient, Context, StepFailed, task
+from quorate import BlockingClient, Context, StepFailed, WriteConflict, task
 from tests.testing.crashes.world import count, do, record, transaction, undo
 
 client = BlockingClient()
@@ -101,7 +102,8 @@ def mail_in_step(context: Context):
 @task
 def skip_if_locked():
     locks = client.bucket("locks")
-    if lock := locks.put("export", "mine", if_version=0, ttl=60):  # Shown for skip_if_locked.
+    with suppress(WriteConflict):
+        lock = locks.put("export", "mine", if_version=0, ttl=60)  # Shown for skip_if_locked.
         try:
             do("export", "today")
         finally:

@@ -10,11 +10,12 @@ import sqlite3
 import threading
 import weakref
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
-from quorate import BlockingClient, Client, Context, StepFailed, batch_task, task
+from quorate import BlockingClient, Client, Context, StepFailed, WriteConflict, batch_task, task
 from quorate.protocol.wire.timestamps import as_datetime
 from quorate.testing import MemoryCluster
 from quorate.testing.crashes import runs
@@ -329,9 +330,12 @@ def test_a_run_that_polls_for_a_dead_lock_gets_it_but_not_a_live_one():
     @task("work")
     def work():
         locks = BlockingClient().bucket("locks")
-        locks.put("other", "me", if_version=0, ttl=60)
-        while not locks.put("own", "me", if_version=0, ttl=60):
-            locks.put("other", "me", if_version=0, ttl=60)
+        while True:
+            with suppress(WriteConflict):
+                locks.put("other", "me", if_version=0, ttl=60)
+            with suppress(WriteConflict):
+                locks.put("own", "me", if_version=0, ttl=60)
+                break
         return locks.get("other").value  # Dies.
 
     with trial_of(Point(marked(work))), MemoryCluster() as cluster, BlockingClient() as client:
@@ -375,7 +379,8 @@ def test_a_run_that_reads_its_own_key_again_and_again_keeps_it(monkeypatch):
     @task("work")
     def work(context: Context):
         keys = BlockingClient().bucket("keys")
-        keys.put("key", context.deliveries, if_version=0, ttl=86_400)
+        with suppress(WriteConflict):
+            keys.put("key", context.deliveries, if_version=0, ttl=86_400)
         return [keys.get("key").value for _ in range(5)]  # Dies.
 
     with faulty(marked(work), work) as handle:
