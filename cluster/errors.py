@@ -150,7 +150,7 @@ class ResourceFailed(QuorateError):
 
 
 class EncryptionError(QuorateError):
-    """A key is missing or wrong, or an encrypted value was changed."""
+    """A key is missing or wrong, or an encrypted value was changed or cannot be compared."""
 
 
 class ConfigurationError(QuorateError, ValueError):

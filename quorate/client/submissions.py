@@ -22,7 +22,8 @@ from quorate.client.declarations import LimitUnits, Queue, name_of, units_by_nam
 from quorate.client.errors import RequestRefused, may_blame_value
 from quorate.client.other_options import our_options
 from quorate.conversion.annotations import Annotation, short_repr
-from quorate.conversion.encryption.envelopes import deterministic, is_marked
+from quorate.conversion.encryption.envelopes import deterministic, has_envelope, is_marked
+from quorate.conversion.encryption.keys import check_comparable
 from quorate.conversion.refusals import explained
 from quorate.conversion.reports import UNDECLARED
 from quorate.conversion.values import from_text, to_text
@@ -342,6 +343,8 @@ def comparable(data: Any, options: Mapping[str, Any]) -> Any:
     """Encrypt *data* deterministically if the *options* make the cluster compare it."""
     is_compared = options.get("unique") is not None or options.get("debounce") is not None
     if is_compared and options.get("unique_key") is None:
+        if has_envelope(data):
+            check_comparable()
         return deterministic(data, sorts=True)
     return deterministic(data) if options.get("id") or options.get("idempotency_key") else data
 

@@ -112,9 +112,38 @@ def test_duplicates_are_found_until_the_first_key_changes(use_keys):
     assert unique.submit(row).id == unique.submit({"b": 2, "a": 1}).id != unique.submit({}).id
     assert keyed.submit(row).id == keyed.submit(row).id
     use_keys(NEW_KEY, KEY)
-    assert not unique.submit(row).is_duplicate
     with pytest.raises(RequestRefused):
         keyed.submit(row)
+
+
+@pytest.mark.usefixtures("quorate_cluster")
+@pytest.mark.parametrize("keys", [(KEY, NEW_KEY), (NEW_KEY, KEY)])
+@pytest.mark.parametrize("options", [{"unique": "waiting"}, {"debounce": 30}, {}])
+def test_during_a_rotation_encrypted_arguments_are_compared_only_by_a_key(use_keys, keys, options):
+    @task("save")
+    def save(text: Encrypted[str]): ...
+
+    def submit(**key):
+        handler = save.using(**options, **key)
+        return handler.submit("a") if options else handler.inbox("a").send("said")
+
+    first = submit(unique_key="row-7")
+    use_keys(*keys)
+
+    assert submit(unique_key="row-7").id == first.id
+    with pytest.raises(EncryptionError, match="give a unique_key"):
+        submit()
+
+
+@pytest.mark.usefixtures("quorate_cluster")
+def test_during_a_rotation_arguments_in_plaintext_are_still_compared(use_keys):
+    @task("read")
+    def read(row: int) -> Encrypted[str]:
+        return str(row)
+
+    use_keys(NEW_KEY, KEY)
+
+    assert len({read.using(unique="waiting").submit(7).id for _ in range(2)}) == 1
 
 
 def test_encrypted_data_is_debounced_by_key_and_by_value(quorate_cluster):

@@ -401,6 +401,20 @@ def test_unique_finds_a_task_with_equal_encrypted_values(runtime):
     assert runtime.evaluate(submit, submit) == [False, True]
 
 
+def test_during_a_rotation_unique_compares_encrypted_values_only_by_a_key(runtime):
+    submit = (
+        f"new Client({{ tasks, encryptionKeys: 'one:{'ab' * 32},two:{'cd' * 32}' }})"
+        f".submit('node.shout', {{ word: 'hush' }}, {{ unique: 'waiting', queue: '{uuid4()}',"
+    )
+
+    refusal, is_duplicate = runtime.evaluate(
+        f"{submit} }})", f"(await {submit} unique_key: 'row-7' }})).isDuplicate"
+    )
+
+    assert refusal.startswith("EncryptionError: unique tasks and debouncing cannot compare")
+    assert is_duplicate is False
+
+
 def test_a_handler_derives_tasks_and_reports_any_progress(runtime, client):
     ((parent, child, progress),) = runtime.evaluate(
         f"""{{

@@ -68,6 +68,13 @@ export class Keys {
 	}
 
 	async #seal(value: Plain, method: Method): Promise<string> {
+		if (method === "sorted" && this.#secrets.size > 1) {
+			throw new EncryptionError(
+				"unique tasks and debouncing cannot compare encrypted arguments while there are several " +
+					"encryption keys, because each key encrypts them differently: give a unique_key that " +
+					"is no secret, such as the id of a record",
+			);
+		}
 		const id = this.first();
 		const clear = pack(value, { sorts: method === "sorted" });
 		const key = await this.#key(id);

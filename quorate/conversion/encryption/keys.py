@@ -84,6 +84,16 @@ def first_key() -> Key:
     raise EncryptionError(f"an encrypted value needs a key, but {VARIABLE} is not set: {_ADVICE}")
 
 
+def check_comparable() -> None:
+    """Raise `EncryptionError` during a rotation, when equal values may look different."""
+    if len(_parsed(os.environ.get(VARIABLE, ""))) > 1:
+        raise EncryptionError(
+            "unique tasks, inboxes and debouncing cannot compare encrypted arguments while"
+            f" {VARIABLE} has several keys, because each key encrypts them differently: give a"
+            " unique_key that is no secret, such as the id of a record"
+        )
+
+
 def key_of(key_id: str) -> Key:
     """The key with this id. Raises `EncryptionError` if there is none."""
     keys = _parsed(os.environ.get(VARIABLE, ""))
