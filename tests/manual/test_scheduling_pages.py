@@ -52,7 +52,7 @@ def test_a_page_prints_what_it_shows(page, capsys):
 
 @pytest.mark.slow
 def test_the_schedules_run_at_their_times(run, quorate_cluster):
-    page = run("schedules", without=["delete_schedule"])
+    page = run("schedules")
     billed = set()
     page.bank = SimpleNamespace(
         bill_hour_before=lambda *hour, **key: billed.add((*hour, *key.values()))
@@ -84,7 +84,7 @@ def test_the_commands_leave_only_the_schedule_made_at_run_time(run, quorate_clus
             ended = command_line.run(*words, given="y\n", QUORATE_URL=quorate_cluster.url)
             assert ended.returncode == 0, ended
 
-    page = run("schedules", without=["delete_schedule"])
+    page = run("schedules")
     module = command_line.directory / "reports.py"
     source = block(SCHEDULES, "# reports.py") + block(SCHEDULES, "def sum_sales")
     module.write_text(source)
