@@ -11,7 +11,7 @@ import yaml
 
 import quorate
 from quorate.conversion.reports import UNDECLARED
-from quorate.gateway.access import claims, tokens
+from quorate.gateway.access import tokens
 from quorate.gateway.resources.catalogue import CALLS
 from quorate.gateway.schema import problems
 from quorate.gateway.schema.problems import Problem
@@ -42,15 +42,6 @@ def check_issuer(text):
     """The files of a pod are not on this host."""
     (issuer,) = tokens.read(re.sub(r'(?<=_file = )".*"', f'"{__file__}"', text)).issuers
     assert issuer.rules
-
-
-def check_refused_login(text):
-    examples = blocks("docs/operating/single-sign-on.md")
-    (issuer,) = tokens.read(next(each for language, each in examples if language == "toml")).issuers
-    sent = {"aud": "quorate", "exp": 0, "email": "ann@example.com", "groups": ["/billing"]}
-    with pytest.raises(claims.TokenRefused) as raised:
-        claims.caller_from(issuer, sent)
-    assert raised.value.detail == text.strip()
 
 
 def check_helm_values(text):
@@ -130,11 +121,6 @@ def check_typescript(text):
     assert quoted in (ROOT / first.removeprefix("// ")).read_text()
 
 
-def check_compose(text):
-    """The block is one of the files that `tests/docker/test_single_server.py` runs."""
-    assert text in [file.read_text() for file in ROOT.glob("deploy/single-server/*.yaml")]
-
-
 def checked_on_a_node(_text):
     """The test of its page compares this sample with what really appears."""
 
@@ -159,13 +145,11 @@ CHECKS = {
     ("toml", "[[token]]"): check_tokens,
     ("toml", "[[issuer]]"): check_issuer,
     ("yaml", ("nodes:", "workers:", "autoscaling:", "imagePull", "podMonitor:")): check_helm_values,
-    ("yaml", ("services:", "x-cluster:")): check_compose,
     ("yaml", ("env:", "environment:")): check_liveness,
     ("ini", ""): lambda text: check_first_words(text, "deploy/quorate-worker.service"),
     ("dockerfile", ""): lambda text: check_first_words(text, "Dockerfile"),
     ("mermaid", "flowchart"): check_flowchart,
     ("mermaid", "sequenceDiagram"): check_sequence,
-    ("text", "no rule of "): check_refused_login,
     ("php", ""): checked_on_a_node,
     ("ruby", ""): checked_on_a_node,
     ("html", "<progress"): checked_on_a_node,

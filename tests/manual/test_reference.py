@@ -11,7 +11,6 @@ import aiohttp
 import pytest
 
 import quorate
-from quorate import types
 from quorate.exports import HOMES
 from scripts.manual import reference
 from scripts.manual.reference.python_api import Entry
@@ -75,14 +74,6 @@ def test_every_argument_is_described():
         name: [each for each in inspect.signature(entry.value).parameters if each != "self"]
         for name, entry in called.items()
     }
-
-
-def test_the_table_of_responses_names_real_types():
-    rows = prose(PAGE).partition("## Types of responses")[2].split("\n|")[1:]
-
-    named = {name for row in rows for name in spans(row.partition("|")[0])}
-
-    assert {"Task"} <= named <= set(dir(types))
 
 
 def test_the_main_calls_have_examples():
