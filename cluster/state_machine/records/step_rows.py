@@ -39,7 +39,7 @@ _values_of_steps: Final = attrgetter(*_HEAD_FIELDS)
 _values_of_step: Final = attrgetter(*_ROW_FIELDS)
 # A sleep's `order` has more than the 64 bits that msgpack allows.
 _ORDER_SPLIT: Final = due_key(1, 0)
-# Later fields are left out if they are not set, so that Quorate 0.3.0 can read the rows.
+# Later fields are left out if they are not set, so that older rules write the same bytes.
 _HEAD_FIELDS_V4: Final = _HEAD_FIELDS.index("warnings")
 _ROW_FIELDS_V4: Final = _ROW_FIELDS.index("inputs")
 _ATTEMPTS_FIELDS_V5: Final = Attempts._fields.index("limits")

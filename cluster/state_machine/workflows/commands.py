@@ -59,7 +59,7 @@ class NewStep(NamedTuple):
 
     @property
     def plain(self) -> tuple[Any, ...]:
-        """The values to serialize. Quorate 0.3.0 can read them if no newer field is set."""
+        """The values to serialize. Newer fields are left out if they are not set."""
         values = without_defaults(self, _BLANK, keep=NEW_STEP_FIELDS_V4)
         if self.attempt is None or self.attempt.limits:
             return values
