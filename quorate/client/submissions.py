@@ -270,6 +270,14 @@ class Submission(Generic[R_co]):
         options = (f"{name}={value!r}" for name, value in self.options.items())
         return f"Submission({', '.join((repr(self.type), short_repr(self.data), *options))})"
 
+    def __copy__(self) -> Submission[R_co]:
+        # Each child of a workflow is copied twice, and the usual way takes five times as long.
+        other: Submission[R_co] = Submission(self.type, self.data)
+        other.options, other._implicit = self.options, self._implicit
+        other.argument, other._typed = self.argument, self._typed
+        other.returns, other.reports = self.returns, self.reports
+        return other
+
     def to_json(self) -> str:
         """Return JSON text from which `from_json` makes a submission of the same task.
 

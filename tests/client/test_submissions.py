@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from copy import copy
 from datetime import UTC, date, datetime, timedelta
 
 import msgpack
@@ -64,3 +65,13 @@ def test_other_json_is_no_submission(text):
 def test_a_submission_shows_its_type_data_and_options():
     assert repr(Submission("a", [1], queue="q")) == "Submission('a', [1], queue='q')"
     assert len(repr(Submission("a", "x" * 10_000))) < 200
+
+
+def test_a_copy_has_each_attribute_of_the_submission():
+    submission = Submission("greet")
+    for name in Submission.__slots__:
+        setattr(submission, name, object())
+
+    other = copy(submission)
+
+    assert all(getattr(other, name) is getattr(submission, name) for name in Submission.__slots__)
