@@ -102,8 +102,8 @@ def _waiting_for_missing(state: State) -> Iterator[tuple[str, Task]]:
             yield name, first_of(next(iter(sub_queue.lanes.values())))
     # Each review of such a function moves it to the end.
     for step in islice(reversed(state.of(Workflows).backoffs), LANES_MAX):
-        if step.owner is not None:
-            yield from [(name, step.owner) for name in missing_for(state, step)]
+        assert step.owner is not None, "a step in an index has an owner"
+        yield from [(name, step.owner) for name in missing_for(state, step)]
 
 
 def missing_for(state: State, step: Step) -> list[str]:

@@ -60,6 +60,6 @@ def unread(task: Task, steps: Steps, *, each_max: int) -> Iterator[Step]:
         read = dict(steps.read or ())
         for name, count in islice(steps.signal_counts.items(), NAMES_MAX):
             first = read.get(name, 0) + 1
-            for number in range(first, min(count + 1, first + each_max)):
-                if step := steps.by_name.get(signal_step(name, number)):
-                    yield step
+            numbers = range(first, min(count + 1, first + each_max))
+            # Messages that were handed over to a next task are counted, but have no steps.
+            yield from filter(None, [steps.by_name.get(signal_step(name, n)) for n in numbers])
