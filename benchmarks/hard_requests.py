@@ -237,11 +237,13 @@ async def searches(node: Node) -> None:
     """Searches and bulk actions among tasks that are hard to examine."""
     await node.fill("submit", ({"type": "t", "data": n, "queue": "e"} for n in range(1_200)))
     await node.fail_all("e", lambda n: f"{n} " + "1 '' " * 410)
-    await node.ask("GET /tasks/failures", "GET /tasks?error=x", "GET /dlq/failed-tasks?limit=1000")
-    await node.measure("delete by error", node.delete({"error": "x"}))
+    await node.ask(
+        "GET /tasks/errors", "GET /tasks?error_group=x", "GET /dlq/failed-tasks?limit=1000"
+    )
+    await node.measure("delete by error", node.delete({"error_group": "x"}))
     await node.fill("submit", ({"type": "t", "data": n, "queue": "b"} for n in range(60)))
     await node.fail_all("b", lambda _: " " * (MIB - 100))
-    await node.ask("GET /tasks/failures?queue=b", "GET /tasks?error=x&queue=b")
+    await node.ask("GET /tasks/errors?queue=b", "GET /tasks?error_group=x&queue=b")
     meta = {f"{n:02}": "v" for n in range(64)}
     await node.fill("submit", ({"type": "t", "data": 0, "meta": meta} for _ in range(6_000)))
     pairs = "&".join(f"meta.{n}=v" for n in range(48, 63))

@@ -54,12 +54,11 @@ class ChosenRetry:
 class StepFailure:
     """The message of `StepFailed`, and the advice that may follow it in the error of a workflow."""
 
-    # Bulk actions select tasks by this expression, so a change needs a new version of the rules.
+    # Bulk actions select tasks by these expressions, so a change needs new rules.
     _STEP = re.compile(r"""\bstep (['"])(.{1,255}?)\1 (?:failed|was cancelled)""", re.ASCII)
     _WRAPPING = re.compile(
         r"""^(?:StepFailed: step (?:'[^']*'|"[^"]*") failed: )+|\. To start over, .*"""
     )
-    MASKED: Final = "step …"  # How the message begins in the pattern of an error.
 
     @staticmethod
     def message(step: str, status: str, error: str | None) -> str:

@@ -44,7 +44,6 @@ import quorate.cluster.state_machine.scheduling.queries
 import quorate.cluster.state_machine.scheduling.wanted_slots
 import quorate.cluster.state_machine.scheduling.workers
 import quorate.cluster.state_machine.searches.causes
-import quorate.cluster.state_machine.searches.failures
 import quorate.cluster.state_machine.searches.queries
 import quorate.cluster.state_machine.searches.reach
 import quorate.cluster.state_machine.searches.resume_preview

@@ -249,7 +249,7 @@ KEPT_KEYS_FROM: Final = 7
 # (`statistics/symptoms.py`).
 SYMPTOMS_FROM: Final = 8
 
-# Actions take the filters `arguments`, `error_group`, `error_variant` and `skips_children`. One
+# Actions take the filters `arguments` and `skips_children`, and an error's group and code. One
 # ends the backoff of retrying tasks (`tasks/running_now.py`).
 INCIDENTS_FROM: Final = 8
 
@@ -331,3 +331,5 @@ ALL_TYPES_PREFETCHED_FROM: Final = 11
 # The state has what the list of problems needs to name hung lines, unread signals, endless snoozes
 # and stopped schedules. No other rule reads these values.
 DIAGNOSES_FROM: Final = 11
+# An action selects a workflow by the error of its step (`records/error_filters.py`).
+INNERMOST_ERRORS_FROM: Final = 11

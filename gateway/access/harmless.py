@@ -28,7 +28,6 @@ FIELDS: Mapping[type, tuple[str, ...]] = {
     types.ErrorGroup: ("queues",),
     types.ErrorVariant: ("queues",),
     types.Event: ("position", "kind", "queue", "status", "node", "schedule", "by"),
-    types.FailureGroup: ("type", "queues"),
     types.Grant: ("queues",),
     types.Health: ("gateway", "leader"),
     types.HistoryMark: ("kind", "node"),
@@ -85,8 +84,7 @@ FOR_READERS: Mapping[type, tuple[str, ...]] = {
 }
 # Such a monitor gets these records unredacted, if it may read their `queue` or all their `queues`.
 QUEUE_RECORDS = frozenset({
-    types.Task, types.Schedule, types.ErrorGroup, types.FailureGroup, types.WaitGroup,
-    types.WorkProblem,
+    types.Task, types.Schedule, types.ErrorGroup, types.WaitGroup, types.WorkProblem,
 })  # fmt: skip
 
 # The query parameters that a monitor may use.

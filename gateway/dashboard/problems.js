@@ -62,7 +62,7 @@ export function problemCard(problem) {
 	const isIncident = kind === "failing_tasks";
 	const isLong = TWO_LINES.has(kind);
 	const tail = isLong ? "" : `: ${brief(subject, 200)}`;
-	const title = isIncident ? brief(error || "no reason given", 200) : `${summary}${tail}.`;
+	const title = isIncident ? error || "no reason given" : `${summary}${tail}.`;
 	const [path, query] = targetOf(problem);
 	const before = Math.max(0, ...filters.map((filter) => repaired.get(keyOf(filter)) ?? 0));
 	return h(
@@ -75,7 +75,7 @@ export function problemCard(problem) {
 		mark(colour),
 		h(
 			"div",
-			p(h("b", rowLink(path, title, query))),
+			p(h("b", { class: isIncident && "error-title" }, rowLink(path, title, query))),
 			isIncident && p(`${sentence(summary)} The first failed `, age(since), "."),
 			isLong &&
 				p(brief(subject, 600), problem.key && [": ", h("code", brief(problem.key, 80))], "."),
@@ -105,12 +105,8 @@ export function problemCard(problem) {
 const signalNames = ({ signal, awaited_signal: awaited }) =>
 	p("Got the signal ", h("code", signal), ", but waits for ", h("code", awaited), ".");
 
-/** A link for each status among the `filters`, to the tasks of the first such filter. */
 const statusLinks = (filters) =>
-	[...Map.groupBy(filters, ({ status }) => status)].flatMap(([status, [first]]) => [
-		link(["tasks"], STATUSES[status], first),
-		" · ",
-	]);
+	filters.flatMap((filter) => [link(["tasks"], STATUSES[filter.status], filter), " · "]);
 
 function ageAndAdvice({ kind, since, advice }) {
 	const label = kind === "backlog" ? "The oldest became due " : "It began ";
@@ -125,7 +121,7 @@ const drain = ({ filters: [{ worker }], subject }) =>
 		done: "The worker gets no more tasks.",
 	});
 
-const keyOf = ({ error_group, error_variant, type }) => `${error_group} ${error_variant} ${type}`;
+const keyOf = ({ error_group, error_variant }) => `${error_group} ${error_variant}`;
 const code = (text) => text.split("`").map((part, at) => (at % 2 ? h("code", part) : part));
 
 function nameList(label, largest, count) {

@@ -7,11 +7,10 @@ from typing import NamedTuple
 
 from quorate.protocol import types
 
-_ERRORS = "`quorate errors` groups the dead letters, and shows how to retry or resume them."
-_CHILDREN = "`quorate errors --children` groups the failed children, and shows how to resume them."
+_ERRORS = "`quorate errors` groups the failed tasks, and shows how to resume them."
 _RUN_NOW = (
     "Tasks that are retrying go on by themselves. `quorate run-now --all` ends the backoff of all"
-    " tasks, whatever their error; --type in place of --all selects fewer."
+    " tasks. To select only these, give --error-group with this error in place of --all."
 )
 
 
@@ -170,7 +169,7 @@ KINDS: Mapping[types.WorkProblemKind, Kind] = {
         "warning",
         "child of an uncompleted workflow has failed",
         "children of uncompleted workflows have failed",
-        _CHILDREN,
+        _ERRORS,
         "failed",
     ),
     "dead_letters": Kind(
@@ -208,9 +207,9 @@ KINDS: Mapping[types.WorkProblemKind, Kind] = {
 }
 
 
-def incident_advice(retrying: int, failed: int, children: int) -> str:
+def incident_advice(retrying: int, failed: int) -> str:
     """The advice for an incident. It names only the commands that apply to some of its tasks."""
-    parts = ((_RUN_NOW, retrying), (_ERRORS, failed), (_CHILDREN, children))
+    parts = ((_RUN_NOW, retrying), (_ERRORS, failed))
     return " ".join([KINDS["failing_tasks"].advice, *(text for text, count in parts if count)])
 
 

@@ -28,7 +28,6 @@ from quorate.protocol import types
 from quorate.protocol.wire import timestamps
 
 NAMES_MAX = 5
-FILTERS_MAX = 50
 _LEVELS = ("error", "warning", "notice")
 _ORDER = {kind: position for position, kind in enumerate(KINDS)}
 
@@ -226,13 +225,13 @@ def _add_incident(problem: types.WorkProblem, incident: Incident, counts: Counts
     if children:
         parts.append(format_summary("failed_children", children))
     problem["summary"] = ", and ".join(parts)
-    problem["advice"] = incident_advice(retrying, failed, children)
+    problem["advice"] = incident_advice(retrying, failed + children)
     problem["error"] = incident.error
     problem["queues"] = sorted(incident.queues)
     problem["retrying"] = retrying
     problem["failed"] = failed
     problem["failed_children"] = children
-    problem["filters"] = incident.filters(counts.calendar_offset_ms)[:FILTERS_MAX]
+    problem["filters"] = incident.filters(counts.calendar_offset_ms)
 
 
 def _filter_of(kind: types.WorkProblemKind, subject: Subject) -> types.WorkFilter:

@@ -77,7 +77,7 @@ CALLS = {route.name: route for resource in RESOURCES for route in resource.route
 ROUTES = tuple(route for route in CALLS.values() if route.method != CALL)
 assert len(CALLS) == sum(len(r.routes) for r in RESOURCES), "two routes have the same name"
 
-# Fixed paths come first, because `/tasks/{id}` would also match `/tasks/failures`.
+# Fixed paths come first, because `/tasks/{id}` would also match `/tasks/errors`.
 _PATTERNS = [
     (re.compile(re.sub(r"{\w+}", "[^/]+", route.path)), route)
     for route in sorted(ROUTES, key=lambda route: route.path_names)

@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 from quorate.cluster.state_machine.event_queries import GetEventSpan
 from quorate.cluster.state_machine.queue_patterns import matches
-from quorate.cluster.state_machine.records.error_groups import Cause
+from quorate.cluster.state_machine.records.error_patterns import shortened
 from quorate.cluster.state_machine.searches.causes import ListCauses, Share
 from quorate.gateway import time_slices
 from quorate.gateway.access.permits import current_caller
@@ -26,7 +26,7 @@ from quorate.gateway.access.redaction import readable_queues
 from quorate.gateway.access.roles import MONITOR
 from quorate.gateway.resources import task_filters
 from quorate.gateway.resources.search_steps import end_of_search, next_step
-from quorate.gateway.resources.searches import FAILED_CHILDREN
+from quorate.gateway.resources.tasks import FORCE
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import OWN_QUEUES, Resource
 from quorate.gateway.schema import queries
@@ -48,6 +48,11 @@ _STEP_MINUTES = (1, 2, 5, 10, 15, 30, 60, 180, 360, 720, 1_440, 10_080)
 LISTED, LISTED_ALONE = 5, 50
 _DETAILED_MAX = 100  # Later groups list one of each, which keeps the response small.
 
+FAILED_CHILDREN = Field(
+    "children",
+    FORCE.check,
+    "`true`: instead of dead letters, the failed children of unfinished or failed workflows.",
+)
 # Each choice maps to the attribute of `_Group` and `_Variant` by which they are sorted.
 SORT = Field(
     "sort",
@@ -73,7 +78,7 @@ class _Variant:
         self.tenants: list[str | None] = []
 
     def add(self, share: Share) -> None:
-        queue, _, last, times, type_names, tenants, _ = share
+        queue, _, last, times, type_names, tenants = share
         if last > self.last:
             self.last = last
         self.queues.add(queue)
@@ -117,15 +122,14 @@ class _Sums:
     def __init__(self) -> None:
         self.total = 0
         self._readable = readable_queues()
-        self._variants: dict[tuple[Cause, bool], _Variant] = {}
+        self._variants: dict[tuple[str, str, bool], _Variant] = {}
 
     def add(self, shares: list[Share]) -> None:
         variants, readable = self._variants, self._readable
         self.total += sum([len(share.times) for share in shares])
         for share in shares:
-            name = task_filters.format_variant(share.step, share.cause.variant)
             is_readable = bool(readable) and matches(readable, share.queue)
-            key = Cause(share.cause.group, name), is_readable
+            key = share.cause.group, share.cause.variant, is_readable
             if (variant := variants.get(key)) is None:
                 if len(variants) >= CAUSES_MAX:
                     continue
@@ -134,10 +138,10 @@ class _Sums:
 
     async def groups(self) -> list[_Group]:
         groups: dict[tuple[str, bool], _Group] = {}
-        for (cause, is_readable), variant in self._variants.items():
+        for (name, variant_name, is_readable), variant in self._variants.items():
             await time_slices.next_step()
-            group = groups.setdefault((cause.group, is_readable), _Group(cause.group))
-            group.add(cause.variant, variant)
+            group = groups.setdefault((name, is_readable), _Group(name))
+            group.add(variant_name, variant)
         return list(groups.values())
 
 
@@ -229,7 +233,7 @@ async def _figures(variants: list[_Variant], period: _Period, limit: int) -> typ
         "first_at": timestamps.format_ms(times[0] + period.calendar_offset_ms),
         "last_at": timestamps.format_ms(last_ms + period.calendar_offset_ms),
         "last_task_id": task_id,
-        "last_error": error,
+        "last_error": shortened(error),
         "queues": sorted(set().union(*[variant.queues for variant in variants])),
         "type_count": len(by_type),
         "types": [{"name": name, "count": count} for name, count in by_type.most_common(limit)],

@@ -276,6 +276,7 @@ async def retry_tasks(call: Call, request: tuple[ActOnTasks, bool]) -> Reply[typ
 async def _preview_or_resume(
     call: Call, command: ActOnTasks, is_dry_run: bool
 ) -> Reply[types.ResumeStarted]:
+    command = await bulk_actions.under_current_rules(call.service, command)
     if not is_dry_run:
         return cast("Reply[types.ResumeStarted]", await resume_matches(call, command))
     return Reply((await _survey(call, command, is_preview=True)).serialize())

@@ -1,4 +1,4 @@
-"""`/tasks` by filters: lists of tasks, and of their failures by type.
+"""`GET /tasks`: the tasks that match filters.
 
 The node that receives the request searches its own state, in steps of a few milliseconds
 (`search_steps.py`). A page has as many tasks as requested, or fewer if the response would be too
@@ -14,14 +14,7 @@ from typing import TypeVar, get_args
 
 from quorate.cluster.results import Consistency, QueryResult
 from quorate.cluster.state_machine.event_queries import GetEventSpan
-from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.queries import Query
-from quorate.cluster.state_machine.searches.failures import (
-    FAILURE_STEP_MS,
-    FailureGroup,
-    ListFailures,
-    joined,
-)
 from quorate.cluster.state_machine.searches.queries import (
     DeadPage,
     GetSearched,
@@ -30,7 +23,6 @@ from quorate.cluster.state_machine.searches.queries import (
     TaskPage,
 )
 from quorate.gateway import time_slices
-from quorate.gateway.access.redaction import has_several_grants, readable_queues
 from quorate.gateway.access.roles import MONITOR
 from quorate.gateway.resources.search_steps import end_of_search, next_step
 from quorate.gateway.resources.task_filters import STATUS, WITHOUT_STATUS, filter_of, filter_query
@@ -46,9 +38,7 @@ from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.service import Service
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
-from quorate.protocol.validation.fields import Field, FieldValues
-from quorate.protocol.wire import timestamps
-from quorate.protocol.wire.ids import wall_ms
+from quorate.protocol.validation.fields import Field
 
 P = TypeVar("P", TaskPage, DeadPage)
 
@@ -61,11 +51,6 @@ LIMIT_SMALL = 100
 
 PAGING = queries.paging_by_number("t", limit=queries.LIST_LIMIT)
 CHILDREN = Field("children", FORCE.check, "`false` leaves out the children of other tasks.")
-FAILED_CHILDREN = Field(
-    "children",
-    FORCE.check,
-    "`true`: instead of dead letters, the failed children of unfinished or failed workflows.",
-)
 ORDER: Field[Order] = Field(
     "sort",
     field_types.one_of({order: order for order in get_args(Order)}),
@@ -73,7 +58,6 @@ ORDER: Field[Order] = Field(
     " letters, the latest failure first.",
 )
 _TASKS_QUERY = filter_query(STATUS, *WITHOUT_STATUS, CHILDREN, ORDER, *PAGING.fields)
-FAILURE_LISTING = filter_query(*WITHOUT_STATUS, FAILED_CHILDREN, queries.LIMIT, *queries.FRESHNESS)
 
 
 def _listing_of(query: Mapping[str, object]) -> tuple[ListTasks, Reading]:
@@ -100,57 +84,6 @@ async def list_tasks(call: Call, listing: tuple[ListTasks, Reading]) -> Reply[ty
     if cursor is not None and is_cut_short and query.order == "newest":
         response["searched_percent"] = (await call.service.read(GetSearched(cursor), STALE)).value
     return Reply(response, headers=read_headers(result, reading))
-
-
-@resource.get("/failures", roles=MONITOR, scope=OWN_QUEUES, query=FAILURE_LISTING)
-async def list_failures(call: Call, fields: FieldValues) -> Reply[types.Failures]:
-    """Group failed tasks by type and error, newest first."""
-    limit, reading = queries.limit_of(fields), queries.reading_of(fields)
-    until_ms = (wall_ms() // FAILURE_STEP_MS + 1) * FAILURE_STEP_MS
-    query = ListFailures(filter_of(fields)._replace(status=TaskStatus.FAILED), until_ms=until_ms)
-    query = replace(query, of_children=fields.get(FAILED_CHILDREN, False), apart=readable_queues())
-    until = end_of_search()
-    result = await call.service.read(query, reading)
-    groups: dict[tuple[str, str, bool], FailureGroup] = {}
-    others = 0
-    while True:
-        for group in result.value.groups:
-            key = group.type, group.pattern, group.is_apart
-            if key in groups:
-                groups[key] = joined(groups[key], group)
-            elif len(groups) < limit:
-                groups[key] = group
-            else:
-                others += group.failures
-        if result.value.next is None:
-            break
-        query = replace(query, cursor=result.value.next)
-        result = await next_step(call.service, query, result.index, until)
-    newest_first = sorted(groups.values(), key=lambda group: -group.last_ms)
-    failures = [_serialize_group(group) for group in newest_first]
-    response: types.Failures = {
-        "failures": failures,
-        "count": len(failures),
-        "others": others,
-        "until": timestamps.format_ms(until_ms),
-        "step_seconds": FAILURE_STEP_MS // 1000,
-    }
-    return Reply(response, headers=read_headers(result, reading))
-
-
-def _serialize_group(view: FailureGroup) -> types.FailureGroup:
-    group: types.FailureGroup = {
-        "type": view.type,
-        "error": view.error,
-        "count": view.failures,
-        "first_at": timestamps.format_ms(view.first_ms),
-        "last_at": timestamps.format_ms(view.last_ms),
-        "last_task_id": view.task_id,
-        "steps": list(view.steps),
-    }
-    if has_several_grants():
-        group["queues"] = list(view.queues)
-    return group
 
 
 async def read_page(

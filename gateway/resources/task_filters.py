@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from typing import Any
 
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.records.error_groups import NO_VARIANT, cause_of
-from quorate.cluster.state_machine.records.error_patterns import pattern_of
+from quorate.cluster.state_machine.records.error_filters import ErrorFilter
+from quorate.cluster.state_machine.records.error_patterns import LINE_CHARACTERS_MAX
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.gateway.resources import worker_requests
 from quorate.gateway.responses.steps import check_signal_name
@@ -130,12 +130,6 @@ TEXT = Field(
     field_types.text(characters_max=TEXT_CHARACTERS_MAX),
     "Only tasks with this text in their data, result or error. Case matters.",
 )
-ERROR = Field(
-    "error",
-    field_types.text(characters_min=0, characters_max=TEXT_CHARACTERS_MAX),
-    "Only tasks whose error has the same first line as this text. The comparison ignores quoted"
-    " text and words with digits.",
-)
 ARGUMENTS = Field(
     "arguments", _check_arguments(), "Only tasks whose data has all these fields, at any depth."
 )
@@ -146,7 +140,7 @@ ARGUMENT_PARAMETERS = Field(
 )
 ERROR_GROUP = Field(
     "error_group",
-    ERROR.check,
+    field_types.text(characters_min=0, characters_max=LINE_CHARACTERS_MAX),
     "Only tasks whose error is in this group of `/tasks/errors`. A whole error message stands for"
     " its group and its variant.",
 )
@@ -155,8 +149,7 @@ ERROR_VARIANT = Field(
     TEXT.check,
     "Only tasks whose error has this step, status code or name, as `/tasks/errors` shows it.",
 )
-_STEP = "step "
-_TEXTS = (TEXT, ERROR, ERROR_GROUP, ERROR_VARIANT)
+_TEXTS = (TEXT, ERROR_GROUP, ERROR_VARIANT)
 _DATES = (CREATED_AFTER, CREATED_BEFORE, FINISHED_AFTER, FINISHED_BEFORE)
 SCHEDULE = Field("schedule", check_name, "Only tasks that this schedule submitted.")
 TENANT = Field("tenant", check_tenant, "Only tasks of this tenant, and those derived from them.")
@@ -207,26 +200,9 @@ def _nest_parameters(query: Mapping[str, object]) -> dict[str, object]:
     return {**others, **objects}
 
 
-def format_variant(step: str | None, variant: str) -> str:
-    """A variant as users see it, such as `step charge: 503`."""
-    if step is None:
-        return variant
-    return _STEP + step if variant == NO_VARIANT else f"{_STEP}{step}: {variant}"
-
-
-def _parse_variant(text: str | None) -> tuple[str | None, str | None]:
-    """The inverse of `format_variant`."""
-    if text is None or not text.startswith(_STEP):
-        return None, text
-    step, _, variant = text.removeprefix(_STEP).partition(": ")
-    return step, variant or NO_VARIANT
-
-
 def filter_of(fields: FieldValues) -> TaskFilter:
     """The filter that a query or body describes."""
-    error, message = fields.get(ERROR, None), fields.get(ERROR_GROUP, None)
-    group, variant = (None, NO_VARIANT) if message is None else cause_of(message)
-    step, given_variant = _parse_variant(fields.get(ERROR_VARIANT, None))
+    group, variant = fields.get(ERROR_GROUP, None), fields.get(ERROR_VARIANT, None)
     return TaskFilter(
         status=fields.get(STATUS, None),
         queue=fields.get(QUEUE, None),
@@ -238,7 +214,7 @@ def filter_of(fields: FieldValues) -> TaskFilter:
         finished_before_ms=fields.get(FINISHED_BEFORE, None),
         meta=fields.get(META, ()),
         text=fields.get(TEXT, None),
-        error=None if error is None else pattern_of(error),
+        error=None if group is None and variant is None else ErrorFilter.of(group, variant),
         code_version=fields.get(CODE_VERSION, None),
         schedule=fields.get(SCHEDULE, None),
         tenant=fields.get(TENANT, None),
@@ -249,7 +225,4 @@ def filter_of(fields: FieldValues) -> TaskFilter:
         needs_limit=fields.get(NEEDS_LIMIT, None),
         is_damaged=fields.get(DAMAGED, False),
         arguments=fields.get(ARGUMENTS, ()),
-        error_group=group,
-        error_variant=given_variant or (None if variant == NO_VARIANT else variant),
-        error_step=step,
     )

@@ -112,7 +112,7 @@ async def _find_problems(service: Service, limit: int) -> types.WorkProblems:
     now_ms, offset_ms = census.view.wall_ms, service.replica.machine.calendar_offset_ms
     for key, group in census.result.retrying.items():
         await time_slices.next_step()
-        incidents.of(group.error).add_retrying(key, group)
+        incidents.of(key.cause, group.error).add_retrying(key, group)
     # Read the symptoms first, so that a task that fails meanwhile does not look like an old one.
     symptoms = (await next_step(service, GetSymptoms(now_ms), 0, until)).value
     recent = TaskFilter(finished_from_ms=now_ms + offset_ms - _INCIDENT_MS)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from functools import partial
 from itertools import chain
 from typing import Any
 
@@ -22,7 +23,8 @@ from quorate.node.commands.output import Row, print_table
 from quorate.protocol import types
 from quorate.runtime.terminal import echo
 
-COLUMNS = ("count", "variant", "types", "tenants", "first_at", "last_at", "group")
+COLUMNS = ("count", "variant", "types", "tenants", "first_at", "last_at", "last_task_id", "group")
+DROP_FIRST = ("last_task_id", "first_at")
 
 
 @click.command("errors")
@@ -34,22 +36,50 @@ COLUMNS = ("count", "variant", "types", "tenants", "first_at", "last_at", "group
     show_default=True,
     help="Begin with the largest group, the one that began last, or the one that occurred last.",
 )
-@click.option("--children", is_flag=True, help="Group the failed children of workflows instead.")
+@click.option("--children", is_flag=True, help="Group only the failed children of workflows.")
 @limit_options("groups", default=20, most=PAGE_LIMIT)
 @client_command
-async def list_errors(client: Client, *, filters: Any, wants_json: bool, **options: Any) -> int:
-    """Group dead letters by their error, with a row for each step, status code or name in it."""
-    reply = await client.error_groups(**options, **filters)
-    groups = reply["groups"]
-    rows: Iterable[Row] = groups if wants_json else chain.from_iterable(map(_rows, groups))
-    print_table(rows, COLUMNS, wants_json=wants_json)
-    if reply["others"]:
-        note_more_groups(len(groups), tasks=reply["others"], otherwise="add a filter")
-    if groups and not wants_json:
-        words = as_arguments({**filters, "error_group": "GROUP", "error_variant": "VARIANT"})
+async def list_errors(
+    client: Client, *, filters: Any, children: bool, wants_json: bool, **options: Any
+) -> int:
+    """Group dead letters by their error, with a row for each step, status code or name in it.
+
+    A second table has the failed children of workflows that are unfinished or have failed. With
+    --json, only --children lists those.
+    """
+    read = partial(client.error_groups, **options, **filters)
+    replies = [await read(children=children)]
+    _print_groups(replies[0], wants_json=wants_json)
+    if wants_json:
+        return 0
+    if not children:
+        replies.append(await read(children=True))
+        if replies[1]["groups"]:
+            echo("", "Children of workflows:")
+            _print_groups(replies[1], wants_json=False)
+    if any(reply["groups"] for reply in replies):
+        words = as_arguments({**filters, **_selection(replies)})
         echo("", f"When you have fixed the cause of a row: {advised_resume(*words)}", err=True)
         echo(IF_COMPENSATED, err=True)
     return 0
+
+
+def _selection(replies: list[types.ErrorGroups]) -> dict[str, str]:
+    """The filters for a row, with a placeholder for each value that differs between the rows."""
+    groups = [group for reply in replies for group in reply["groups"]]
+    name, *other_names = {group["error_group"] for group in groups}
+    if other_names or any(reply["others"] for reply in replies):
+        return {"error_group": "GROUP", "error_variant": "VARIANT"}
+    variant, *others = {each["error_variant"] for group in groups for each in group["variants"]}
+    return {"error_group": name, "error_variant": "VARIANT" if others else variant}
+
+
+def _print_groups(reply: types.ErrorGroups, *, wants_json: bool) -> None:
+    groups = reply["groups"]
+    rows: Iterable[Row] = groups if wants_json else chain.from_iterable(map(_rows, groups))
+    print_table(rows, COLUMNS, drop_first=DROP_FIRST, wants_json=wants_json)
+    if reply["others"]:
+        note_more_groups(len(groups), tasks=reply["others"], otherwise="add a filter")
 
 
 def _rows(group: types.ErrorGroup) -> Iterator[Row]:

@@ -70,12 +70,6 @@ _OPTIONS = (
         "--text", cls=Filter, help="Only tasks with this text in their data, result or error."
     ),
     click.option(
-        "--error",
-        cls=Filter,
-        help="Only tasks with this error message. The comparison ignores quoted text and words"
-        " that contain digits, such as status codes.",
-    ),
-    click.option(
         "--error-group",
         cls=Filter,
         help="Only tasks whose error is in this group, as `quorate errors` shows it. If you give"
@@ -117,7 +111,6 @@ _NAMES = (
     "meta",
     "text",
     "arguments",
-    "error",
     "error_group",
     "error_variant",
     "schedule",

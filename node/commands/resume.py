@@ -31,7 +31,6 @@ from quorate.node.commands.task_actions import (
     apply_to,
     dry_run_option,
     ids_argument,
-    warn_of_broad_error,
 )
 from quorate.protocol import types
 from quorate.runtime.terminal import echo
@@ -143,7 +142,6 @@ class _Resume:
 
     async def by_filters(self, client: Client) -> int:
         """Resume the tasks that match."""
-        warn_of_broad_error(self._filters)
         preview = await client.resume_preview(**self._filters, **self._options)
         # `--from` fits only one group of workflows, so several groups are refused.
         is_mixed = "from_step" in self._options and len(preview["groups"]) > 1

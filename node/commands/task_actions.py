@@ -13,7 +13,6 @@ import click
 from quorate.client.client import Client
 from quorate.client.errors import RequestRefused
 from quorate.cluster.frozen_texts import BY_DEPENDENCY
-from quorate.cluster.state_machine.records.error_groups import NO_VARIANT, cause_of
 from quorate.cluster.state_machine.step_values import DORMANT
 from quorate.node.commands.calls import (
     check_strict,
@@ -209,17 +208,9 @@ def _run(
 
 async def _prepare(client: Client, action: _Action, filters: Any, *, asks: bool) -> _Verdict:
     """Print the warnings for a bulk action, and confirm it if *asks*."""
-    warn_of_broad_error(filters)
     if action.name == "cancel" and filters:
         await _warn_of_ended(client, filters)
     return await _ask(client, action, filters) if asks else _Verdict.GO_AHEAD
-
-
-def warn_of_broad_error(filters: Any) -> None:
-    """Warn if `--error` selects more tasks than its text suggests."""
-    if (variant := cause_of(filters.get("error")).variant) != NO_VARIANT:
-        advice = "to select only such errors, use --error-group with the same text"
-        echo(f"quorate: --error ignores {variant!r}; {advice}", err=True)
 
 
 async def _dry_run(
@@ -306,7 +297,7 @@ async def _warn_of_ended(client: Client, filters: Any) -> None:
                 " and its resume would bring them back. To prevent that, use --status cancelled",
                 err=True,
             )
-        if task := await _first_match(client, filters, status="cancelled", error=DORMANT):
+        if task := await _first_match(client, filters, status="cancelled", error_group=DORMANT):
             echo(
                 f"quorate: children from a backup match, such as {task['id']}. They go on when"
                 " their workflow is resumed: pause their queue, and cancel them after that",

@@ -1,4 +1,4 @@
-"""`quorate task`, `tasks` and `failures`: show one task, list tasks, or group the failed ones."""
+"""`quorate task` and `tasks`: show one task, or list tasks."""
 
 from __future__ import annotations
 
@@ -12,21 +12,14 @@ from typing import Any
 
 import click
 
-from quorate.client.calls import PAGE_LIMIT, SEARCH_SECONDS
 from quorate.client.client import Client
 from quorate.client.errors import RequestRefused
-from quorate.client.filters import as_parameters
 from quorate.node.checking.exports import write_export
 from quorate.node.checking.saved_tasks import read_task
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.events import event_time
-from quorate.node.commands.filters import (
-    IF_COMPENSATED,
-    advised_resume,
-    as_arguments,
-    filter_options,
-)
-from quorate.node.commands.listings import limit_options, note_more_groups, print_pages
+from quorate.node.commands.filters import filter_options
+from quorate.node.commands.listings import limit_options, print_pages
 from quorate.node.commands.options import FILE, client_options
 from quorate.node.commands.output import Row, abridged, as_json, as_value, print_object, print_table
 from quorate.node.commands.waiting import wait_for_end, wait_options
@@ -36,8 +29,6 @@ from quorate.runtime.terminal import echo, echo_text, escaped_line
 
 COLUMNS = ("id", "type", "queue", "priority", "status", "attempts", "created_at", "error")
 DROP_FIRST = ("error", "attempts", "queue", "priority", "created_at")
-FAILURE_COLUMNS = ("count", "type", "error", "first_at", "last_at", "last_task_id")
-FAILURE_DROP_FIRST = ("first_at", "last_task_id")
 # The fields with a user's values, each with the option that prints it in full.
 _VALUES = {"data": "--data", "result": "--result"}
 _VALUES |= dict.fromkeys(("progress", "last_progress", "checkpoint"), "--json")
@@ -209,54 +200,6 @@ def list_tasks(
             drop_first=DROP_FIRST,
             wants_json=wants_json,
         )
-        return 0
-
-    return with_client(url, patience, work)
-
-
-@click.command("failures")
-@filter_options(has_status=False)
-@click.option("--children", is_flag=True, help="List only the failed children of workflows.")
-@limit_options("groups", most=PAGE_LIMIT)
-@client_options
-def list_failures(
-    *, filters: Any, children: bool, limit: int, url: str, patience: float, wants_json: bool
-) -> int:
-    """List failed tasks in groups of the same type and error, newest failure first.
-
-    A second table has the failed children of workflows that are unfinished or have failed. With
-    --json, only --children lists those. `quorate errors` tells status codes apart, and shows the
-    tenants.
-    """
-
-    types_seen: set[str] = set()
-
-    async def show(client: Client, *, of_children: bool) -> None:
-        body = {"limit": limit, **as_parameters(filters)}
-        if of_children:
-            body["children"] = True
-        reply = await client.call("failures", body, answer_seconds=SEARCH_SECONDS)
-        rows = reply["failures"]
-        if of_children and not children:  # The second table, which is left out if it is empty.
-            if not rows:
-                return
-            echo("", "Children of workflows:")
-        print_table(rows, FAILURE_COLUMNS, drop_first=FAILURE_DROP_FIRST, wants_json=wants_json)
-        if reply["others"]:
-            command = "tasks --status failed" if of_children else "dlq"
-            rest = f"add a filter, or list the tasks with `quorate {command} --all`"
-            note_more_groups(len(rows), tasks=reply["others"], otherwise=rest)
-        types_seen.update(row["type"] for row in rows)
-
-    async def work(client: Client) -> int:
-        await show(client, of_children=children)
-        if not (children or wants_json):
-            await show(client, of_children=True)
-        if types_seen and not wants_json:
-            first, *others = types_seen
-            words = as_arguments({**filters, "type": "TYPE" if others else first})
-            echo("", f"When you have fixed the cause: {advised_resume(*words)}", err=True)
-            echo(IF_COMPENSATED, err=True)
         return 0
 
     return with_client(url, patience, work)

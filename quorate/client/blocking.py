@@ -394,7 +394,6 @@ class BlockingClient(BlockingSchedules):
     later_signals = blocking(Client.later_signals)
     steps = blocking(Client.steps)
     steps_page = blocking(Client.steps_page)
-    failures = blocking(Client.failures)
     retry_tasks = blocking(Client.retry_tasks)
     waits = blocking(Client.waits)
     error_groups = blocking(Client.error_groups)

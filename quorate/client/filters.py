@@ -40,7 +40,6 @@ class FailureFilters(TypedDict, total=False):
     finished_before: PointInTime | timedelta
     meta: Mapping[str, str]  # Entries that the task's metadata must contain.
     text: str  # Text that the data, the result or the error must contain.
-    error: str  # An error to match. Quoted text and words with digits are ignored.
     error_group: str  # As `error_groups` returns it, or a whole error message.
     error_variant: str  # A step, a status code or a name, as `error_groups` returns it.
     arguments: Mapping[str, object]  # Fields that the data must have, such as {"order_id": 4711}.

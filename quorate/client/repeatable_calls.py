@@ -9,7 +9,7 @@ from __future__ import annotations
 from quorate.protocol.wire.retry_safety import RetrySafety
 
 READS = frozenset({
-    "access", "cluster", "cluster_history", "cluster_log", "dead_letters", "failures", "health",
+    "access", "cluster", "cluster_history", "cluster_log", "dead_letters", "health",
     "limit", "limits", "livez", "nodes", "operation", "queue", "queues", "readyz", "schedule",
     "schedules", "task", "task_events", "task_logs", "task_output", "task_path", "tasks",
     "steps", "watch_task", "worker", "workers", "buckets", "key", "keys", "read_keys", "subscribe",

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import AsyncGenerator
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, Unpack, overload
 
-from quorate.client.calls import PAGE_LIMIT, SEARCH_SECONDS, Calls, page_body
+from quorate.client.calls import SEARCH_SECONDS, Calls, page_body
 from quorate.client.current_run import begin_effect
 from quorate.client.errors import readable
 from quorate.client.filters import (
@@ -29,7 +28,6 @@ if TYPE_CHECKING:
     from quorate.client.sendable import Sendable
 
 T = TypeVar("T")
-log = logging.getLogger(__name__)
 
 
 class Tasks(Calls):
@@ -105,30 +103,6 @@ class Tasks(Calls):
         async for task in self._all("tasks", "tasks", as_parameters(filters)):
             yield task
 
-    async def failures(
-        self, *, limit: int = PAGE_LIMIT, children: bool = False, **filters: Unpack[FailureFilters]
-    ) -> list[types.FailureGroup]:
-        """Return failed tasks in groups of the same type and error, with counts, newest first.
-
-        Args:
-            limit: the most groups to return, up to 1,000. If even these are not all, it logs a
-                warning: add a filter, or go through `dead_letters`.
-            children: instead of dead letters, the failed children of workflows that are unfinished
-                or have failed.
-            **filters: the `FailureFilters` that a task must match.
-        """
-        body = {"limit": limit, **as_parameters(filters)}
-        if children:
-            body["children"] = True
-        reply = await self.call("failures", body, answer_seconds=SEARCH_SECONDS)
-        if reply["others"] and limit >= PAGE_LIMIT:
-            log.warning(
-                "failures() returns at most %d groups; failed tasks in further groups: %d",
-                PAGE_LIMIT,
-                reply["others"],
-            )
-        return reply["failures"]
-
     async def error_groups(
         self,
         *,
@@ -142,7 +116,8 @@ class Tasks(Calls):
         Args:
             sort: the largest group first, the one that began last, or the one that occurred last.
             limit: the most groups to return, up to 1,000. `others` counts the tasks of the rest.
-            children: as in `failures`.
+            children: instead of dead letters, the failed children of workflows that are unfinished
+                or have failed.
             **filters: the `FailureFilters` that a task must match.
 
         Examples:

@@ -69,6 +69,7 @@ from quorate.cluster.state_machine.operations.text_matches import ReportMatches
 from quorate.cluster.state_machine.output.commands import Emit, KeepLogs
 from quorate.cluster.state_machine.owners.declared_types import DeclareTypes
 from quorate.cluster.state_machine.owners.disowning import Disown, Kind
+from quorate.cluster.state_machine.records.error_filters import FormerErrorFilter
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.resubmitting.commands import (
@@ -253,7 +254,7 @@ WRITTEN = {
     ): "9519a16fa572657472799aa66661696c6564a171a174a177010203049192"
     "a16ba176a474657874a764656661756c74",
     ActOnTasks(
-        "o", OperationKind.RETRY, WANTED._replace(error="…")
+        "o", OperationKind.RETRY, WANTED._replace(error=FormerErrorFilter("…"))
     ): "9519a16fa572657472799ba66661696c6564a171a174a177010203049192"
     "a16ba176a474657874a3e280a6a764656661756c74",
     ActOnTasks(
@@ -348,7 +349,9 @@ WRITTEN = {
     AddSteps("a", 1, (), (), "json", proposed_ids=("b", "")): (
         "9f2ca161019090a46a736f6ec0c2c0a764656661756c74019000c292a162a0"
     ),
-    ActOnTasks("o", OperationKind.RESUME, TaskFilter(error_step="s"), keeps_signals=True): (
+    ActOnTasks(
+        "o", OperationKind.RESUME, TaskFilter(error=FormerErrorFilter(step="s")), keeps_signals=True
+    ): (
         "9f19a16fa6726573756d65dc0019c0c0c0c0c0c0c0c090c0c0c0c0c0c0c0c0c0c0c290c0c0c2a173a7646566"
         "61756c74c0c2c0c0c20000c0c0c3"
     ),

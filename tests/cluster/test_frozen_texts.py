@@ -14,7 +14,6 @@ from quorate.cluster.frozen_texts import (
     StepFailure,
 )
 from quorate.cluster.state_machine.flow_control.pauses import PauseSubject
-from quorate.cluster.state_machine.records.error_groups import cause_of
 from quorate.cluster.state_machine.step_values import StopReason, is_stop
 from quorate.worker.steps.errors import StepFailed
 
@@ -72,7 +71,6 @@ def test_the_steps_and_the_error_of_a_failed_workflow_are_read_as_they_were_writ
     assert str(inner) == """step "it's#1" failed: OSError: offline"""
     assert StepFailure.steps_in(line) == ["order#1", "it's#1"]
     assert StepFailure.error_in(line) == "OSError: offline"
-    assert StepFailure.MASKED in cause_of(line).group
 
 
 def test_a_cancelled_step_is_read_as_it_was_written():

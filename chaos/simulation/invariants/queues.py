@@ -145,9 +145,9 @@ def _filter_selects(command: ActOnTasks, task: _LastSeen, queue: str | None) -> 
         return matches and status in _CHANGED_BY[command.action]
     matches &= set(criteria.meta) <= set(task.meta)
     matches &= all(f'"{n}": {v},'.encode() in task.payload for n, v in criteria.arguments)
-    if criteria.error_group and criteria.error_variant:
+    if (error := criteria.error) and error.group and error.code:
         # A group's name has "…" in place of the part of the error that varies.
-        line = criteria.error_group.replace("…", criteria.error_variant)
+        line = error.group.replace("…", error.code)
         matches &= (task.error or "").startswith(f"{line}\n")
     has_text = (criteria.text or "").encode() in task.payload  # No result has the text.
     return matches and has_text and status in _CHANGED_BY[command.action]

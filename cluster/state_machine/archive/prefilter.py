@@ -7,7 +7,7 @@ search of a million tasks has only a few microseconds for each.
 from __future__ import annotations
 
 import re
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Container, Sequence
 from contextlib import suppress
 from itertools import repeat
 from typing import Any, Final
@@ -19,7 +19,6 @@ from quorate.cluster.state_machine.archive import terms
 from quorate.cluster.state_machine.archive.records import Block
 from quorate.cluster.state_machine.packing import STORED_TYPE
 from quorate.cluster.state_machine.records.argument_search import Argument
-from quorate.cluster.state_machine.records.error_groups import NO_VARIANT
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 
 
@@ -52,7 +51,8 @@ class Prefilter:
         fields = task_filter.type, task_filter.queue, task_filter.status
         values = [*terms.of_filter(task_filter).values(), *fields]
         self._values = [msgspec.msgpack.encode(value) for value in values if value is not None]
-        self._values += [part.encode() for part in _parts_of_errors(task_filter) if part]
+        if task_filter.error is not None:
+            self._values += [part.encode() for part in task_filter.error.literals()]
         self._queues = queues
         self._text = None if task_filter.arguments else task_filter.text
         self._needles: list[bytes] = []  # Content that matches has one of these, or the digits.
@@ -115,14 +115,6 @@ class Prefilter:
                 values[at] = b""
             likely += self.search(values)
         return stored | dict.fromkeys(likely, b"")
-
-
-def _parts_of_errors(task_filter: TaskFilter) -> Iterable[str]:
-    """Texts that a matching error contains literally. "…" is the wildcard of a pattern."""
-    if task_filter.error_variant not in (None, NO_VARIANT):
-        yield from (task_filter.error_variant or "").split(" ", 1)
-    for pattern in (task_filter.error, task_filter.error_group):
-        yield max((pattern or "").split("…"), key=len)
 
 
 def _containing(contents: list[bytes], needles: list[bytes]) -> list[int]:

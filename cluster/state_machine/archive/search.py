@@ -178,7 +178,7 @@ class Search:
     def _summaries_suffice(self) -> bool:
         """Whether the filter asks only for classes and times."""
         has_terms = bool(self._block_filter.terms)
-        return not (has_terms or self._filter.reads_content or self._filter.reads_error)
+        return not (has_terms or self._filter.reads_content or self._filter.error is not None)
 
     def _tasks(self, found: list[tuple[int, int, bytes]]) -> list[Task]:
         """The tasks of these rows that match the simple filters. Also notes them in `rows`."""

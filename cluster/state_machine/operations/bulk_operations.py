@@ -150,10 +150,10 @@ def act_on_tasks(state: State, command: ActOnTasks) -> Started | Refused:
         )
     # Find the part of the request that needs the newest rules. With 0, no part needs later ones.
     what, since = LATER_ACTIONS.get(command.action, ("", 0))
-    if command.filter.is_of_incidents and since < INCIDENTS_FROM:
-        what, since = "this filter", INCIDENTS_FROM
+    if command.filter.since > since:
+        what, since = "this filter", command.filter.since
     if command.needs_forward_resume and since < FORWARD_RESUME_FROM:
-        what, since = "this option or filter", FORWARD_RESUME_FROM
+        what, since = "this option", FORWARD_RESUME_FROM
     if state.machine_version < since:
         return too_early(state.machine_version, what, since)
     filter_ = command.filter

@@ -93,14 +93,15 @@ class ActOnTasks(Command[Started | Refused]):
     def needs_forward_resume(self) -> bool:
         """Whether it needs the rules of `FORWARD_RESUME_FROM`."""
         goes_forward = self.action is OperationKind.RESUME and self.keeps_keys
-        return goes_forward or self.keeps_signals or self.filter.error_step is not None
+        return goes_forward or self.keeps_signals
 
     def described(self) -> dict[str, Any]:
         """The fields for `/cluster/log`, without the text that is searched for."""
         filter_ = summarized(self.filter._asdict())
-        for name in ("text", "error_variant", "error_step"):
-            if (text := getattr(self.filter, name)) is not None:
-                filter_[name] = f"{len(text)} characters"
+        if self.filter.text is not None:
+            filter_["text"] = f"{len(self.filter.text)} characters"
+        if self.filter.error is not None:  # A variant may have a name from the task's data.
+            filter_["error"] = self.filter.error.group or "…"
         filter_["arguments"] = [name for name, _ in self.filter.arguments]
         summary = {"action": self.action.value, "filter": filter_, "excluded": len(self.excluded)}
         return all_fields(self) | summary

@@ -64,7 +64,7 @@ def advance(state: State, operation: Operation, filter_: TaskFilter) -> None:
     found: dict[Task, None] = {}
     examined, is_over = 0, False
     is_slow = state.machine_version >= SHORT_SEARCHES_FROM and (
-        filter_.reads_content or filter_.reads_error or bool(filter_.meta)
+        filter_.reads_content or filter_.error is not None or bool(filter_.meta)
     )
     factor = _SEARCH_FACTOR if is_slow else 1
     for candidate in candidates(state, operation, filter_):

@@ -26,7 +26,7 @@ from quorate.cluster.state_machine.problems.progress import Judge
 from quorate.cluster.state_machine.queries import EXAMINED_MAX
 from quorate.cluster.state_machine.records import keys
 from quorate.cluster.state_machine.records.error_groups import CAUSE_FACTOR, Cause, cause_of
-from quorate.cluster.state_machine.records.error_patterns import PATTERN_WORK, first_line, shortened
+from quorate.cluster.state_machine.records.error_patterns import PATTERN_WORK, first_line
 from quorate.cluster.state_machine.records.steps import Attempts, Step, StepOutcome
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.searches.causes import CAUSES_MAX
@@ -132,7 +132,7 @@ class _Counter:
         key = Group(cause, task.spec.queue, task.spec.type, is_step)
         group = self._groups.get(key)
         if group is None:
-            group = self._groups[key] = Retrying(shortened(first_line(error)))
+            group = self._groups[key] = Retrying(first_line(error))
         group.add(task, 1, failed_ms)
         if is_polling:
             group.polling += 1

@@ -1,11 +1,12 @@
 """Classifies an error by its first line, on two levels: a group and a variant.
 
 The *group* is the error's pattern (`error_patterns.py`), with mail addresses and URLs masked too.
-The *variant* is the masked text that still distinguishes causes: a status code, and the
-quoted name of a key, an attribute or a constraint. So `the bank answered HTTP 503` has the group
-`the bank answered HTTP …`, and the variant `503`.
+The *variant* is the masked text that still distinguishes causes. Its *code* is a status code, and
+the quoted name of a key, an attribute or a constraint. So `the bank answered HTTP 503` has the
+group `the bank answered HTTP …`, and the variant `503`.
 
-The error of a workflow also names a *step*, which the pattern hides too.
+A workflow that a step has failed is in the group of that step's error. Its variant names the step:
+`step charge: 503`.
 
 Bulk actions select tasks by these, so the expressions use ASCII mode, and any change needs a new
 version of the rules. None may take more than linear time.
@@ -17,11 +18,11 @@ import re
 from typing import Final, NamedTuple
 
 from quorate.cluster.frozen_texts import StepFailure
-from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.records.error_patterns import first_line, masked, shortened
-from quorate.cluster.state_machine.records.tasks import Task
 
 NO_VARIANT: Final = "-"
+STEP: Final = "step "
+ANY_STEP: Final = "any step: "
 # In a search's work budget, `cause_of` counts this many times as much as finding a pattern.
 CAUSE_FACTOR: Final = 3
 
@@ -54,31 +55,47 @@ _NAME: Final = re.compile(
 
 
 class Cause(NamedTuple):
-    """The group and the variant of an error."""
+    """What makes errors the same."""
 
     group: str
-    variant: str
+    code: str
+    step: str | None = None  # A label. That of a child's step is a path, like `order/charge`.
+
+    @property
+    def variant(self) -> str:
+        """The step and the code, as users see them."""
+        if self.step is None:
+            return self.code
+        return STEP + self.step if self.code == NO_VARIANT else f"{STEP}{self.step}: {self.code}"
+
+    @property
+    def in_any_step(self) -> str:
+        """The variant with which a filter selects this code in all steps, and in plain tasks."""
+        return ANY_STEP + self.code
 
 
 def cause_of(error: str | None) -> Cause:
-    """The group and the variant of *error*. A group's own text gives that group and no variant."""
+    """The cause of *error*. A group's own text gives that group and no variant."""
     line = first_line(error)
+    inner = innermost(line)
+    cause = classify(inner)
+    return cause if inner == line else cause._replace(step=_step_in(line))
+
+
+def innermost(line: str) -> str:
+    """The first *line* of an error, without what workflows have put around a step's error."""
+    return first_line(StepFailure.error_in(line))
+
+
+def classify(line: str) -> Cause:
+    """The cause of a *line* as it stands."""
     group = masked(line)
     if "@" in group or "/" in group:
         group = _ADDRESS.sub("…", group)
     name = _NAME.search(line)
-    code = _code_in(_URL.sub("", line) if "/" in line else line)
-    parts = code, None if name is None else name[2]
-    return Cause(shortened(group), " ".join([part for part in parts if part]) or NO_VARIANT)
-
-
-def has_cause(task: Task, group: str | None, variant: str | None) -> bool:
-    """Whether the task has an error of this *group* and *variant*. None matches any."""
-    run = task.run
-    if run is None or (run.error is None and task.status is not FAILED):
-        return False
-    cause = cause_of(run.error)
-    return group in (None, cause.group) and variant in (None, cause.variant)
+    number = _code_in(_URL.sub("", line) if "/" in line else line)
+    code = " ".join([part for part in (number, None if name is None else name[2]) if part])
+    return Cause(shortened(group), code or NO_VARIANT, _step_in(line))
 
 
 def step_label(name: str) -> str:
@@ -88,9 +105,8 @@ def step_label(name: str) -> str:
     return label if label.strip("…") else base
 
 
-def step_in(error: str | None) -> str | None:
-    """The label of the step that *error* names. A child's step has a path, like `order/charge`."""
-    return "/".join(map(step_label, StepFailure.steps_in(first_line(error)))) or None
+def _step_in(line: str) -> str | None:
+    return "/".join(map(step_label, StepFailure.steps_in(line))) or None
 
 
 def _code_in(line: str) -> str | None:

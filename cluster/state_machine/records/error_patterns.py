@@ -1,8 +1,8 @@
-"""Error patterns, which group similar error messages.
+"""Masks the parts of an error message that vary. `error_groups.py` builds on this.
 
 The pattern of an error is its first line, with `…` replacing all quoted text and every word that
 contains a digit. So `no file 'a' for order 12` and `no file 'b' for order 7` have the same pattern.
-Bulk actions select tasks by their pattern, so every node must compute the same pattern. The regular
+Bulk actions depend on patterns, so every node must compute the same pattern. The regular
 expressions therefore use ASCII mode, because Python versions differ in which other characters count
 as letters or digits. Any change to how patterns are computed needs a new state machine version
 (`rule_versions.py`).
@@ -15,13 +15,13 @@ from functools import lru_cache
 
 from quorate.cluster.state_machine.records.tasks import Task
 
+LINE_CHARACTERS_MAX = 2_048
 PATTERN_CHARACTERS_MAX = 256
 # The cost of computing one error's pattern, relative to checking one task against a simple filter.
 PATTERN_WORK = 10
 # How many characters of the first line, and of the blanks before it, cost one such check.
 _LINE_CHARACTERS_PER_CHECK = 16
 _BLANKS_PER_CHECK = 128
-_LINE_CHARACTERS_MAX = 2_048
 _BLANKS = " \t\r\n"
 _LEADING_BLANKS = re.compile(f"[{_BLANKS}]*")
 _DIGIT = re.compile(r"\d", re.ASCII)
@@ -44,18 +44,12 @@ def pattern_of(error: str | None) -> str:
     return _pattern(first_line(error))
 
 
-def has_pattern(task: Task, pattern: str) -> bool:
-    """Whether the newest run of *task* has ended with an error of this *pattern*."""
-    run = task.run
-    return run is not None and run.error is not None and pattern_of(run.error) == pattern
-
-
 def first_line(error: str | None) -> str:
     """The first line of *error* that is not blank, truncated if it is very long."""
     if error is None:
         return ""
     start = _start_of(error)
-    return error[start : start + _LINE_CHARACTERS_MAX].partition("\n")[0].rstrip(_BLANKS)
+    return error[start : start + LINE_CHARACTERS_MAX].partition("\n")[0].rstrip(_BLANKS)
 
 
 def masked(line: str) -> str:

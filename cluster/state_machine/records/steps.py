@@ -465,6 +465,14 @@ class Steps:
         """The steps that have not ended."""
         return [step for step in self.by_name.values() if step.status is OPEN] if self.open else []
 
+    def retrying_steps(self) -> list[Step]:
+        """The functions in a backoff. Only a function has `attempts`. Its `order` is its timer."""
+        return [
+            step
+            for step in self.open_steps()
+            if step.attempts is not None and step.order and not step.attempts.waits_for_limit
+        ]
+
     def interrupted_steps(self) -> list[Step]:
         """The steps of a dormant task that were open in its backup."""
         return [

@@ -7,21 +7,24 @@ from typing import Any, NamedTuple
 
 from quorate.cluster.state_machine.model import BLOCKED, FINAL, TaskStatus
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, without_defaults
+from quorate.cluster.state_machine.records.error_filters import ErrorFilter, FormerErrorFilter
 from quorate.cluster.state_machine.records.tasks import Task, steps_of, tenant_of
+from quorate.cluster.state_machine.rule_versions import FILTERS_FROM, INCIDENTS_FROM
 
 Pair = tuple[str, str]
 
-_FIRST_FIELDS = 10  # The fields of `TaskFilter` before `error`, which are always packed.
-_FIELDS_V3 = 15  # The number of fields that state machine version 3 has.
-_FIELDS_V7 = 20  # The same for version 7.
+# Positions among the packed values.
+_ERROR = 10  # A log has at least the values before this one.
+_STORED_MIN = 15  # A snapshot has at least this many.
+_FORMER_GROUP = 21  # Here follow a group, a code, `skips_children` and a step.
+_PACKED_DEFAULTS: tuple[Any, ...] = (*[None] * 8, (), *[None] * 10, False, (), None, None, False, None)
 
 
 class TaskFilter(NamedTuple):
     """A task must match every field that is set.
 
     The times in a request are calendar time, but tasks store wall time. `in_wall_time` converts a
-    filter before it is applied. Add new fields at the end, because the log contains filters as
-    lists of values.
+    filter before it is applied. The log contains filters as lists of values: see `_packed`.
     """
 
     status: TaskStatus | None = None
@@ -35,7 +38,7 @@ class TaskFilter(NamedTuple):
     # The task's metadata must contain all these pairs, and may contain others.
     meta: tuple[Pair, ...] = ()
     text: str | None = None  # See `text_search.py`.
-    error: str | None = None  # The pattern of the error: see `error_patterns.py`.
+    error: ErrorFilter | FormerErrorFilter | None = None
     code_version: str | None = None  # The code version of the worker that ran the task last.
     schedule: str | None = None  # The schedule that submitted the task.
     tenant: str | None = None  # It also selects the tasks that are derived from the tenant's.
@@ -48,26 +51,41 @@ class TaskFilter(NamedTuple):
     # bodies finds such tasks. `select` finds none.
     is_damaged: bool = False
     arguments: tuple[Pair, ...] = ()  # Names and values: see `argument_search.py`.
-    error_group: str | None = None  # For this and the next, see `error_groups.py`.
-    error_variant: str | None = None
     skips_children: bool = False
-    error_step: str | None = None  # Since version 10: see `error_groups.step_in`.
 
     @classmethod
     def of_plain(cls, values: Sequence[Any]) -> TaskFilter:
         """Build a filter from unpacked *values*."""
-        status, *others = values
-        return cls(None if status is None else TaskStatus(status), *others)
+        packed = [*values, *_PACKED_DEFAULTS[len(values) :]]
+        fields = packed[:_FORMER_GROUP]
+        group, code, skips_children, step = packed[_FORMER_GROUP:]
+        status, error = fields[0], fields[_ERROR]
+        fields[0] = None if status is None else TaskStatus(status)
+        if isinstance(error, tuple | list):
+            fields[_ERROR] = ErrorFilter(*error)
+        elif (former := FormerErrorFilter(error, group, code, step)) != FormerErrorFilter():
+            fields[_ERROR] = former
+        return cls._make([*fields, skips_children])
 
     @property
     def plain(self) -> tuple[Any, ...]:
         """The values to pack. Later fields are left out from the end while they are unset."""
-        return without_defaults(self, ANY_TASK, keep=_FIRST_FIELDS)
+        return self._packed(keep=_ERROR)
 
     @property
     def stored(self) -> tuple[Any, ...]:
         """The values for a snapshot. Older releases can read them if no newer field is set."""
-        return without_defaults(self, ANY_TASK, keep=_FIELDS_V3)
+        return self._packed(keep=_STORED_MIN)
+
+    def _packed(self, *, keep: int) -> tuple[Any, ...]:
+        """The four fields of a `FormerErrorFilter` have the places that they were released in."""
+        error = self.error
+        first, group, code, step = (
+            error if isinstance(error, FormerErrorFilter) else (error, None, None, None)
+        )
+        fields = *self[:_ERROR], first, *self[_ERROR + 1 : _FORMER_GROUP]
+        values = *fields, group, code, self.skips_children, step
+        return without_defaults(values, _PACKED_DEFAULTS, keep=keep)
 
     def in_wall_time(self, calendar_offset_ms: int) -> TaskFilter:
         """The filter with its calendar times converted to wall times."""
@@ -84,14 +102,10 @@ class TaskFilter(NamedTuple):
         return self.text is not None or bool(self.arguments)
 
     @property
-    def reads_error(self) -> bool:
-        """Whether the task's error must be compared: see `task_index.with_error`."""
-        return (self.error, self.error_group, self.error_variant, self.error_step) != (None,) * 4
-
-    @property
-    def is_of_incidents(self) -> bool:
-        """Whether the filter sets a field that bulk actions support only since `INCIDENTS_FROM`."""
-        return len(self.plain) > _FIELDS_V7
+    def since(self) -> int:
+        """The first version of the rules in which an action can have this filter."""
+        since = INCIDENTS_FROM if self.arguments or self.skips_children else FILTERS_FROM
+        return since if self.error is None else max(since, self.error.since)
 
     @property
     def surcharge(self) -> int:

@@ -17,17 +17,7 @@ from typing import Final, NamedTuple, TypeVar
 
 from quorate.cluster.state_machine.model import FAILED, RETRYING, TaskStatus
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
-from quorate.cluster.state_machine.records.error_groups import (
-    CAUSE_FACTOR,
-    Cause,
-    has_cause,
-    step_in,
-)
-from quorate.cluster.state_machine.records.error_patterns import (
-    PATTERN_WORK,
-    has_pattern,
-    surcharge_of_pattern,
-)
+from quorate.cluster.state_machine.records.error_groups import Cause
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.sorted_records import Ordered
@@ -246,21 +236,11 @@ def visible(tasks: list[Task], sees: Callable[[str], bool] | None) -> list[Task]
 
 
 def with_error(tasks: Iterable[Task], filter_: TaskFilter) -> Iterator[SearchStep]:
-    """Check each task against the filters for errors, and yield a `SearchStep` for each task."""
-    error, group, variant = filter_.error, filter_.error_group, filter_.error_variant
+    """Check each task against the filter for errors, and yield a `SearchStep` for each task."""
+    error = filter_.error
     for task in tasks:
-        work = surcharge = 0
-        found: Task | None = task
-        if error is not None:
-            work, surcharge = PATTERN_WORK, surcharge_of_pattern(task)
-            found = task if has_pattern(task, error) else None
-        if found is not None and (group is not None or variant is not None):
-            work += CAUSE_FACTOR * PATTERN_WORK
-            surcharge += CAUSE_FACTOR * surcharge_of_pattern(task)
-            found = task if has_cause(task, group, variant) else None
-        if found is not None and filter_.error_step is not None:
-            found = task if task.run and step_in(task.run.error) == filter_.error_step else None
-        yield SearchStep(task.number, work, found, surcharge)
+        matches, work, surcharge = (True, 0, 0) if error is None else error.check(task)
+        yield SearchStep(task.number, work, task if matches else None, surcharge)
 
 
 def _parent_of(task: Task) -> str:

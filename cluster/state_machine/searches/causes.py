@@ -11,7 +11,6 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import ClassVar, Final, NamedTuple
 
-from quorate.cluster.frozen_texts import StepFailure
 from quorate.cluster.state_machine import search_cache
 from quorate.cluster.state_machine.archive import blocks, rows
 from quorate.cluster.state_machine.archive.block_filter import BlockFilter
@@ -20,17 +19,11 @@ from quorate.cluster.state_machine.archive.records import DEAD, Archive, Block
 from quorate.cluster.state_machine.archive.search import Search
 from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query, Sees
-from quorate.cluster.state_machine.records.error_groups import (
-    CAUSE_FACTOR,
-    Cause,
-    cause_of,
-    step_in,
-)
+from quorate.cluster.state_machine.records.error_filters import FormerErrorFilter
+from quorate.cluster.state_machine.records.error_groups import CAUSE_FACTOR, Cause, cause_of
 from quorate.cluster.state_machine.records.error_patterns import (
     PATTERN_WORK,
     first_line,
-    has_pattern,
-    shortened,
     surcharge_of_pattern,
 )
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
@@ -54,11 +47,10 @@ class Share(NamedTuple):
 
     queue: str
     cause: Cause
-    last: tuple[int, str, str]  # Of the task that failed last: the time, its id, and its error.
+    last: tuple[int, str, str]  # Of the task that failed last: the time, its id, its error's line.
     times: Sequence[int]  # When each task failed. The next two also have a value for each task.
     types: Sequence[str]
     tenants: Sequence[str | None]
-    step: str | None = None  # The workflow step that their errors name.
 
 
 class Cursor(NamedTuple):
@@ -88,7 +80,8 @@ class ListCauses(Query[Shares]):
     filter: TaskFilter = ANY_TASK
     # The `next` of the previous result. It is a task number if the filter reads content.
     cursor: Cursor | int | None = None
-    of_children: bool = False  # As in `ListFailures`.
+    # Instead of dead letters: the children of workflows that are unfinished or dead letters.
+    of_children: bool = False
     sees: Sees | None = None
 
 
@@ -129,7 +122,7 @@ class CachedShares:
     def add(self, block: int, shares: list[Share], size_max: int) -> None:
         """Keep the result for a block, if it fits."""
         names = {name or "": None for share in shares for name in (*share.types, *share.tenants)}
-        texts = [*names, *[text for share in shares for text in share.cause]]
+        texts = [*names, *[text for share in shares for text in share.cause if text]]
         texts += [error for _, _, error in [share.last for share in shares]]
         size = _ITEM_BYTES * (2 + len(names)) + 2 * sum(map(len, texts))
         size += sum([_SHARE_BYTES + _TASK_BYTES * len(share.times) for share in shares])
@@ -232,20 +225,16 @@ class _Step:
     def _group(self, tasks: Sequence[Task], found: dict[Cause, list[Task]]) -> None:
         """Add those *tasks* to *found* that match all filters but those for content."""
         criteria, cached = self._filter, self._state.tables.listing.causes
-        group, variant = criteria.error_group, criteria.error_variant
+        wanted = criteria.error
+        assert not isinstance(wanted, FormerErrorFilter), "only actions have such a filter"
         self._work += len(tasks) * (1 + criteria.surcharge)
         tasks = criteria.select(tasks)
         tasks = [task for task in tasks if task.spec.is_child == self._query.of_children]
         if self._query.of_children:  # See `kept_children.py`.
             tasks = [task for task in tasks if task.run is not None and task.run.is_kept]
-        if criteria.error is not None:
-            self._work += sum([PATTERN_WORK + surcharge_of_pattern(task) for task in tasks])
-            tasks = [task for task in tasks if has_pattern(task, criteria.error)]
-        if criteria.error_step is not None:
-            tasks = [task for task in tasks if step_in(_error_of(task)) == criteria.error_step]
         for task in tasks:
             cause = cached.get(task.number) or self._cause_of(task)
-            if group in (None, cause.group) and variant in (None, cause.variant):
+            if wanted is None or wanted.accepts(cause):
                 found.setdefault(cause, []).append(task)
 
     def _cause_of(self, task: Task) -> Cause:
@@ -260,17 +249,15 @@ class _Step:
 
 
 def _shares(found: dict[Cause, list[Task]]) -> list[Share]:
-    """Split the tasks of each cause by queue, and by the step that their errors name."""
+    """Split the tasks of each cause by queue."""
     shares = []
     names: dict[str | None, str | None] = {}  # These two make equal names share one object.
     type_names: dict[str, str] = {}
     for cause, failed in found.items():
-        parts: dict[tuple[str, str | None], list[Task]] = {}
-        has_step = StepFailure.MASKED in cause.group
+        by_queue: dict[str, list[Task]] = {}
         for task in failed:
-            step = step_in(_error_of(task)) if has_step else None
-            parts.setdefault((task.spec.queue, step), []).append(task)
-        for (queue, step), tasks in parts.items():
+            by_queue.setdefault(task.spec.queue, []).append(task)
+        for queue, tasks in by_queue.items():
             times = array("q", map(blocks.finished_ms, tasks))
             last = tasks[times.index(max(times))]
             types, tenants = [task.spec.type for task in tasks], list(map(tenant_of, tasks))
@@ -278,11 +265,10 @@ def _shares(found: dict[Cause, list[Task]]) -> list[Share]:
                 Share(
                     queue,
                     cause,
-                    (blocks.finished_ms(last), last.id, shortened(first_line(_error_of(last)))),
+                    (blocks.finished_ms(last), last.id, first_line(_error_of(last))),
                     times,
                     tuple(map(type_names.setdefault, types, types)),
                     tuple(map(names.setdefault, tenants, tenants)),
-                    step,
                 )
             )
     return shares

@@ -89,7 +89,7 @@ class ListWaits(Query[Waits]):
     type: str | None = None
     cursor: int | None = None  # The `next` cursor of the previous result.
     sees: Sees | None = None
-    apart: tuple[str, ...] = ()  # As in `ListFailures`.
+    apart: tuple[str, ...] = ()  # Patterns of queues whose tasks share no group with the others.
 
 
 @answers(ListWaits, scope=of_optional_queue, hides=Hides.RECORDS)

@@ -68,7 +68,7 @@ def recent_dead_letters(state: State, since_ms: int) -> Counter[str]:
 
 
 def _failed_children(state: State) -> Iterator[tuple[str, str, int]]:
-    """The queues, types and numbers of those that `ListFailures` finds: the ones that are kept."""
+    """The queues, types and numbers of those that `ListCauses` finds: the ones that are kept."""
     failed = state.tables.listing.failed_children.values()
     kept = Counter([task.spec for task in failed if task.run is not None and task.run.is_kept])
     for spec, count in kept.items():

@@ -55,12 +55,5 @@ def end_backoff(state: State, task: Task) -> None:
 
 
 def _retrying_steps(task: Task) -> list[Step]:
-    """The functions in a backoff. Only a function has `attempts`, and its `order` is its timer."""
     task_steps = steps_of(task)
-    if task_steps is None:
-        return []
-    return [
-        step
-        for step in task_steps.open_steps()
-        if step.attempts is not None and step.order and not step.attempts.waits_for_limit
-    ]
+    return [] if task_steps is None else task_steps.retrying_steps()

@@ -1,4 +1,4 @@
-"""The types of responses with lists of tasks, groups of failures or waits, and bulk operations."""
+"""The types of responses with lists of tasks, groups of errors or waits, and bulk operations."""
 
 from typing import Annotated, Literal, NotRequired, TypedDict
 
@@ -18,29 +18,6 @@ class TaskPage(TypedDict):
     searched_percent: NotRequired[
         Annotated[Count, "If the page is neither full nor the last: about how far the search is."]
     ]
-
-
-class FailureGroup(TypedDict):
-    type: str
-    error: Annotated[
-        str,
-        "First line of the group's error messages, 256 characters at most. If the lines differ, "
-        "`…` replaces quoted text and words with digits.",
-    ]
-    count: Count
-    first_at: Time
-    last_at: Time
-    last_task_id: Id
-    queues: NotRequired[Annotated[list[str], "Only for a token with several grants."]]
-    steps: Annotated[list[Count], "Number of failed tasks in each interval of `step_seconds`."]
-
-
-class Failures(TypedDict):
-    failures: list[FailureGroup]
-    count: Count
-    others: Annotated[Count, "Number of failed tasks in the groups cut off by `limit`."]
-    until: Annotated[Time, "End of the last interval in `steps`."]
-    step_seconds: Count
 
 
 class NamedCount(TypedDict):

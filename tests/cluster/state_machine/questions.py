@@ -17,6 +17,7 @@ from quorate.cluster.state_machine.new_task import (
 )
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.records.error_filters import FormerErrorFilter
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.scheduling.commands import (
     BeginTerm,
@@ -141,7 +142,7 @@ FILTERS = st.builds(
     finished_before_ms=MOMENTS,
     meta=st.sampled_from([(), (), (("k", "v"),)]),
     text=st.sampled_from([None, None, "other", "broken"]),
-    error=st.sampled_from([None, None, None, "broken"]),
+    error=st.sampled_from([None, None, None, FormerErrorFilter("broken")]),
     code_version=st.sampled_from([None] * 9 + ["v1"]),
     schedule=st.sampled_from([None] * 9 + ["nightly"]),
     tenant=st.sampled_from([None] * 9 + ["acme"]),
@@ -151,10 +152,7 @@ FILTERS = st.builds(
     signal=st.none(),
     needs_limit=st.none(),
     arguments=st.just(()),
-    error_group=st.none(),
-    error_variant=st.none(),
     skips_children=st.just(False),
-    error_step=st.none(),
 )
 ACTIONS = st.builds(
     ActOnTasks,

@@ -484,7 +484,7 @@ def matches(task, wanted, offset_ms):
         )
         and all(pair in meta for pair in wanted.meta)
         and (wanted.text is None or any(wanted.text in text for text in texts))
-        and (wanted.error is None or has_error(task, wanted.error))
+        and (wanted.error is None or has_error(task, wanted.error.pattern))
     )
 
 

@@ -29,7 +29,7 @@ from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import Offer
 from quorate.cluster.state_machine.scheduling.queries import HeldLeases, WorkerLeases
-from quorate.cluster.state_machine.searches.failures import ListFailures
+from quorate.cluster.state_machine.searches.causes import ListCauses
 from quorate.cluster.state_machine.searches.queries import GetStatus, GetTask, ListDead, ListTasks
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Release, Report
 from quorate.cluster.state_machine.workflows.commands import NewStep
@@ -196,7 +196,7 @@ def test_the_live_list_has_each_reference_once_in_order_and_no_replaced_one(driv
 
 @pytest.mark.parametrize(
     "query",
-    [ListTasks(), ListDead(), ListTasks(TaskFilter(text="x")), ListFailures(TaskFilter(text="x"))],
+    [ListTasks(), ListDead(), ListTasks(TaskFilter(text="x")), ListCauses(TaskFilter(text="x"))],
 )
 def test_a_query_reports_all_that_it_misses_at_once(driver, query):
     driver.submit(*"abc", payload=LARGE)

@@ -8,11 +8,12 @@ from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.records.error_filters import ErrorFilter
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import Offer
 from quorate.cluster.state_machine.scheduling.queries import ListWorkers
-from quorate.cluster.state_machine.searches.failures import ListFailures
+from quorate.cluster.state_machine.searches.causes import ListCauses
 from quorate.cluster.state_machine.searches.queries import CountTasks, ListTasks
 from quorate.cluster.state_machine.tasks.commands import Complete, Submit
 from tests.cluster.state_machine.conftest import Driver
@@ -39,11 +40,13 @@ def test_a_step_examines_few_long_errors(driver, error, count, most):
     for task_id in ids(count):
         driver.fail(task_id, error=error, retry=False)
 
-    (group,) = driver.machine.answer(ListFailures(TaskFilter())).groups
-    page = driver.machine.answer(ListTasks(TaskFilter(error=group.pattern), count))
-    counted = driver.machine.answer(CountTasks(DELETE, TaskFilter(error=group.pattern)))
+    (share,) = driver.machine.answer(ListCauses()).shares
+    wanted = TaskFilter(error=ErrorFilter(share.cause.group))
+    page = driver.machine.answer(ListTasks(wanted, count))
+    counted = driver.machine.answer(CountTasks(DELETE, wanted))
 
-    assert 0 < group.failures == len(page.tasks) == counted.matching <= most
+    assert 0 < len(page.tasks) == counted.matching <= most
+    assert len(share.times) <= 32  # It examines so many at once.
 
 
 @pytest.mark.parametrize(("text", "examined"), [("7", 4), ("absent", 30)])

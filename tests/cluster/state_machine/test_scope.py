@@ -33,7 +33,6 @@ from quorate.cluster.state_machine.scope import (
     UsesWorker,
 )
 from quorate.cluster.state_machine.searches.causes import ListCauses
-from quorate.cluster.state_machine.searches.failures import ListFailures
 from quorate.cluster.state_machine.searches.queries import CountTasks, GetStatus, GetTask, ListTasks
 from quorate.cluster.state_machine.store.commands import ClearBucket
 from quorate.cluster.state_machine.tasks.commands import Cancel, CompleteBatch, Submit
@@ -65,7 +64,6 @@ def scope_of(request):
         (ListTasks(), []),
         (CountWaiting("shop"), [UsesQueue("shop")]),
         (ListTasks(IN_SHOP), [UsesQueue("shop")]),
-        (ListFailures(), []),
         (ListCauses(), []),
         (CountTasks(OperationKind.CANCEL, IN_SHOP), [UsesQueue("shop")]),
     ],

@@ -30,7 +30,7 @@ ORDINARY_TRAFFIC = {
     "task_chunk", "read_keys", "read_results",  # These only read.
     "log_in", "renew_login",  # These change nothing in the cluster.
 }  # fmt: skip
-SEARCH = {"tenant": "acme", "text": PRIVATE, "error": PRIVATE, "key": PRIVATE}
+SEARCH = {"tenant": "acme", "text": PRIVATE, "error_variant": PRIVATE, "key": PRIVATE}
 SEARCH |= {"meta": {PRIVATE: PRIVATE}}
 TASK = {"type": "report", "data": PRIVATE, "meta": {PRIVATE: PRIVATE}, "key": PRIVATE}
 SHOP = {"owners": ["shop"]}

@@ -163,9 +163,9 @@ async def test_equal_errors_are_grouped_apart_if_only_some_may_be_read(world):
         await world.do("POST", f"/tasks/{task}/fail", lease_token=lease, error=CONTENT, retry=False)
     token = issue(world, (["monitor"], ["foreign"]), (["read"], ["own.*"]))
 
-    groups = json.loads((await world.ask(token, "GET", "/tasks/failures"))[1])["failures"]
+    groups = json.loads((await world.ask(token, "GET", "/tasks/errors"))[1])["groups"]
 
-    assert {each["error"]: each["count"] for each in groups} == {CONTENT: 2, "(hidden)": 1}
+    assert {each["last_error"]: each["count"] for each in groups} == {CONTENT: 2, "(hidden)": 1}
 
 
 @pytest.mark.integration

@@ -93,7 +93,7 @@ class World:
             **dict.fromkeys(
                 ["retry_tasks", "cancel_tasks", "delete_tasks", "wake_tasks"], in_queue
             ),
-            **dict.fromkeys(["tasks", "dead_letters", "retry_dead_letters", "failures"], in_queue),
+            **dict.fromkeys(["tasks", "dead_letters", "retry_dead_letters"], in_queue),
             **dict.fromkeys(["run_tasks_now", "resume_tasks", "error_groups"], in_queue),
             "put_schedule": {"every": 86_400, "task": TASK},
             "send": {"task": TASK},

@@ -134,9 +134,9 @@ async def test_prometheus_gets_every_metric(web, tokens):
 
 
 @pytest.mark.usefixtures("marked")
-@pytest.mark.parametrize("call", ["tasks", "failures"])
+@pytest.mark.parametrize("call", ["tasks", "error_groups"])
 @pytest.mark.parametrize(
-    "name", ["text", "error", "key", "signal", "meta.a", "meta[a]", "arguments[a]"]
+    "name", ["text", "error_group", "key", "signal", "meta.a", "meta[a]", "arguments[a]"]
 )
 async def test_a_search_for_content_is_refused(guarded, web, tokens, call, name):
     query = {name: marker("data")}
@@ -210,7 +210,7 @@ async def test_commands_show_names_or_name_the_role_they_need(
         return done
 
     views = ("{failed}", "{failed} --events", "{blocked} --steps", "{dependent} --tree")
-    lists = ("tasks", "failures", "queues", "schedules", "limits", "workers", "dlq", "cluster")
+    lists = ("tasks", "errors", "queues", "schedules", "limits", "workers", "dlq", "cluster")
     for command in (*lists, *(f"task {view}" for view in views)):
         assert (await run(command)).returncode == 0, command
     for command in (

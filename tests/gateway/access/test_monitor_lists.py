@@ -74,7 +74,7 @@ async def test_a_token_for_other_queues_does_not_find_it(guarded):
 
 
 @pytest.mark.usefixtures("marked")
-@pytest.mark.parametrize("path", ["/tasks", "/tasks/failures"])
+@pytest.mark.parametrize("path", ["/tasks", "/tasks/errors"])
 @pytest.mark.parametrize("name", ["meta.email", "meta", "meta.document.a", "meta.Document", "text"])
 async def test_a_right_and_a_wrong_guess_get_the_same_refusal(web, tokens, path, name):
     async def ask(guess):

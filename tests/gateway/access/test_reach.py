@@ -128,7 +128,7 @@ def saved_keys(teams):
 def filters(teams):
     """Filters that match their tasks: alone, and within each queue."""
     chosen = [{"tenant": marker("tenant")}, {"type": marker("type")}, {"key": teams.name}]
-    chosen += [{"text": "zq-"}, {"error": "zq-"}, {"worker": teams.workers[teams.theirs]}]
+    chosen += [{"text": "zq-"}, {"error_group": "zq-"}, {"worker": teams.workers[teams.theirs]}]
     chosen += [{"schedule": name} for name in teams.schedules]
     linked = [task.id for task in teams.tasks if task.id in teams.named]
     chosen += [{name: task_id} for name in ("parent", "origin") for task_id in linked]
@@ -198,7 +198,7 @@ REQUESTS = {
         {"id": new_id(), "number": 0, "content": b"1", "result_of": task.id} for task in teams.tasks
     ],
     "drop_upload": each_task(),
-    **same(filters, "tasks failures error_groups"),
+    **same(filters, "tasks error_groups"),
     **same(selections, "retry_tasks cancel_tasks delete_tasks wake_tasks run_tasks_now"),
     "resume_tasks": selections,
     **same(with_queue, "waits dead_letters retry_dead_letters type_statistics queue_statistics"),

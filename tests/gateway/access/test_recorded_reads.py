@@ -29,7 +29,7 @@ pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.slow]
 SHARED = SharedSettings(audit_reads_by=("*", "staff.*"))
 # The manual says that these are not recorded.
 WITH_OTHER_CONTENT = {
-    "task_events", "failures", "waits", "later_signals", "schedules", "schedule", "key", "keys",
+    "task_events", "waits", "later_signals", "schedules", "schedule", "key", "keys",
     "error_groups", "work_problems",
     "buckets", "maintenance", "audit", "resume_preview",
 }  # fmt: skip

@@ -195,7 +195,7 @@ async def test_a_token_for_some_queues_sees_only_those(
         ("POST", "/tasks/delete", {"all": True, "dry_run": True}),
         ("POST", "/dlq/retry", {}),
         ("GET", "/dlq/failed-tasks", None),
-        ("GET", "/tasks/failures?queue=mail", None),
+        ("GET", "/tasks/errors?queue=mail", None),
         ("GET", "/tasks?queue=mail", None),
         ("GET", "/queues/mail", None),
         ("POST", "/queues/mail/pause", None),

@@ -142,7 +142,7 @@ async def test_queues_with_many_tenants_are_listed_in_few_steps(url) -> None:
 
 @pytest.mark.usefixtures("http", "no_time")
 @pytest.mark.parametrize(
-    ("name", "more"), [("tasks", {}), ("failures", {}), ("delete_tasks", {"dry_run": True})]
+    ("name", "more"), [("tasks", {}), ("error_groups", {}), ("delete_tasks", {"dry_run": True})]
 )
 async def test_searches_of_one_message_do_not_all_start_in_one_turn(url, name, more) -> None:
     async def most_steps(count):
@@ -155,7 +155,7 @@ async def test_searches_of_one_message_do_not_all_start_in_one_turn(url, name, m
     connection = await Connection.open(url)
     tasks = [{"type": "t", "data": 0, "queue": search["queue"]}] * 300
     await connection.ask("submit_batch", {"tasks": tasks})
-    if name == "failures":
+    if name == "error_groups":
         worker = await connection.ask("register", {"queues": [search["queue"]], "slots": 300})
         leased = await connection.ask("lease", {"id": worker.value["worker_id"], "max": 300})
         reports = [{"id": t["id"], "lease_token": t["lease_token"]} for t in leased.value["tasks"]]

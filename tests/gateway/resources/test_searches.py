@@ -14,7 +14,7 @@ import pytest_asyncio
 from quorate.client.blocking import BlockingClient
 from quorate.client.client import Client
 from quorate.client.errors import RequestRefused
-from quorate.cluster.state_machine.searches import failures as failure_queries
+from quorate.cluster.state_machine.searches import causes
 from quorate.cluster.state_machine.searches import queries as task_queries
 from quorate.gateway.resources import search_steps, searches
 from quorate.protocol.wire.ids import new_id
@@ -33,7 +33,7 @@ async def client(url: str) -> AsyncIterator[Client]:
 @pytest.fixture
 def small_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let each step of a search examine one page of the index at most."""
-    for module in (task_queries, failure_queries):
+    for module in (task_queries, causes):
         monkeypatch.setattr(module, "EXAMINED_MAX", 1)
 
 
@@ -160,25 +160,22 @@ async def test_a_day_begins_at_midnight_utc(
 
 
 @pytest.mark.usefixtures("small_steps")
-async def test_failures_are_grouped_by_type_and_similar_errors(
-    http: aiohttp.ClientSession, client: Client, queue: str
-) -> None:
-    first, _, last = await fail(client, queue, "Bad: 1\nline 1", "other", "Bad: 2\nline 2")
-    await fail(client, queue, "Bad: 1", type="b")
+async def test_similar_errors_of_all_types_form_a_group(client: Client, queue: str) -> None:
+    first, _ = await fail(client, queue, "Bad: 1\nline 1", "other")
+    (last,) = await fail(client, queue, "Bad: 2\nline 2", type="b")
 
-    groups = await client.failures(queue=queue)
-    _, listed = await call(http, "GET", f"/tasks/failures?queue={queue}&limit=1")
+    listed = await client.error_groups(queue=queue, limit=1)
 
-    assert [(group["type"], group["error"], group["count"]) for group in groups] == [
-        ("b", "Bad: 1", 1),
-        ("a", "Bad: …", 2),
-        ("a", "other", 1),
-    ]
-    assert groups[1]["last_task_id"] == last
-    assert groups[1]["first_at"] == (await client.task(first))["finished_at"]
-    assert groups[1]["last_at"] == (await client.task(last))["finished_at"]
-    assert (listed["failures"], listed["count"], listed["others"]) == (groups[:1], 1, 3)
-    assert sum(groups[1]["steps"]) == 2
+    (group,) = listed["groups"]
+    assert (group["error_group"], group["count"], listed["others"]) == ("Bad: …", 2, 1)
+    assert (group["last_task_id"], group["last_error"]) == (last, "Bad: 2")
+    assert group["first_at"] == (await client.task(first))["finished_at"]
+    assert group["last_at"] == (await client.task(last))["finished_at"]
+
+
+async def test_an_action_with_the_removed_filter_is_refused(client: Client, queue: str) -> None:
+    with pytest.raises(RequestRefused, match="error"):
+        await client.call("delete_tasks", {"queue": queue, "error": "broken"})
 
 
 @pytest.mark.parametrize("error", ["no file ….jpg", "no file 55.jpg\nthis line does not count"])
@@ -190,12 +187,14 @@ async def test_an_action_changes_all_tasks_of_a_group_and_no_others(
     )
     await fail(client, queue, "no file 4.jpg", type="b")
 
-    count = await client.count_tasks("retry", queue=queue, type="a", error=error)
-    done = await finished(client, await client.retry_tasks(queue=queue, type="a", error=error))
+    count = await client.count_tasks("retry", queue=queue, type="a", error_group=error)
+    done = await finished(
+        client, await client.retry_tasks(queue=queue, type="a", error_group=error)
+    )
 
     assert count == done == 2
     assert await found(client, queue=queue, status="pending") == [third, first]
-    assert await client.count_tasks("retry", queue=queue, error="") == 1
+    assert await client.count_tasks("retry", queue=queue, error_group="") == 1
 
 
 @pytest.mark.usefixtures("small_steps")
@@ -345,6 +344,6 @@ async def test_the_blocking_client_searches_and_acts(url: str, queue: str) -> No
             client.cancel_tasks(queue=queue)
             with pytest.raises(RequestRefused):
                 client.delete_tasks()
-            return count, client.failures(queue=queue)
+            return count, client.error_groups(queue=queue)["groups"]
 
     assert await asyncio.to_thread(work) == (1, [])

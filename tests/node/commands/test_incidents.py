@@ -6,7 +6,7 @@ from uuid import UUID
 
 import pytest
 
-from quorate import BlockingClient, QueueFull
+from quorate import BlockingClient, Context, GiveUp, QueueFull, task
 from quorate.client.copies import copy_id
 
 pytestmark = pytest.mark.slow
@@ -79,13 +79,28 @@ def test_a_retry_of_the_outage_takes_no_declined_payment(client, run, given):
     assert {task["tenant"] for task in client.tasks(status="pending")} == {"shop503"}
 
 
-def test_the_released_filter_selects_as_before_and_names_the_exact_one(client, run):
-    break_bank(client)
+@pytest.mark.parametrize("tail", ["", " and more" * 100], ids=["short", "long"])
+def test_the_title_of_a_card_selects_its_tasks_and_workflows(quorate_cluster, client, run, tail):
+    def pay(code: int) -> None:
+        raise GiveUp(f"the bank answered HTTP {code}{tail}")
 
-    done = run(f"retry --error '{BANK}503' --dry-run")
+    @task("order")
+    async def order(context: Context, code: int) -> None:
+        await context.step("pay", pay, code)
 
-    assert done.stdout.startswith("5 tasks would be resumed\n")
-    assert "--error-group" in done.stderr
+    plain = task("pay")(pay)
+    quorate_cluster.serve(plain, order)
+    outage = {plain.submit(503).id, order.submit(503).id}
+    order.submit(402)
+    quorate_cluster.run_until_idle(raise_failures=False)
+
+    cards = [each for each in client.call("work_problems")["problems"] if each.get("failed")]
+    card = max(cards, key=lambda each: each["failed"])
+    listed = run(f"tasks --json --error-group {shlex.quote(card['error'])}").stdout
+
+    assert sorted(each["failed"] for each in cards) == [1, 2]
+    assert {json.loads(line)["id"] for line in listed.splitlines()} == outage
+    assert {each["id"] for each in client.tasks(**card["filters"][0])} == outage
 
 
 def test_an_order_is_found_by_its_argument(client, run):

@@ -38,8 +38,8 @@ def lease(client, count):
 
 
 def fail(client, count):
-    for each in lease(client, count):
-        client.fail(*each, "broken")
+    for number, each in enumerate(lease(client, count)):
+        client.fail(*each, "broken " + "".join("abcdefghij"[int(digit)] for digit in str(number)))
 
 
 def block(client, count):
@@ -55,7 +55,7 @@ def pause(client, count):
 @pytest.mark.parametrize(
     ("command", "fill"),
     [
-        *((each, fail) for each in ("tasks", "dlq", "failures", "types", "tenants")),
+        *((each, fail) for each in ("tasks", "dlq", "errors", "types", "tenants")),
         ("workflows", block),
         ("audit", pause),
     ],
@@ -84,17 +84,16 @@ def test_tasks_that_do_not_match_are_not_taken_for_more(client, run):
     assert run("tasks", "--text=needle", "--limit=1")[1] == ""
 
 
-def test_lists_go_beyond_the_largest_page_and_groups_name_the_way_to_the_rest(client, run, caplog):
+def test_lists_go_beyond_the_largest_page_and_groups_name_the_way_to_the_rest(client, run):
     fail(client, 1_002)
 
     for command in ("tasks", "dlq"):
         assert len({each["id"] for each in run(command, "--all")[0]}) == 1_002
         assert len(run(command, "--limit=1001")[0]) == 1_001
-    groups, note = run("failures", "--all")
-    assert len(groups) == len(client.failures()) == 1_000
+    groups, note = run("errors", "--all")
+    assert len(groups) == 1_000
     assert "with 2 tasks" in note
-    assert "quorate dlq --all" in note
-    assert "failed tasks in further groups: 2" in caplog.text
+    assert "add a filter" in note
 
 
 def test_the_events_of_a_task_say_how_many_are_no_longer_kept(client, run):

@@ -79,8 +79,7 @@ def commands_in(text):
 
 def test_the_advice_of_errors_resumes_with_the_old_keys_and_names_the_rest(shop, run):
     handles = shop.fail([], ["refund", "release"], ["refund", "release"])
-    (advice,) = commands_in(run("quorate failures").stderr)
-    assert commands_in(run("quorate errors").stderr)
+    (advice,) = commands_in(run("quorate errors").stderr)
 
     done = run(advice)
 

@@ -1,4 +1,4 @@
-"""`quorate tasks`, `failures`, `cancel`, `retry` and `delete` with filters, on a real node."""
+"""`quorate tasks`, `errors`, `cancel`, `retry` and `delete` with filters, on a real node."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def test_tasks_are_found_counted_and_changed_by_filters(
     assert retried.stdout == "2 tasks resumed\n"
     assert by_id.stdout == f"{first}  removed\n"
     assert deleted.stdout == "2 tasks deleted\n"
-    assert quorate.told("failures", "--queue", queue) == []
+    assert quorate.told("errors", "--queue", queue) == []
 
 
 @pytest.mark.slow

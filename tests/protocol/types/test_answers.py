@@ -88,7 +88,7 @@ async def use_a_worker(client):
     await client.restart(*await leased(), "checkpoint")
     await client.release(*await leased())
     await failed()
-    for method in ("failures", "error_groups", "dead_letters", "dead_letters_page"):
+    for method in ("error_groups", "dead_letters", "dead_letters_page"):
         await getattr(client, method)()
     await client.retry_dead_letter(task)
     await failed()

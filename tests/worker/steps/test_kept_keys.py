@@ -83,14 +83,14 @@ def run_in_terminal(command, url, typed):
 
 
 def first_advice(text):
-    return re.search(r"quorate ((?:retry|resume) [-\w =']+)", text)[1].replace("TYPE", "bill")
+    return re.search(r"quorate (resume .+)", text)[1].replace("VARIANT", "'step charge: receipt'")
 
 
 @pytest.mark.parametrize("count", [5, pytest.param(1_000, marks=pytest.mark.integration)])
 def test_the_advice_for_failed_children_charges_nobody_twice(shop, run, count):
     shop.fail(count)
 
-    said = run(first_advice(run("failures")))
+    said = run(first_advice(run("errors")))
 
     assert shop.charges() == {1: count}
     assert said.startswith(f"{count:,} tasks resumed\n")
@@ -99,8 +99,8 @@ def test_the_advice_for_failed_children_charges_nobody_twice(shop, run, count):
 @pytest.mark.parametrize(
     "command",
     [
-        "failures --children",
-        "failures --type month --meta 'month=May 1'",
+        "errors --children",
+        "errors --type month --meta 'month=May 1'",
     ],
 )
 def test_all_other_advice_keeps_the_keys_too(shop, run, command):
@@ -114,9 +114,9 @@ def test_all_other_advice_keeps_the_keys_too(shop, run, command):
 def test_the_advice_selects_no_more_than_was_listed(shop, run):
     shop.fail(1)
 
-    said = run("failures --queue default --meta 'month=May 1'")
+    said = run("errors --queue default --meta 'month=May 1'")
 
-    assert "resume --queue default --type month --meta 'month=May 1'\n" in said
+    assert re.search("resume --queue default --error-group .* --meta 'month=May 1'\n", said)
 
 
 @pytest.mark.parametrize("option", ["--keep-keys", ""])

@@ -2,6 +2,7 @@
 
 import asyncio
 import re
+import shlex
 
 import pytest
 
@@ -69,12 +70,12 @@ def run(quorate_cluster, command_line):
 
 
 def advice_in(text):
-    return re.search(r": quorate ((?:retry|resume)[-\w ]+)", text)[1].split()
+    return shlex.split(re.search(r": quorate ((?:retry|resume)(?:[-\w ]|'.*?')+)", text)[1])
 
 
 def test_failed_children_are_seen_and_retried_while_a_sibling_waits(billing, run):
     billing.begin("ann", "bob", "slow")
-    assert re.search(r"2 .*bill .*no address", run("failures").stdout)
+    assert re.search(r"2 .*bill .*no address", run("errors").stdout)
 
     done = run(*advice_in(run("retry", billing.id).stderr))
 
@@ -229,7 +230,7 @@ def test_all_advice_after_a_refund_leads_to_the_step_that_was_undone(quorate_clu
     late = run("retry", failed["id"], "--dry-run", "--from", "invoice", "--new-keys").stdout
 
     assert "the first step that was undone" in failed["error"]
-    left_out = run(*advice_in(run("failures").stderr)).stderr
+    left_out = run(*advice_in(run("errors").stderr)).stderr
     assert "name the first step that the compensations have undone" in left_out
     assert re.search(r"stay: +charge#1\n +compensations: +refund#1", late)
     assert "A step that stays does not run again, even if it was undone" in late

@@ -5,8 +5,8 @@ from __future__ import annotations
 from contextlib import ExitStack
 
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace, wrap
-from quorate.cluster.state_machine.records import task_index
 from quorate.cluster.state_machine.records.argument_search import Argument
+from quorate.cluster.state_machine.records.error_filters import ErrorFilter
 from quorate.cluster.state_machine.searches.causes import CachedShares
 from quorate.cluster.state_machine.tasks import running_now
 
@@ -15,12 +15,19 @@ PROFILE = "incidents"
 
 @planted("variants-ignored", removes="an action takes only one status code", profile=PROFILE)
 def _variants_ignored(stack: ExitStack) -> None:
-    wrap(stack, task_index, "has_cause", lambda has, task, group, _variant: has(task, group, None))
+    wrap(
+        stack,
+        ErrorFilter,
+        "check",
+        lambda check, own, task: check(own._replace(variant=None), task),
+    )
 
 
 @planted("error-groups-ignored", removes="an action takes only one group", profile=PROFILE)
 def _error_groups_ignored(stack: ExitStack) -> None:
-    wrap(stack, task_index, "has_cause", lambda has, task, _, variant: has(task, None, variant))
+    wrap(
+        stack, ErrorFilter, "check", lambda check, own, task: check(own._replace(group=None), task)
+    )
 
 
 @planted("arguments-as-text", removes="an argument must be equal as a whole", profile=PROFILE)

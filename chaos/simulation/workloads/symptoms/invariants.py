@@ -12,9 +12,7 @@ from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.model import FAILED
-from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.searches.failures import ListFailures
+from quorate.cluster.state_machine.searches.causes import ListCauses
 from quorate.cluster.state_machine.statistics.lapses import EXPIRED, MISSED, SKIPPED
 from quorate.cluster.state_machine.statistics.symptoms import FAILED_CHILDREN, GetSymptoms
 
@@ -62,10 +60,10 @@ class SymptomPromises:
         return counts
 
     def _listed_children(self) -> int:
-        count, cursor = 0, None
+        count, query = 0, ListCauses(of_children=True)
         while True:
-            query = ListFailures(TaskFilter(status=FAILED), cursor, of_children=True)
-            groups, cursor = self._machine.answer(query)
-            count += sum(group.failures for group in groups)
-            if cursor is None:
+            page = self._machine.answer(query)
+            count += sum(len(share.times) for share in page.shares)
+            if page.next is None:
                 return count
+            query = ListCauses(cursor=page.next, of_children=True)

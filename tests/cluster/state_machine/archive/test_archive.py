@@ -28,7 +28,7 @@ from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.searches import queries
-from quorate.cluster.state_machine.searches.failures import ListFailures
+from quorate.cluster.state_machine.searches.causes import ListCauses
 from quorate.cluster.state_machine.searches.queries import CountTasks, GetTask, ListDead, ListTasks
 from quorate.cluster.state_machine.snapshot.writer import dump
 from quorate.cluster.state_machine.store.commands import PutKey
@@ -478,7 +478,7 @@ def test_short_steps_find_each_task_once_across_pages(driver, monkeypatch, commo
 
     assert "".join(view.id for view in listed(driver, ListTasks(wanted))) == "gfedcba"
     assert "".join(view.id for view in listed(driver, ListDead())) == "gaecfdb"
-    assert sum(group.failures for group in listed(driver, ListFailures(wanted))) == 7
+    assert sum(len(share.times) for share in listed(driver, ListCauses(wanted))) == 7
     for counted in (wanted, TaskFilter()):
         assert sum(pages(driver, CountTasks(OperationKind.RETRY, counted))) == 7
     driver.do(ActOnTasks("o", OperationKind.RETRY, wanted))

@@ -11,6 +11,7 @@ from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.output.queries import GetLogs, GetOutput
+from quorate.cluster.state_machine.records.error_filters import ErrorFilter
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.schedules.queries import ListSchedules
 from quorate.cluster.state_machine.scheduling.commands import (
@@ -21,7 +22,7 @@ from quorate.cluster.state_machine.scheduling.commands import (
     ResumeQueue,
 )
 from quorate.cluster.state_machine.scheduling.queries import ListQueues
-from quorate.cluster.state_machine.searches.failures import ListFailures
+from quorate.cluster.state_machine.searches.causes import ListCauses
 from quorate.cluster.state_machine.searches.queries import CountTasks, GetTask, ListDead, ListTasks
 from quorate.cluster.state_machine.snapshot.writer import dump
 from quorate.cluster.state_machine.tasks.commands import Retry, SetKeyRetention
@@ -55,7 +56,8 @@ def any_filter(rng, driver):
     choices = {
         "status": rng.choice([each for each in TaskStatus if each.is_final]),
         "queue": "images", "type": "sum", "tenant": "a", "key": "k", "origin": "task0",
-        "meta": (("team", "media"),), "text": rng.choice(("broken", "result")), "error": "broken",
+        "meta": (("team", "media"),), "text": rng.choice(("broken", "result")),
+        "error": ErrorFilter("broken"),
         "schedule": "hourly", "worker_id": "runner0", "code_version": "v2", "signal": "go",
         "created_from_ms": moment, "created_before_ms": moment,
         "finished_from_ms": moment, "finished_before_ms": moment,
@@ -74,7 +76,7 @@ def answers(driver, filters):
         yield listed(driver, ListTasks(wanted, limit=2))
         yield listed(driver, ListTasks(wanted, sees="default".__eq__))
         yield listed(driver, ListDead(wanted.queue, wanted.type, limit=2))
-        yield sum(group.failures for group in listed(driver, ListFailures(wanted)))
+        yield sum(len(share.times) for share in listed(driver, ListCauses(wanted)))
         for action in workload.ACTIONS:
             yield sum(pages(driver, CountTasks(action, wanted)))
 

@@ -21,10 +21,10 @@ from quorate.cluster.state_machine.new_task import NewTask, Notify
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.payloads import JSON, MSGPACK
+from quorate.cluster.state_machine.records.error_filters import ErrorFilter
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.searches import causes, queries
 from quorate.cluster.state_machine.searches.causes import ListCauses
-from quorate.cluster.state_machine.searches.failures import ListFailures
 from quorate.cluster.state_machine.searches.queries import GetSearched, ListTasks, Order
 from quorate.cluster.state_machine.tasks.commands import Complete, DeleteTask, Fail, Retry, Submit
 from tests.cluster.state_machine.archive.archiving import Archiving
@@ -107,8 +107,8 @@ SEARCHES = pytest.mark.parametrize(
         (TaskFilter(arguments=(("order", "14"),)), lambda task: task.order == 14),
         (TaskFilter(text="14"), lambda task: "14" in str(task.order)),
         (TaskFilter(tenant="ann"), lambda task: task.tenant == "ann"),
-        (TaskFilter(error=BANK), lambda task: task.code),
-        (TaskFilter(error_group=BANK, error_variant="503"), lambda task: task.code == "503"),
+        (TaskFilter(error=ErrorFilter(BANK)), lambda task: task.code),
+        (TaskFilter(error=ErrorFilter(BANK, "503")), lambda task: task.code == "503"),
     ],
 )
 
@@ -121,8 +121,6 @@ def test_lists_and_groups_agree_with_a_plain_scan_whoever_has_asked_before(untid
 
         assert ids(listed(driver, ListTasks(wanted, sees=sees))) == ids(expected)
         assert counts(listed(driver, ListCauses(wanted, sees=sees))) == plain_counts(expected)
-        groups = listed(driver, ListFailures(wanted, sees=sees))
-        assert sum(each.failures for each in groups) == plain_counts(expected).total()
 
 
 @pytest.mark.parametrize("queue", ["open", "hidden"])
@@ -284,7 +282,7 @@ def test_a_caller_that_does_not_stop_asks_for_only_a_few_blocks(untidy, monkeypa
 def test_the_dead_letters_of_another_period_are_not_read(untidy, monkeypatch):
     reads = calls_of(monkeypatch, blocks, "read")
 
-    assert listed(untidy[0], ListFailures(TaskFilter(finished_before_ms=1))) == reads == []
+    assert listed(untidy[0], ListCauses(TaskFilter(finished_before_ms=1))) == reads == []
 
 
 def test_a_notification_is_found_by_the_stored_result_in_its_data():

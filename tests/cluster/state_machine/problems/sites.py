@@ -90,7 +90,7 @@ class Site:
         found, retrying, unchecked = census.result
         incidents = Incidents()
         for key, group in retrying.items():
-            incidents.of(group.error).add_retrying(key, group)
+            incidents.of(key.cause, group.error).add_retrying(key, group)
         counts = listing.Counts(
             found, incidents, Symptoms({}, ()), tuple(unchecked), census.view.wall_ms, 0
         )

@@ -51,7 +51,7 @@ def test_the_variant_is_a_status_code_or_a_name(error, variant):
 def test_addresses_and_urls_do_not_split_a_group(form, group):
     names = ("ann", "bob.smith+shop", "josé", "o'brien", "x7", "a" * 400)
 
-    assert {cause_of(form.format(name)) for name in names} == {(group, "-")}
+    assert {cause_of(form.format(name)) for name in names} == {(group, "-", None)}
 
 
 _PIECES = [*" '\"`@/:.-(<…éb7\n", "://", "url: ", "HTTP ", "503", "KeyError: ", "x" * 250]
@@ -59,8 +59,8 @@ _PIECES = [*" '\"`@/:.-(<…éb7\n", "://", "url: ", "HTTP ", "503", "KeyError: 
 
 @given(st.lists(st.sampled_from(_PIECES), max_size=12).map("".join))
 def test_a_shown_group_selects_itself_and_consists_of_parts_of_its_error(error):
-    group, variant = cause_of(error)
+    group, variant, _ = cause_of(error)
 
-    assert cause_of(group) == (group, "-")
+    assert cause_of(group) == (group, "-", None)
     assert all(part in error for part in group.split("…"))
     assert variant == "-" or all(part in error for part in variant.split(" ", 1))

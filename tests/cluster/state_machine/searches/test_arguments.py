@@ -9,6 +9,7 @@ from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.payloads import JSON, MSGPACK
+from quorate.cluster.state_machine.records.error_filters import FormerErrorFilter
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.searches.queries import ListTasks
 from tests.cluster.state_machine.archive.archiving import Archiving
@@ -131,8 +132,8 @@ def test_a_cancel_takes_the_waiting_tasks_with_the_argument_and_the_text():
     "wanted",
     [
         {"arguments": (("a", "b"),)},
-        {"error_group": ""},
-        {"error_variant": "-"},
+        {"error": FormerErrorFilter(group="")},
+        {"error": FormerErrorFilter(code="-")},
         {"skips_children": True},
     ],
 )

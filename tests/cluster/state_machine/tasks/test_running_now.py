@@ -5,13 +5,14 @@ import pytest
 from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.records.error_filters import ErrorFilter
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.tasks.commands import Cancel, RunNow
 from tests.cluster.state_machine.conftest import Driver
 from tests.cluster.state_machine.workflows.conftest import sleep
 from tests.cluster.state_machine.workflows.functions import FunctionDriver, raised
 
-OF_503 = ActOnTasks("o", OperationKind.RUN_NOW, TaskFilter(error_variant="503"))
+OF_503 = ActOnTasks("o", OperationKind.RUN_NOW, TaskFilter(error=ErrorFilter(variant="503")))
 
 
 @pytest.mark.parametrize("command", [RunNow("a"), OF_503])

@@ -17,7 +17,6 @@ from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.resubmitting import exporting
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.searches.causes import ListCauses
-from quorate.cluster.state_machine.searches.failures import ListFailures
 from quorate.cluster.state_machine.searches.queries import ListTasks
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Retry, Submit
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep
@@ -255,15 +254,13 @@ def test_a_filter_retries_exactly_the_failed_children_that_can_go_on(driver, blo
     driver.do(Cancel("z"))
     driver.succeed("x")
     driver.archive(block_rows)
-    groups = driver.machine.answer(ListFailures(IN_BULK.filter, of_children=True)).groups
     shares = listed(driver, ListCauses(IN_BULK.filter, of_children=True))
-    assert sum(len(each.times) for each in shares) == sum(each.failures for each in groups)
     others = listed(driver, ListTasks(TaskFilter(skips_children=True)))
     assert others == listed(driver, ListTasks(skips_children=True))
 
     operation = driver.operate()
 
-    assert {each.type for each in groups} == {"b", "g"}
+    assert {name for each in shares for name in each.types} == {"b", "g"}
     assert (operation.done, operation.skipped) == (1, 1)
     assert driver.statuses("a", "b", "y") == ["blocked", "pending", "failed"]
     driver.operate(replace(IN_BULK, operation_id="p", may_be_alone=True))

@@ -7,6 +7,7 @@ import pytest
 from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
 from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.records.error_filters import ErrorFilter
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.rule_versions import (
     FORWARD_RESUME_FROM,
@@ -56,7 +57,7 @@ def steps_in_errors(driver, query):
     later = (
         set() if following is None else steps_in_errors(driver, replace(query, cursor=following))
     )
-    return {share.step for share in shares} | later
+    return {share.cause.step for share in shares} | later
 
 
 def refund_by_child(driver):
@@ -220,11 +221,12 @@ def test_an_operation_keeps_its_group_through_the_upgrade():
 
 
 @archived_or_not
-def test_errors_are_listed_and_selected_by_their_steps(driver, block_rows):
+def test_errors_are_listed_and_selected_by_their_steps(block_rows):
+    driver = Shop(NEWEST_VERSION)
     end_with(driver, "a", error="StepFailed: step 'payout#1' failed: it is down")
     end_with(driver, "b", error="StepFailed: step 'charge 17#1' failed: it is down")
     driver.archive(block_rows)
-    wanted = ALL.filter._replace(error_variant="-", error_step="charge …")
+    wanted = ALL.filter._replace(error=ErrorFilter(variant="step charge …"))
 
     listed = [steps_in_errors(driver, ListCauses(each)) for each in (ALL.filter, wanted)]
     driver.operate(replace(ALL, filter=wanted))

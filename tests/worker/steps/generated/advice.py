@@ -15,9 +15,10 @@ import shlex
 import sys
 from contextlib import aclosing, redirect_stderr, redirect_stdout, suppress
 from contextvars import ContextVar
+from functools import partial
 
 from quorate import TaskUnknown
-from quorate.node.commands import dead_letters, resume, task_actions, tasks
+from quorate.node.commands import dead_letters, resume, task_actions
 from tests.worker.steps.generated import billing
 from tests.worker.steps.generated.mending import Operator
 from tests.worker.steps.generated.mending_rules import lineage
@@ -31,7 +32,6 @@ _COMMANDS = {
     "dlq": dead_letters.dlq,
     "cancel": task_actions.cancel,
     "delete": task_actions.delete,
-    "failures": tasks.list_failures,
 }
 _ADVICE = re.compile(
     r"quorate (resume (?!ID|CHILD)(?:[-\w #:']|\.\w)+?)(?= \(|`|\. |$)", re.MULTILINE
@@ -206,10 +206,7 @@ class Clerk(Operator):
         said = await self._type(source) if source else self.ledger.endings[-1].error
         for command in _ADVICE.findall(said)[:1]:
             yield command
-        said = await self._type(f"failures --tenant {self.task_id}")
-        types = dict.fromkeys(re.findall(r"(?m)^ *\d+ +(\S+)", said))
-        listed = {e.replace("TYPE", type_): None for e in _ADVICE.findall(said) for type_ in types}
-        for command in listed:
+        for command in await self._commands_for_rows():
             yield command
         for command in _ADVICE.findall(self.ledger.endings[-1].error):
             yield command
@@ -225,6 +222,17 @@ class Clerk(Operator):
         self._counts["clerk: asks the bank to forget its declines"] += 1
         self._forgotten = len(self.ledger.calls)
         yield f"resume {self.task_id}"
+
+    async def _commands_for_rows(self):
+        """What `quorate errors` advises for each row of its two tables."""
+        read = partial(self._client.error_groups, tenant=self.task_id)
+        groups = [*(await read())["groups"], *(await read(children=True))["groups"]]
+        return [
+            f"resume --tenant {self.task_id} --error-group {shlex.quote(group['error_group'])}"
+            f" --error-variant {shlex.quote(variant['error_variant'])}"
+            for group in groups
+            for variant in group["variants"]
+        ]
 
     async def _declined_last_step(self, task_id):
         """A later step, saved or not, would get a new key too, so there must be none."""

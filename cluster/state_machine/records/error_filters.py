@@ -1,0 +1,144 @@
+"""The part of a `TaskFilter` that selects tasks by their errors.
+
+Bulk actions use it, so a change to what matches, or to what that costs, needs new rules.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from quorate.cluster.state_machine.model import BLOCKED, FAILED
+from quorate.cluster.state_machine.records.error_groups import (
+    ANY_STEP,
+    CAUSE_FACTOR,
+    NO_VARIANT,
+    STEP,
+    Cause,
+    cause_of,
+    classify,
+    innermost,
+)
+from quorate.cluster.state_machine.records.error_patterns import (
+    PATTERN_WORK,
+    first_line,
+    pattern_of,
+    surcharge_of_pattern,
+)
+from quorate.cluster.state_machine.records.steps import StepOutcome
+from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.rule_versions import (
+    FILTERS_FROM,
+    FORWARD_RESUME_FROM,
+    INCIDENTS_FROM,
+    INNERMOST_ERRORS_FROM,
+)
+
+_CAUSE_WORK: Final = CAUSE_FACTOR * PATTERN_WORK
+_STEPS_MAX: Final = 100  # Further retrying steps of a task are not compared.
+
+
+class Checked(NamedTuple):
+    """Whether a task matches, and what it cost to find out: see `SearchStep`."""
+
+    matches: bool
+    work: int
+    surcharge: int
+
+
+class ErrorFilter(NamedTuple):
+    """A group and a variant, as `/tasks/errors` shows them. None matches any."""
+
+    group: str | None = None
+    variant: str | None = None  # A `Cause.variant`, or a `Cause.in_any_step`.
+
+    @classmethod
+    def of(cls, text: str | None, variant: str | None) -> ErrorFilter:
+        """The filter for what a user gives. *text* is a group, or a whole error message."""
+        if text is None:
+            has_step = variant is None or variant.startswith((STEP, ANY_STEP))
+            return cls(None, variant if has_step else f"{ANY_STEP}{variant}")
+        line, cause = first_line(text), cause_of(text)
+        if variant is not None or line == cause.group:
+            return cls(cause.group, variant)
+        # The error of a workflow stands for its own step, and the error inside it for all steps.
+        return cls(cause.group, cause.in_any_step if innermost(line) == line else cause.variant)
+
+    @property
+    def since(self) -> int:
+        """The first version of the rules in which an action can have this filter."""
+        return INNERMOST_ERRORS_FROM
+
+    @property
+    def code(self) -> str | None:
+        """The variant without "any step". None if it is unset, or names a step."""
+        if self.variant is None or self.variant.startswith(STEP):
+            return None
+        return self.variant.removeprefix(ANY_STEP)
+
+    def accepts(self, cause: Cause) -> bool:
+        """Whether errors with this *cause* match."""
+        has_variant = self.variant is None or self.variant in (cause.variant, cause.in_any_step)
+        return has_variant and self.group in (None, cause.group)
+
+    def check(self, task: Task) -> Checked:
+        """Compare the task's error. A blocked task has those of its retrying steps too."""
+        run = task.run
+        if run is None:
+            return Checked(matches=False, work=_CAUSE_WORK, surcharge=0)
+        errors = [run.error] if _has_error(task) else []
+        surcharge = CAUSE_FACTOR * surcharge_of_pattern(task)
+        if task.status is BLOCKED and run.steps is not None:
+            retrying = run.steps.retrying_steps()[:_STEPS_MAX]
+            errors += [(step.outcome or StepOutcome()).error for step in retrying]
+            surcharge += len(run.steps.by_name) + _CAUSE_WORK * len(retrying)
+        return Checked(any(map(self.accepts, map(cause_of, errors))), _CAUSE_WORK, surcharge)
+
+    def literals(self) -> list[str]:
+        """Texts that a matching error contains."""
+        return _literals(self.group, self.code)
+
+
+class FormerErrorFilter(NamedTuple):
+    """The filter of actions before `INNERMOST_ERRORS_FROM`. Old logs and snapshots have it.
+
+    It classifies the whole first line, so a workflow is in another group than its step's error.
+    """
+
+    pattern: str | None = None
+    group: str | None = None
+    code: str | None = None
+    step: str | None = None
+
+    @property
+    def since(self) -> int:
+        """As in `ErrorFilter`."""
+        if self.step is not None:
+            return FORWARD_RESUME_FROM
+        return FILTERS_FROM if self.group is None and self.code is None else INCIDENTS_FROM
+
+    def check(self, task: Task) -> Checked:
+        """Compare the task's error."""
+        error = None if task.run is None else task.run.error
+        matches, factor = True, 0
+        if self.pattern is not None:
+            matches, factor = error is not None and pattern_of(error) == self.pattern, 1
+        group, code, step = classify(first_line(error))
+        if matches and (self.group is not None or self.code is not None):
+            matches = _has_error(task) and self.group in (None, group) and self.code in (None, code)
+            factor += CAUSE_FACTOR
+        matches = matches and self.step in (None, step)
+        return Checked(matches, factor * PATTERN_WORK, factor * surcharge_of_pattern(task))
+
+    def literals(self) -> list[str]:
+        """As in `ErrorFilter`."""
+        return _literals(self.pattern, None) + _literals(self.group, self.code)
+
+
+def _has_error(task: Task) -> bool:
+    """A failed task counts even if it has no message."""
+    return task.run is not None and (task.run.error is not None or task.status is FAILED)
+
+
+def _literals(group: str | None, code: str | None) -> list[str]:
+    parts = [] if code is None or code == NO_VARIANT else code.split(" ", 1)
+    return [part for part in (*parts, max((group or "").split("…"), key=len)) if part]
