@@ -76,15 +76,15 @@ class Bench:
             await handle.result()
         return cost
 
-    async def command(self, *words: str, answer: bytes = b"") -> bytes:
+    async def command(self, *words: str, answer: bytes = b"", cwd: Path | None = None) -> bytes:
         """Run a program to its end, and return its output."""
         pipe = asyncio.subprocess.PIPE
         process = await asyncio.create_subprocess_exec(
-            *words, env=os.environ | self.variables, stdin=pipe, stdout=pipe, stderr=pipe
+            *words, env=os.environ | self.variables, cwd=cwd, stdin=pipe, stdout=pipe, stderr=pipe
         )
         output, errors = await process.communicate(answer)
         if process.returncode:
-            raise RuntimeError(f"{words} failed:\n{errors.decode()}")
+            raise RuntimeError(f"{words} failed:\n{(output + errors).decode()}")
         return output
 
     @asynccontextmanager

@@ -86,6 +86,18 @@ async def sleeper(context: Context) -> None:
     await context.sleep("a day", 86_400)
 
 
+@task("growth.saga")
+async def saga(context: Context, count: int) -> None:
+    try:
+        for number in range(count):
+            await context.step("book", same, number)
+        await context.signal("confirmed")
+    except asyncio.CancelledError:
+        for number in range(count):
+            await context.step("refund", same, number)
+        raise
+
+
 @task("growth.overdue", timeout=0.2, backoff={"initial": 0.01})
 async def overdue(context: Context) -> None:
     if context.attempt == 1:

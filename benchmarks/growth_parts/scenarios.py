@@ -28,6 +28,16 @@ from quorate import Handler, Submission
 LOADS = """import json, sys
 json.loads(sys.stdin.buffer.read())
 print(open("/proc/self/status").read())"""
+SHOP = """from quorate import task
+shipped = set()
+@task
+def ship():
+"""
+SHOP_TEST = """import pytest, shop
+@pytest.mark.quorate_crashes
+def test_shipping(quorate_cluster):
+    quorate_cluster.serve(shop.ship)
+    shop.ship.submit().result()"""
 
 
 def alone(handler: Handler[Any, Any]) -> Run:
@@ -121,6 +131,40 @@ async def sleepers(bench: Bench, size: int) -> Cost:
     assert (await bench.client.queue("default"))["depth"]["blocked"] == size
     await bench.client.cancel_tasks(type="growth.sleeper")
     await bench.drained()
+    return cost
+
+
+async def compensations(bench: Bench, size: int) -> Cost:
+    with timed() as cost:
+        handle = await bench.client.submit(handlers.saga, size)
+        await bench.drained(but_blocked=True)
+        await handle.cancel()
+        await bench.drained()
+    assert f"refund#{size}" in {step["name"] for step in await bench.client.steps(handle.id)}
+    return cost
+
+
+async def problems(bench: Bench, size: int) -> Cost:
+    """Tasks of many tenants wait in queues that no worker serves."""
+    name = new_name()
+    with timed() as cost:
+        await bench.submit(
+            Submission(name, queue=f"{name}-{n // 100}", tenant=f"shop {n // 10}")
+            for n in range(size)
+        )
+        await bench.client.problems()
+    await bench.client.cancel_tasks(type=name)
+    return cost
+
+
+async def crash_test(bench: Bench, size: int) -> Cost:
+    """The handler has *size* lines, and crashes at each."""
+    lines = "".join(f"    shipped.add({number})\n" for number in range(size))
+    async with scratch_directory() as directory:
+        (directory / "shop.py").write_text(SHOP + lines)
+        (directory / "test_shop.py").write_text(SHOP_TEST)
+        with timed() as cost:
+            await bench.command(sys.executable, "-m", "pytest", cwd=directory)
     return cost
 
 
@@ -223,8 +267,8 @@ def _tenant_of_all(number: int, name: str) -> Submission[int]:
 
 
 SCENARIOS = {
-    "sleeps": Scenario(100, alone(handlers.sleeps)),
-    "signals": Scenario(100, signals),
+    "sleeps": Scenario(300, alone(handlers.sleeps)),
+    "signals": Scenario(300, signals),
     "fetches": Scenario(30, alone(handlers.fetches)),
     "children": Scenario(100, alone(handlers.children)),
     "sleepers": Scenario(100, sleepers),
@@ -233,6 +277,7 @@ SCENARIOS = {
     "copy_asking": Scenario(2_000, copy, many(_tenant_of_all)),
     "script_log": Scenario(20_000, lambda bench, n: script(bench, f"sh -c 'seq {n} >&2'")),
     "script_result": Scenario(50_000, script_result, json_loads),
+    "compensations": Scenario(100, compensations),
     "timeouts": Scenario(8, many(lambda _n, _name: handlers.overdue.submission())),
     "broken_worker": Scenario(300, broken_worker),
     "dead_letters": Scenario(200, dead_letters),
@@ -246,6 +291,8 @@ SCENARIOS = {
         many(lambda n, name: empty.using(unique=60, unique_key=f"{name}{n}").submission(n)),
     ),
     "django": Scenario(200, django),
+    "problems": Scenario(2_000, problems),
+    "crash_test": Scenario(5, crash_test),
     "map": Scenario(1_000, mapping),
     "branches": Scenario(100, alone(handlers.branches)),
     "dependencies": Scenario(100, chain),
