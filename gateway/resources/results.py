@@ -40,7 +40,7 @@ IDS = Field(
 )
 async def read_results(call: Call, body: FieldValues) -> Reply[types.TaskResults]:
     """Get the results of those tasks that have completed. It does not wait."""
-    response: types.TaskResults = {"results": [], "left_out": []}
+    response: types.TaskResults = {"results": [], "left_out": [], "unknown": []}
     reading = FRESH
     bytes_left = PAYLOAD_BYTES_MAX
     for task_id in dict.fromkeys(body[IDS]):
@@ -51,6 +51,8 @@ async def read_results(call: Call, body: FieldValues) -> Reply[types.TaskResults
         if reading is FRESH:  # Only the first read has to ask the leader.
             reading = Reading(Consistency.STALE, result.index)
         view = result.value
+        if view is None:
+            response["unknown"].append(task_id)
         if view is None or view.status is not TaskStatus.COMPLETED:
             continue
         if view.result_bytes:

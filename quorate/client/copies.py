@@ -98,7 +98,8 @@ class Copies(Tasks):
                     f"task {failed['id']} has failed with steps, which a copy would repeat with new"
                     f" keys. To continue it: quorate resume {failed['id']}"
                 )
-            yield tasks
+            for start in range(0, len(tasks), _PAGE_TASKS):
+                yield tasks[start : start + _PAGE_TASKS]
             return
         query: Any = {**filters, "status": filters.get("status") or "completed"}
         query["sort"] = "oldest"  # Copies with one ordering key must keep their order.
@@ -111,7 +112,11 @@ class Copies(Tasks):
     async def _copy(self, originals: dict[str, types.Task], *, dry_run: bool) -> int:
         """Copy *originals*, which are by the ids of their copies. Return how many were new."""
         if dry_run:
-            return sum(await asyncio.gather(*map(self._is_unknown, originals)))
+            # A call for each copy would cost more than to submit it. Usually none exists yet.
+            reply = await self.call("read_results", {"ids": list(originals)})
+            unsure = originals.keys() - reply.get("unknown", ())
+            existing = (await asyncio.gather(*map(self._is_unknown, unsure))).count(False)
+            return len(originals) - existing
         copied, small = 0, []
         for id_, task in originals.items():
             if not task.get("data_bytes"):
@@ -125,7 +130,7 @@ class Copies(Tasks):
 
     async def _is_unknown(self, task_id: str) -> bool:
         try:
-            await self.task(task_id)
+            await self.call("task", {"id": task_id})
         except TaskUnknown:
             return True
         return False

@@ -25,11 +25,12 @@ def ended(quorate_cluster):
 
 def test_only_completed_tasks_have_results(ended):
     two, failed, nothing = ended(2, -1, 0)
-    waiting = letters.using(delay=600).submit(1).id
+    waiting, unknown = letters.using(delay=600).submit(1).id, new_id()
 
-    assert read(nothing, failed, waiting, new_id(), two, two) == {
+    assert read(nothing, failed, waiting, unknown, two, two) == {
         "results": [{"id": nothing, "result": None}, {"id": two, "result": "xx"}],
         "left_out": [],
+        "unknown": [unknown],
     }
 
 

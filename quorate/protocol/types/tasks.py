@@ -255,3 +255,4 @@ class TaskResults(TypedDict):
         "Tasks with a result over 1 MiB, and those that were not read because the response had"
         " reached 1 MiB. Read them singly.",
     ]
+    unknown: Annotated[list[Id], "The ids for which there is no task that you may read."]
