@@ -10,6 +10,7 @@ import csv
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import chain, dropwhile, islice, starmap
+from string import whitespace
 from typing import IO, Any, NamedTuple
 
 from quorate.cluster.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
@@ -18,7 +19,7 @@ from quorate.protocol.wire.saved_text import open_text
 
 SEPARATORS = ",;\t|"  # Spreadsheets use semicolons in locales with a decimal comma.
 TITLE_LINES_MAX = 20
-TEXT_BYTES_MAX = 4 * LARGE_BYTES_MAX  # For one task. This allows for whitespace and escapes.
+TEXT_BYTES_MAX = 4 * LARGE_BYTES_MAX  # For a line or an array, with whitespace and escapes.
 _PIECE_CHARACTERS = 1 << 20
 # A line such as `sep=;` before the header tells Excel the separator.
 _STATED_SEPARATOR = re.compile(r'"?sep=([,;\t|])"?\s*$')
@@ -43,33 +44,39 @@ class Line(NamedTuple):
 
 
 def bounded_lines(file: IO[bytes]) -> Iterator[bytes]:
-    """Yield the lines of *file* in UTF-8, as they are read.
+    """Yield the lines of *file* in UTF-8, as they are read. A JSON array counts as one line.
 
     Raises:
         Unreadable: a line is too long, and the rest of it is not read. Or the file is damaged.
     """
     number, size, pieces = 1, 0, []
-    for piece in _pieces(file):
+    for piece, is_array in _pieces(file):
         pieces.append(piece)
         size += len(piece)
         if size > TEXT_BYTES_MAX:
+            what = "the array" if is_array else f"line {number}"
             raise Unreadable(
-                f"line {number} has more than {TEXT_BYTES_MAX:,} bytes, which is the limit: write"
-                " one task on each line"
+                f"{what} has more than {TEXT_BYTES_MAX:,} bytes, which is the limit: write one"
+                " task on each line, without an array"
             )
-        if piece.endswith((b"\n", b"\r")):
+        if not is_array and piece.endswith((b"\n", b"\r")):
             line, number, size, pieces = b"".join(pieces), number + 1, 0, []
             yield line
     if pieces:
         yield b"".join(pieces)
 
 
-def _pieces(file: IO[bytes]) -> Iterator[bytes]:
-    """Bytes that are not UTF-8 pass unchanged, so that the error can name their line."""
+def _pieces(file: IO[bytes]) -> Iterator[tuple[bytes, bool]]:
+    """Yield each piece, and whether it belongs to an array.
+
+    Bytes that are not UTF-8 pass unchanged, so that the error can name their line.
+    """
+    first = ""
     try:
         with open_text(file, "surrogateescape") as text:
-            while piece := text.readline(_PIECE_CHARACTERS):
-                yield piece.encode(errors="surrogateescape")
+            while piece := (text.read if first == "[" else text.readline)(_PIECE_CHARACTERS):
+                first = first or piece.lstrip(whitespace)[:1]
+                yield piece.encode(errors="surrogateescape"), first == "["
     except UnicodeDecodeError as error:
         encoding = error.encoding.upper()
         raise Unreadable(f"the file is not valid {encoding}: {error.reason}") from None
