@@ -35,7 +35,7 @@ PLACE_CHARACTERS_MAX = 255
 DEBOUNCE_AHEAD_US: Final = 10_000_000  # How far a submitter's clock may be ahead of the cluster's.
 DEBOUNCE_TAIL: Final = 12  # How many digits the id from an outbox shares with its debounced key.
 
-
+KEY_CHARACTERS_MAX: Final = 256  # Of the store. It must fit an event's `error`, to wake readers.
 # In these events of the store, `queue` is the bucket and `error` is the key.
 KEY_EVENT_KINDS: Final = ("key_stored", "key_deleted", "key_expired", "key_evicted")
 EVENT_KINDS: Final = (

@@ -21,6 +21,7 @@ from quorate.protocol.validation.task_options import (
     OF_TYPE,
     OF_USERS,
     OPTIONS,
+    TYPE,
 )
 
 ROOT = Path(__file__).resolve().parents[1]
@@ -123,6 +124,7 @@ def stale_files() -> dict[Path, str]:
         "quorate/protocol/types/tasks.py": {"class ReturnedOptions": _returned()},
         "quorate/django/task.py": {"class QuorateTask": _of_django()},
         "clients/typescript/src/tasks.ts": {"export interface SubmitOptions": _of_typescript()},
+        "clients/typescript/src/sizes.ts": {"const LENGTHS": _lengths()},
         "gateway/dashboard/copies.js": {"const COPIED": (f'\t"{name}",' for name in COPIED)},
     }
     stale = {}
@@ -141,6 +143,12 @@ def _with_body(text: str, start: str, lines: Iterable[str]) -> str:
     found = re.search(rf"^{start}\b.*\n(?:{docstring})?((?:[ \t].*\n)*)", text, re.MULTILINE)
     assert found, f"`{start}` is missing"
     return text[: found.start(1)] + "".join(f"{line}\n" for line in lines) + text[found.end(1) :]
+
+
+def _lengths() -> Iterator[str]:
+    for field in (TYPE, *OF_USERS):
+        if limit := field.schema.get("maxLength") or field.schema.get("maxItems"):
+            yield f"\t{field.name}: {limit},"
 
 
 def _given(options: Iterable[Field[Any]]) -> Iterator[str]:

@@ -48,10 +48,20 @@ def rows() -> list[Row]: return RECORDS
 def flow(context): context.step("load", lambda: ROWS).result()
 @task("progress")
 def progress(context): context.progress(ROWS)
+@task("parent", max_attempts=1)
+def parent(context): context.step("child", Submission("t", tenant=TEXT)).result()
+@task("step", max_attempts=1)
+def step(context): context.step(TEXT, int).result()
+@task("wait", max_attempts=1)
+def wait(context): context.signal(TEXT).result()
+@task("emit", max_attempts=1)
+def emit(context): context.emit(TEXT)
 @task("error", max_attempts=1)
 def error(): raise ValueError(TEXT)
 
 TEXT = "x" * 500_000_000
+ACCENTS = "é" * 500_000_000
+IDS = ["01890a5d-ac96-774b-bcce-b302099a8057"] * 20_000_000
 BLOB = bytes(600_000_000)
 ROWS = [{{"id": 1_000_000, "name": "Ann"}}] * 20_000_000
 RECORDS = [Row(1_000_000, "Ann")] * 20_000_000
@@ -62,7 +72,7 @@ for _ in range(12):  # Later submissions take the direct connection.
 
 async def main():
     settings = WorkerSettings(urls=sys.argv[1], slots=1)
-    worker = Worker([blob, rows, flow, progress, error], settings)
+    worker = Worker([blob, rows, flow, progress, parent, step, wait, emit, error], settings)
     running = asyncio.create_task(worker.run())
     await worker.joined()
     await asyncio.to_thread(attempt_all)
@@ -81,6 +91,7 @@ def attempt_all():
 asyncio.run(main())
 """
 LARGE, SMALL = "the limit is 67,108,864", "the limit is 1,048,576"
+KEY, NAME = "must have 1 to 255 characters", "must be 1 to 128 letters"
 CALLS = {
     "client.submit('t', BLOB)": LARGE,
     "client.submit('t', ROWS)": LARGE,
@@ -98,6 +109,28 @@ CALLS = {
     "client.submit(flow).result()": LARGE,
     "client.submit(progress.using(max_attempts=1)).result()": SMALL,
     "client.submit(error).result()": "failed: ValueError: xxx",
+    "client.submit('t', {'a': ACCENTS})": LARGE,
+    "client.submit('t', key=TEXT)": f"key {KEY}, has 500000000",
+    "client.submit('t', key=TEXT[:3_000_000])": f"key {KEY}",
+    "client.submit('t', key=ACCENTS)": f"key {KEY}",
+    "client.submit(TEXT)": f"type {KEY}",
+    "client.submit('t', queue=TEXT)": f"queue {NAME}",
+    "client.submit('t', depends_on=IDS)": "depends_on must have 0 to 10000 items",
+    "client.submit('t', depends_on=[TEXT])": "depends_on[0] must be a UUID",
+    "client.submit('t', requires=IDS)": "requires must have 0 to 32 items",
+    "client.submit('t', meta={'a': TEXT})": "meta.a must have 0 to 1024 characters",
+    "client.submit_many([Submission('t'), Submission('t', key=TEXT)])": f"tasks[1].key {KEY}",
+    "Submission('t', key=TEXT).to_json()": f"key {KEY}",
+    "client.send(Submission('t', unique_key=TEXT), 's')": f"task.unique_key {KEY}",
+    "client.set_schedule('s', Submission('t', key=TEXT), every=9)": f"task.key {KEY}",
+    "client.publish('topic', ROWS)": SMALL,
+    "client.publish(TEXT)": f"name {NAME}",
+    "client.bucket('b').put(TEXT, 1)": "the limit is 256",
+    "client.tasks_page(tenant=TEXT)": "tenant must have 1 to 128 characters",
+    "client.submit(parent).result()": "tenant must have 1 to 128 characters",
+    "client.submit(step).result()": "must have 1 to 200 characters",
+    "client.submit(wait).result()": "must have 1 to 200 characters",
+    "client.submit(emit).result()": SMALL,
 }
 
 
@@ -134,6 +167,25 @@ def test_the_command_stops_reading_huge_input(quorate_cluster, tmp_path, argumen
     assert ended.returncode == 1
     assert "has more than 268,435,456 bytes" in ended.stderr
     assert "Traceback" not in ended.stderr
+
+
+@on_linux
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    ("start", "item", "encoding", "what"),
+    [("[\n", '{"a": 1},\n', "utf-8", "the array"), ('{"a": "', "Ċ", "utf-16-le", "line 1")],
+)
+def test_the_command_stops_reading_a_huge_file_of_short_lines(
+    quorate_cluster, tmp_path, start, item, encoding, what
+):
+    piece = (item * 1_000_000).encode(encoding)  # One byte of "Ċ" is that of a line break.
+    with (tmp_path / "input").open("wb") as file:
+        file.writelines([start.encode(encoding), *[piece] * (500_000_000 // len(piece))])
+
+    ended = quorate("submit", "t", "--batch", file.name, "--url", quorate_cluster.url)
+
+    (tmp_path / "input").unlink()
+    assert f"{what} has more than 268,435,456 bytes" in ended.stderr
 
 
 @on_linux

@@ -12,8 +12,8 @@ from typing import NamedTuple
 
 from prometheus_client.core import Metric
 
+from quorate.cluster.constants import KEY_CHARACTERS_MAX
 from quorate.cluster.results import Consistency, QueryResult
-from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
 from quorate.cluster.state_machine.store.commands import (
     TTL_SECONDS_MAX,
     VALUE_BYTES_MAX,
@@ -53,7 +53,6 @@ from quorate.protocol.wire import timestamps
 from quorate.protocol.wire.encoding import encode
 from quorate.protocol.wire.retry_safety import RetrySafety
 
-KEY_CHARACTERS_MAX = EVENT_ERROR_MAX  # An event has the whole key, by which it wakes the readers.
 KEYS_MAX = 1_000  # In one read.
 
 _KEY_PATTERN = rf"[^\x00-\x1f\x7f]{{1,{KEY_CHARACTERS_MAX}}}"

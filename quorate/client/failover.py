@@ -21,6 +21,7 @@ from quorate.client.connection import Connection, Reply, ReplyLost, Unreachable
 from quorate.client.credentials import Credentials
 from quorate.client.errors import may_blame_value, refusal
 from quorate.client.leader_route import WRITES, LeaderRoute
+from quorate.client.long_fields import check_call_fields
 from quorate.client.pool import Connections
 from quorate.client.repeatable_calls import READS, is_repeatable
 from quorate.client.rotation import Rotation
@@ -217,6 +218,7 @@ class Caller:
                     return reply
                 await self._prepare_retry(call.url, call, reply)
         except Oversized:  # Unless this raises, the last line sends the call again with uploads.
+            check_call_fields(name, body)
             if not call.may_upload:
                 raise
         except Exception as error:

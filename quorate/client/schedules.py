@@ -8,6 +8,7 @@ from typing import Any, Literal, TypedDict, Unpack, overload
 from quorate.client.blocking_methods import blocking
 from quorate.client.calls import Calls
 from quorate.client.failover import Object
+from quorate.client.long_fields import check_call_fields
 from quorate.client.portal import Portal
 from quorate.client.submissions import Submission, requested
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
@@ -79,6 +80,7 @@ class Schedules(Calls):
             ```
         """
         body = schedule_body(name, task, options)
+        check_call_fields("put_schedule", body)
         check_size(body, PAYLOAD_BYTES_MAX, "the schedule")
         return await self.call("put_schedule", body | {"dry_run": True} if dry_run else body)
 

@@ -12,8 +12,8 @@ from quorate.client.blocking_methods import blocking, iterating
 from quorate.client.calls import PAGE_LIMIT, Calls
 from quorate.client.errors import WriteConflict
 from quorate.client.following import WAIT_SECONDS
-from quorate.cluster.constants import PAYLOAD_BYTES_MAX
-from quorate.conversion.sizes import check_size
+from quorate.cluster.constants import KEY_CHARACTERS_MAX, PAYLOAD_BYTES_MAX
+from quorate.conversion.sizes import Oversized, check_size
 from quorate.protocol import types
 from quorate.protocol.wire.ids import new_id
 from quorate.protocol.wire.timestamps import Duration, as_datetime, in_seconds, seconds_to_wait
@@ -306,6 +306,8 @@ class BlockingBucket:
 def _checked(key: object) -> str:
     if not isinstance(key, str):
         raise TypeError(f"a key must be a text, not {key!r:.64}")
+    if len(key) > PAYLOAD_BYTES_MAX:  # A node refuses a shorter one, and explains all rules.
+        raise Oversized(f"the key has {len(key):,} characters, the limit is {KEY_CHARACTERS_MAX}")
     return key
 
 

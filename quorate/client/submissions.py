@@ -20,7 +20,9 @@ from typing import (
 
 from quorate.client.declarations import LimitUnits, Queue, name_of, units_by_name
 from quorate.client.errors import RequestRefused, may_blame_value
+from quorate.client.long_fields import check_options
 from quorate.client.other_options import our_options
+from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.conversion.annotations import Annotation, short_repr
 from quorate.conversion.encryption.envelopes import deterministic, has_envelope, is_marked
 from quorate.conversion.encryption.keys import check_comparable
@@ -193,6 +195,8 @@ def _ids_of(tasks: object) -> list[object]:
     # An iterator would be empty the second time, and the task would then wait for nothing.
     if isinstance(tasks, str | bytes) or not isinstance(tasks, Collection):
         raise TypeError(f"depends_on must be a list of ids or handles, not {short_repr(tasks)}")
+    if len(tasks) > PAYLOAD_BYTES_MAX:  # It would take seconds to look at each.
+        check_options({"depends_on": tasks if isinstance(tasks, list) else list(tasks)})
     if any(isinstance(task, Submission) for task in tasks):
         raise TypeError("depends_on takes ids or handles: give the submission an `id`, and use it")
     return [getattr(task, "id", task) for task in tasks]
@@ -293,6 +297,7 @@ class Submission(Generic[R_co]):
         try:
             return to_text(body)
         except Exception as error:
+            check_options(body)
             check_data([self], error)
             raise
 

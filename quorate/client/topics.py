@@ -9,6 +9,8 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
 from quorate.client.calls import Calls
+from quorate.cluster.constants import PAYLOAD_BYTES_MAX
+from quorate.conversion.sizes import check_size
 
 if TYPE_CHECKING:
     from quorate.client.portal import Portal
@@ -93,6 +95,7 @@ class Topics(Calls):
         Raises:
             OutcomeUnknown: the response was lost. The client does not repeat a message.
         """
+        check_size(data, PAYLOAD_BYTES_MAX, "the data of the message")
         await self.call("publish", {"name": topic, "data": data})
 
     async def subscribe(

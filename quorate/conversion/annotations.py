@@ -556,5 +556,5 @@ def resolved(annotation: Any, function: Callable[..., Any]) -> Any:
 
 def short_repr(value: object) -> str:
     """The `repr` of *value*, shortened for a message."""
-    text = repr(value)
+    text = repr(value[:VALUE_CHARACTERS_MAX] if type(value) is str else value)
     return text if len(text) <= VALUE_CHARACTERS_MAX else f"{text[:VALUE_CHARACTERS_MAX]}…"

@@ -31,22 +31,30 @@ def check_size(value: object, bytes_max: int = LARGE_BYTES_MAX, what: str = "the
 
     A value that cannot be encoded passes, because the real encoder has the better message.
     """
-    far_bytes, size = bytes_max + MARGIN_BYTES, _FIRST_BYTES
+    far_bytes = bytes_max + MARGIN_BYTES
+    if exceeds(value, far_bytes):
+        raise Oversized(f"{what} has more than {far_bytes:,} bytes, the limit is {bytes_max:,}")
+
+
+def exceeds(value: object, bytes_max: int) -> bool:
+    """Whether *value* is certain to take more than *bytes_max*, which bounds the work."""
     # To encode a string that is not ASCII, Python would first copy all of it.
-    if type(value) is not str or len(value) <= far_bytes:
-        while True:
-            buffer = bytearray(size)
-            try:
-                with memoryview(buffer):  # It cannot grow meanwhile, so the encoder stops early.
-                    return _encode_into(value, buffer)
-            except BufferError:
-                if size == far_bytes:
-                    break
-                size = min(size * _GROWTH, far_bytes)
-            except Exception:  # noqa: BLE001 - The user's class may raise any error.
-                return None
-        del buffer  # The error's traceback would keep it.
-    raise Oversized(f"{what} has more than {far_bytes:,} bytes, the limit is {bytes_max:,}")
+    if type(value) is str and len(value) > bytes_max:
+        return True
+    size = _FIRST_BYTES
+    while True:
+        buffer = bytearray(size)
+        try:
+            with memoryview(buffer):  # It cannot grow meanwhile, so the encoder stops early.
+                _encode_into(value, buffer)
+        except (BufferError, MemoryError):  # The second comes from the copy of a nested string.
+            if size == bytes_max:
+                return True
+            size = min(size * _GROWTH, bytes_max)
+        except Exception:  # noqa: BLE001 - The user's class may raise any error.
+            return False
+        else:
+            return False
 
 
 def _stand_in(value: Any) -> object:

@@ -15,6 +15,7 @@ import { type Abortable, Handle } from "./handle.js";
 import { newId, newMoment } from "./ids.js";
 import type { Members } from "./msgpack.js";
 import { only, type Settings, withDefaults } from "./settings.js";
+import { checkOptions } from "./sizes.js";
 import type { SubmitOptions } from "./tasks.js";
 import { plain } from "./values.js";
 
@@ -113,6 +114,7 @@ export class Client<T extends TasksOf<T> = AnyTasks> {
 
 	async #body({ type: name, data, depends_on, ...given }: Given): Promise<Members> {
 		const type = this.#typeOf(name);
+		checkOptions({ ...given, type: name, depends_on });
 		const ids = Array.isArray(depends_on) ? depends_on.map((each) => each?.id ?? each) : depends_on;
 		const options = plain({ ...given, depends_on: ids }, "options") as Members;
 		const body: Members = { ...type.options, ...options, id: options.id ?? newId(), type: name };

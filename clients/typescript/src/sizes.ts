@@ -6,6 +6,28 @@ import { InvalidValue } from "./errors.js";
 const BYTES_MAX = 64 * 1024 * 1024;
 const FAR_BYTES = BYTES_MAX + 16 * 1024 * 1024;
 const DEPTH_MAX = 64;
+const FAR_LENGTH = 1024 * 1024; // More than any valid option has.
+
+// The most characters or items of an option. `make reference` writes this table.
+const LENGTHS: Record<string, number> = {
+	type: 255,
+	requires: 32,
+	idempotency_key: 255,
+	key: 255,
+	tenant: 128,
+	unique_key: 255,
+	depends_on: 10000,
+};
+
+export function checkOptions(options: Record<string, unknown>): void {
+	for (const name in options) {
+		const [value, limit] = [options[name], LENGTHS[name]];
+		if (!(typeof value === "string" || Array.isArray(value))) continue;
+		if (limit === undefined || value.length <= FAR_LENGTH) continue;
+		const unit = typeof value === "string" ? "characters" : "items";
+		throw new InvalidValue(`${name} has ${value.length} ${unit}, the limit is ${limit}`);
+	}
+}
 
 export function checkSize(value: unknown, place: string): void {
 	// The size is NaN if the value contains itself. The conversion says so.

@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { pack, unpack } from "../dist/msgpack.js";
+import { checkOptions } from "../dist/sizes.js";
 import { converted } from "../dist/values.js";
 
 const record = (properties) => ({ type: "object", properties, required: Object.keys(properties) });
@@ -68,4 +69,10 @@ test("a value far past the limit is refused before it is converted", () => {
 		const send = () => converted(value, {}, "data", { definitions: {}, isSent: true });
 		assert.throws(send, /data has more than 83886080 bytes, the limit is 67108864/);
 	}
+});
+
+test("a huge option is refused with its name and its limit", () => {
+	const [key, ids] = ["x".repeat(500_000_000), new Array(2_000_000)];
+	assert.throws(() => checkOptions({ key }), /key has 500000000 characters, .* is 255$/);
+	assert.throws(() => checkOptions({ depends_on: ids }), /has 2000000 items, .* is 10000$/);
 });

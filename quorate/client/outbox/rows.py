@@ -11,6 +11,7 @@ from typing import Any, NamedTuple, Protocol
 
 from quorate.client.client import Client, many_tasks
 from quorate.client.defaults import sources
+from quorate.client.long_fields import check_options
 from quorate.client.read_only import check_call
 from quorate.client.submissions import Submission, check_data
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
@@ -113,6 +114,7 @@ def new_row(submission: Submission[Any], client: Client) -> tuple[str, Row]:
                 row_id = body["id"] = _alias_of(plain(body))
             text = to_text(body)
         except Exception as error:
+            check_options(body)
             check_data([submission], error)
             raise
         _check(body, characters=len(text))

@@ -68,7 +68,7 @@ def unix_ms_of(uuid: str) -> int | None:
 
 def normalized(text: str) -> str | None:
     """*text* in lower case if it is a UUID of any version in its canonical form, else None."""
-    lowered = text.lower()
+    lowered = text[:37].lower()  # A huge text is not copied. A UUID has 36 characters.
     return lowered if _PATTERN.fullmatch(lowered) else None
 
 

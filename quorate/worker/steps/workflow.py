@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, Protocol, TypeVar
 from quorate.client.before_submit import prepared
 from quorate.client.current_run import Effect
 from quorate.client.declarations import with_limits
+from quorate.client.long_fields import check_options
 from quorate.client.submissions import Submission, Submittable, check_data, requested
 from quorate.cluster.constants import LARGE_BYTES_MAX
 from quorate.cluster.errors import EncryptionError
@@ -485,6 +486,7 @@ def _child_fields(name: str, submission: Submission[Any], *, is_secret: bool) ->
     child.options = options
     body = child.body()
     del body["id"]
+    check_options(body)
     try:
         body["data"], size = kept_with_size(body["data"], LARGE_BYTES_MAX)
     except Exception as error:

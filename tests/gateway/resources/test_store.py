@@ -18,8 +18,8 @@ from quorate import (
     WriteConflict,
     Written,
 )
+from quorate.cluster.constants import KEY_CHARACTERS_MAX
 from quorate.conversion.results import of_function
-from quorate.gateway.resources.store import KEY_CHARACTERS_MAX
 from tests.gateway.calls import call
 from tests.gateway.conftest import serve_replica
 from tests.gateway.proxy.test_proxy import proxied

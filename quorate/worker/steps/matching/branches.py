@@ -12,7 +12,7 @@ from typing import Any
 
 from quorate.conversion.annotations import short_repr
 from quorate.worker.context import GiveUp
-from quorate.worker.renames import check_step_name
+from quorate.worker.renames import STEP_NAME_CHARACTERS_MAX, check_step_name
 
 _DEPTH_MAX = 32  # The thread of a pool is a new branch in each run that it serves.
 
@@ -80,7 +80,7 @@ class Branches:
         """
         if not isinstance(name, str):
             raise TypeError(f"the first argument must be the step's name, not {short_repr(name)}")
-        key = prefix + name
+        key = prefix + name[: STEP_NAME_CHARACTERS_MAX + 1]  # A huge name is refused, not copied.
         count, last_branch, last_use = self._names.get(key, (0, branch, 0))
         # A known key needs no check, unless a name with ":" only looks like a prefixed one.
         if count == 0 or ":" in name:
