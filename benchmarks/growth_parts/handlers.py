@@ -116,6 +116,11 @@ async def rejected(context: Context, number: int) -> None:
         raise GiveUp(f"order {number} was rejected")
 
 
+@task("growth.billing")
+async def billing(context: Context, count: int) -> None:
+    await context.all(context.step("charge", rejected, number) for number in range(count))
+
+
 @task("growth.total")
 async def total(lines: list[Line]) -> list[Line]:
     return lines
@@ -124,6 +129,12 @@ async def total(lines: list[Line]) -> list[Line]:
 @task("growth.secret")
 async def secret(text: Encrypted[str]) -> int:
     return len(text)
+
+
+@task("growth.logs")
+async def logs(context: Context, count: int) -> None:
+    for number in range(count):
+        context.log.warning("order %d is late", number)
 
 
 @task("growth.emits")

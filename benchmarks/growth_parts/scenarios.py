@@ -144,6 +144,16 @@ async def compensations(bench: Bench, size: int) -> Cost:
     return cost
 
 
+async def resume(bench: Bench, size: int) -> Cost:
+    """All children of a workflow fail, and one resume repairs them."""
+    with timed() as cost:
+        handle = await bench.client.submit(handlers.billing, size)
+        await bench.drained()
+        await handle.resume()
+        await handle.result()
+    return cost
+
+
 async def problems(bench: Bench, size: int) -> Cost:
     """Tasks of many tenants wait in queues that no worker serves."""
     name = new_name()
@@ -154,6 +164,7 @@ async def problems(bench: Bench, size: int) -> Cost:
         )
         await bench.client.problems()
     await bench.client.cancel_tasks(type=name)
+    await bench.drained(f"{name}-{(size - 1) // 100}")  # Or the next row would pay for this.
     return cost
 
 
@@ -278,6 +289,7 @@ SCENARIOS = {
     "script_log": Scenario(20_000, lambda bench, n: script(bench, f"sh -c 'seq {n} >&2'")),
     "script_result": Scenario(50_000, script_result, json_loads),
     "compensations": Scenario(100, compensations),
+    "resume": Scenario(100, resume),
     "timeouts": Scenario(8, many(lambda _n, _name: handlers.overdue.submission())),
     "broken_worker": Scenario(300, broken_worker),
     "dead_letters": Scenario(200, dead_letters),
@@ -286,6 +298,7 @@ SCENARIOS = {
     "typed_steps": Scenario(200, alone(handlers.records)),
     "schedules": Scenario(100, schedules),
     "encrypted": Scenario(500, many(lambda n, _name: handlers.secret.submission(f"card {n}"))),
+    "masked_logs": Scenario(2_000, alone(handlers.logs)),
     "unique_keys": Scenario(
         500,
         many(lambda n, name: empty.using(unique=60, unique_key=f"{name}{n}").submission(n)),
