@@ -60,7 +60,8 @@ class WaitingRow(NamedTuple):
 class Outbox:
     """Tasks that exist if and only if a database transaction commits.
 
-    A worker whose modules hold an `Outbox` submits the rows that a crashed process has left behind.
+    The rows that a crashed process has left behind are submitted by each worker whose modules hold
+    the `Outbox`, and by the next process that commits a row.
     `add` and `adeliver` are for async code. The other methods block, whatever the engine is.
     """
 
@@ -225,7 +226,7 @@ class Outbox:
                     "the outbox's database is in memory: its rows are submitted only by `flush`,"
                     " and by the test fixture's methods"
                 )
-            return Relay(store, self._client)
+            return Relay(store, self._client, may_lack_worker=not store.is_private)
 
         # The copies that `execution_options` makes of an engine share its dialect.
         return relay_of((self, engine.dialect), create)

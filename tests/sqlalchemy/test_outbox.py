@@ -306,6 +306,38 @@ def test_a_worker_delivers_what_a_crash_left_behind(outbox, engine, client):
     assert (outbox.discard(damaged.id), rows_in(outbox, engine)) == (1, [])
 
 
+def leave_overdue(outbox, engine, *submissions):
+    """Commit rows as a process did that died a minute ago."""
+    minute_ago = wall_ms() - 60_000
+    for number, row in enumerate(leave_behind(outbox, engine, *submissions)):
+        with engine.begin() as connection:
+            update = outbox.table.update().where(outbox.table.c.id == row.id)
+            connection.execute(update.values(id=uuid7(minute_ago + number, 0)))
+
+
+def test_a_commit_also_delivers_what_a_crash_left_behind(engine, client):
+    outbox = created(engine, client=client)
+    leave_overdue(outbox, engine, *(Submission("a", number, key="a") for number in range(3)))
+
+    commit(outbox, engine, confirm.submission(3))
+
+    assert outbox.flush()
+    assert (orders(client), outbox._relay(engine)._sweeper) == ([0, 1, 2, 3], None)
+    until(lambda: not rows_in(outbox, engine))
+
+
+def test_a_process_starts_no_sweeps_for_a_row_of_others_that_has_to_wait(engine, client):
+    outbox = created(engine, client=client)
+    client.refuse_type("held")
+    leave_overdue(outbox, engine, Submission("held", 1))
+
+    commit(outbox, engine, confirm.submission(2))
+
+    assert outbox.flush()
+    assert (orders(client), outbox._relay(engine)._sweeper) == ([2], None)
+    assert outbox.waiting()[0].reason.startswith("type_refused: ")
+
+
 @pytest.mark.parametrize("has_changed", [False, True], ids=["same body", "other body"])
 def test_a_task_that_was_removed_before_its_row_is_not_made_again(
     outbox, engine, client, has_changed

@@ -1,7 +1,7 @@
 """Relays: background threads that submit the rows of an outbox when they have been committed.
 
 A relay submits only what it reads from the database with a connection of its own. So it need not
-know how a transaction has ended, and never submits a task that was rolled back. It reads no clock.
+know how a transaction has ended, and never submits a task that was rolled back.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 from quorate.client.outbox.courier import IDS_MAX, Courier, Held, batches
 from quorate.client.outbox.rows import Store, text_of
 from quorate.cluster.errors import QuorateError
+from quorate.protocol.wire.ids import uuid7, wall_ms
 from quorate.runtime import forks
 
 if TYPE_CHECKING:
@@ -31,6 +32,7 @@ LINGER_SECONDS = 0.02  # If no row is added for this long, the delivered rows ar
 IDLE_SECONDS = 2.0  # If no row is added for this long, the thread ends and frees its connection.
 SWEEP_SECONDS = 1.0  # The pause between two sweeps of the table.
 EMPTY_SECONDS = 2.0  # A further pause after a sweep that has found no row.
+OVERDUE_MS = 2_000  # A row of this age is no longer left to the process that has added it.
 COMMIT_SECONDS = 1.0  # How long a commit waits for the submission of its rows.
 FLUSH_SECONDS = 30.0
 STOP_SECONDS = 2.0  # How long a process that ends waits for a step. Workers deliver the rest.
@@ -42,11 +44,14 @@ class Relay:
     """Delivers the rows of one store.
 
     One thread submits the rows that this process has just committed, in *rounds*. Another *sweeps*
-    the table: in a worker always, and elsewhere for as long as rows have to be tried again.
+    the table: in a worker always, and elsewhere for as long as rows have to be tried again. If it
+    *may_lack_worker*, its rounds also take the overdue rows of other processes.
     """
 
-    def __init__(self, store: Store, client: Client) -> None:
+    def __init__(self, store: Store, client: Client, *, may_lack_worker: bool = False) -> None:
         self.store = store
+        self._may_lack_worker = may_lack_worker
+        self._looked_ms = 0  # When a round has last looked for overdue rows.
         self._courier = Courier(store, client)
         self._changed = threading.Condition()  # Guards `_expected` and the fields after it.
         self._stopped = threading.Event()
@@ -227,12 +232,32 @@ class Relay:
             self._submit(lambda: self._courier.deliver(ended))
             if is_awaited and self.store.has_one_writer:
                 self._attempt(self._courier.delete_delivered)
+            if self._may_lack_worker and self._sweeper is None:
+                self._deliver_overdue()
         with self._changed:
             self._rounds_ended += 1
             self._changed.notify_all()
         return len(ended)
 
     # The rows of all processes.
+
+    def _deliver_overdue(self) -> None:
+        """Deliver the rows that a crashed process has left behind.
+
+        This is part of a round, so it is over when `flush` returns and the program may fork. A
+        failure starts no sweeps, which would keep an idle process connected for the rows of others.
+        """
+        now_ms = wall_ms()
+        if 0 <= now_ms - self._looked_ms < OVERDUE_MS:
+            return
+        first_recent = uuid7(now_ms - OVERDUE_MS, 0)
+        try:
+            ids = self.store.waiting(after="", limit=IDS_MAX)
+            self._courier.deliver([id_ for id_ in ids if id_ < first_recent], held={})
+            self._courier.store_delays()
+        except Exception as error:  # noqa: BLE001 - Each database driver has its own errors.
+            log.info("the outbox leaves overdue rows for later: %s", _reason_of(error))
+        self._looked_ms = wall_ms()  # From the end, so that a backlog does not fill each round.
 
     def _start_sweeps(self) -> None:
         """Ask for a sweep of all rows. The caller must hold `_changed`."""
@@ -298,8 +323,11 @@ class Relay:
             is_new, self._problem = problem != self._problem, problem
             self._start_sweeps()
         if is_new:
-            reason = str(error).partition("\n")[0] or type(error).__name__
-            log.warning("the outbox keeps its rows and tries again: %s", reason)
+            log.warning("the outbox keeps its rows and tries again: %s", _reason_of(error))
+
+
+def _reason_of(error: Exception) -> str:
+    return str(error).partition("\n")[0] or type(error).__name__
 
 
 def _pause_after(rows: int) -> float:
