@@ -31,6 +31,7 @@ from quorate.worker.loading.declared import (
     handlers_of,
 )
 from quorate.worker.loading.encryption_rules import apply_encryption_rules
+from quorate.worker.loading.handlers import queue_of
 from quorate.worker.loading.modules import covers
 from quorate.worker.schedules import Stated
 
@@ -83,7 +84,7 @@ async def apply_declarations(
     """Apply what the modules declare, and yield each change when it has been made.
 
     Raises:
-        ConfigurationError: a declaration is invalid, or would change what other modules own.
+        ConfigurationError: a declaration is invalid, or would change what others may own.
         QuorateError: a request has failed.
     """
     declared = declared_in(modules)
@@ -92,6 +93,7 @@ async def apply_declarations(
         is_change = await _is_change(client, key, declaration, plan.existing)
         plan.declare(key, declaration, is_change=is_change)
     steps = plan.finish()
+    plan.check_removals(steps)
     await _check_token(client, steps)
     handlers = handlers_of(modules)
     type_owners = TypeOwners(client, handlers, options.application, [*modules], options.taken_over)
@@ -156,7 +158,8 @@ class _Plan:
         self._ours = {owner for owner in owners if any(covers(name, owner) for name in named)}
         self._steps: dict[Key, _Step] = {}
         self._schedules: dict[Key, Object] = {}  # The request for each declared schedule.
-        handlers = handlers_of(modules).items()
+        self._handlers = handlers_of(modules)
+        handlers = self._handlers.items()
         # Maps each former name of a task type to the current name.
         self._new_names = {old: handler.name for old, handler in handlers if old != handler.name}
 
@@ -215,6 +218,40 @@ class _Plan:
             *(step for step in steps if step.key.kind == "schedule"),
             *reversed(stale),
         ]
+
+    def check_removals(self, steps: list[_Step]) -> None:
+        """Refuse to remove an item if only the name of a module says that it is ours.
+
+        Raises:
+            ConfigurationError: the item may belong to another application with such a module.
+        """
+        if self._options.application:
+            return
+        doubtful: dict[Key, set[str]] = {}
+        for step in steps:
+            if step.key not in self._steps and not self._is_handled(step.key):
+                taken = self._options.taken_over
+                if owners := {o for o in step.leaving if not any(covers(n, o) for n in taken)}:
+                    doubtful[step.key] = owners
+        if doubtful:
+            items = ", ".join(f"the {kind} {name}" for kind, name in sorted(doubtful))
+            names = sorted(set[str]().union(*doubtful.values()))
+            flags = " ".join(f"--take-over {shlex.quote(name)}" for name in names)
+            raise ConfigurationError(
+                f"this would remove {items}, but another application may also have a module called"
+                f" {' or '.join(names)}. If all of that is yours, add {flags} once. Also give"
+                " --application NAME from now on, so that the cluster knows what is yours"
+            )
+
+    def _is_handled(self, key: Key) -> bool:
+        """Whether an item is a schedule whose tasks the modules' own handlers run."""
+        if key.kind != "schedule":
+            return False
+        schedule = self.existing[key]
+        handler = self._handlers.get(type_ := schedule["task"]["type"])
+        if handler is None:
+            return False
+        return type_ in handler.former_names or queue_of(handler) == _queue_of(schedule)
 
     def _renamed(self, stale: list[_Step]) -> list[_Step]:
         """Pair undeclared schedules with similar new ones, the most similar first.

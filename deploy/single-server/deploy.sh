@@ -19,6 +19,6 @@ docker compose run --rm --no-deps worker worker tasks --check
 docker compose stop worker
 trap 'echo "The deployment failed, and no worker runs. Fix the error, and deploy again." >&2' EXIT
 docker compose up --detach --scale worker=0
-docker compose run --rm admin apply tasks --prune --patience 300
+docker compose run --rm admin apply tasks --prune --take-over tasks --patience 300
 docker compose up --detach
 trap - EXIT

@@ -25,7 +25,7 @@ services:
 
   settings:
     <<: *app
-    command: [quorate, apply, examples.newsletter.tasks, --prune, --patience, "300"]
+    command: [quorate, apply, examples.newsletter.tasks, --application, newsletter, --prune, --patience, "300"]
     depends_on: [node1, node2, node3]
 
   worker:

@@ -19,7 +19,7 @@ application_option = option(
     "--application",
     variable="QUORATE_APPLICATION",
     metavar="NAME",
-    help="Name of your application, if several share the cluster. It owns what you apply.",
+    help="Name of your application. It owns what you apply, and may prune it.",
 )
 
 

@@ -39,7 +39,10 @@ def report_on(urls: str, modules: list[str]) -> dict[str, Any]:
     scheduled = {item.value.task.type for item in declared if isinstance(item.value, Stated)}
 
     async def apply() -> None:
-        options = ApplyOptions(prune=True, application=os.environ.get("QUORATE_APPLICATION"))
+        application = os.environ.get("QUORATE_APPLICATION")
+        # This cluster was started for these modules, so what they own in it is theirs.
+        owners = ApplyOptions(application=application).owners(modules)
+        options = ApplyOptions(prune=True, application=application, taken_over=tuple(owners))
         async with Client(urls) as client:
             async for change in apply_declarations(client, load_objects(modules), options):
                 report["changes"].append(change._asdict())

@@ -196,7 +196,7 @@ def test_declarations_are_applied_and_pruned(save, enter):
 
 def test_several_applications_have_their_own_types(save, enter):
     save("tasks", block(DEPLOYING, "# tasks.py"))
-    applying = block(DEPLOYING, "--application", "sh").splitlines()[0]
+    applying = block(DEPLOYING, "--application blog", "sh").splitlines()[0]
 
     own, other = enter(applying), enter(applying.replace("blog", "shop"))
 

@@ -60,15 +60,15 @@ async def test_declarations_are_created_once_and_then_updated(client):
 
 
 async def test_pruning_leaves_a_limit_until_its_tasks_have_ended(client):
-    await apply(client, {"shop": [crm()]})
+    await apply(client, {"shop": [crm()]}, application="a")
     handle = await client.submit("sync", limits={"crm": 1})
 
-    dry = await apply(client, {"shop": []}, prune=True, dry_run=True)
-    kept = await apply(client, {"shop": []}, prune=True)
+    dry = await apply(client, {"shop": []}, application="a", prune=True, dry_run=True)
+    kept = await apply(client, {"shop": []}, application="a", prune=True)
     await client.cancel(handle.id)
 
     assert dry == kept == ["limit crm kept"]
-    assert await apply(client, {"shop": []}, prune=True) == ["limit crm deleted"]
+    assert await apply(client, {"shop": []}, application="a", prune=True) == ["limit crm deleted"]
 
 
 async def test_pruning_removes_only_what_the_modules_own(client):
@@ -78,7 +78,7 @@ async def test_pruning_removes_only_what_the_modules_own(client):
     await apply(client, {"shop": [crm(), Queue("images", weight=2), scheduled()]})
 
     kept = await apply(client, {"shop": []})
-    pruned = await apply(client, {"shop": []}, prune=True)
+    pruned = await apply(client, {"shop": []}, prune=True, taken_over=("shop",))
 
     assert kept == ["schedule report kept", "queue images kept", "limit crm kept"]
     assert pruned == ["schedule report deleted", "queue images deleted", "limit crm disowned"]
@@ -106,10 +106,10 @@ async def test_items_without_an_owner_are_adopted(client):
     ids=["by its name", "with its function"],
 )
 async def test_a_renamed_schedule_replaces_the_old_one_and_stays_paused(client, new):
-    await apply(client, {"shop": [scheduled(), scheduled("other", "0 9 * * *")]})
+    await apply(client, {"shop": [scheduled(), scheduled("other", "0 9 * * *")]}, application="a")
     await client.pause_schedule("report", note="holidays")
 
-    changes = await apply(client, {"shop": [new]})
+    changes = await apply(client, {"shop": [new]}, application="a")
 
     assert changes == ["schedule report renamed", "schedule nightly created", "schedule other kept"]
     shown = [(each["name"], each["paused"], each["note"]) for each in await client.schedules()]
@@ -140,6 +140,46 @@ async def test_named_applications_may_have_modules_of_the_same_name(client):
     await apply(client, {"tasks": [scheduled("other")]}, application="mail", prune=True)
 
     assert await owners(client) == {"other": ["mail:tasks"], "report": ["shop:tasks"]}
+
+
+@pytest.mark.parametrize("dry_run", [False, True])
+@pytest.mark.parametrize(
+    ("theirs", "ours", "prune"),
+    [
+        (crm(), scheduled("digest"), True),
+        (Queue("images", weight=2), scheduled("digest"), True),
+        (scheduled(), scheduled("digest", "@hourly"), True),
+        (scheduled(queue="shop"), task("report", queue="blog")(lambda: None), True),
+        (scheduled(), scheduled("digest"), False),
+    ],
+    ids=["limit", "queue", "schedule", "type in another queue", "schedule that seems renamed"],
+)
+async def test_a_module_of_the_same_name_removes_nothing(client, theirs, ours, prune, dry_run):
+    await apply(client, {"tasks": [theirs]})
+    before = await owners(client)
+
+    with pytest.raises(ConfigurationError, match=r"would remove the .* --take-over tasks once"):
+        await apply(client, {"tasks": [ours]}, prune=prune, dry_run=dry_run)
+
+    assert await owners(client) == before
+
+
+async def test_the_schedule_of_a_remaining_handler_is_pruned_without_an_application(client):
+    await apply(client, {"tasks": [scheduled(queue="shop")]})
+
+    changes = await apply(client, {"tasks": [task("report", queue="shop")(lambda: 1)]}, prune=True)
+
+    assert changes == ["schedule report deleted"]
+
+
+async def test_an_application_takes_over_what_it_applied_without_a_name(client):
+    await apply(client, {"tasks": [crm(), scheduled(), Queue("images", weight=2)]})
+
+    named = {"application": "shop", "prune": True}
+    await apply(client, {"tasks": [crm(20), scheduled()]}, taken_over=("tasks",), **named)
+    await apply(client, {"tasks": [crm(20)]}, **named)
+
+    assert await owners(client) == {"crm": ["shop:tasks"]}
 
 
 @pytest.mark.parametrize(
@@ -179,7 +219,7 @@ async def test_a_pattern_takes_over_from_the_modules_of_its_package_only(client)
     await apply(client, {"shopping": [Limit("other", concurrency=1)]})
     await apply(client, {"shop.main": [Limit("theirs", concurrency=1)]}, application="b")
 
-    changes = await apply(client, {"shop.*": [crm(20)]}, prune=True)
+    changes = await apply(client, {"shop.*": [crm(20)]}, prune=True, taken_over=("shop.*",))
 
     assert changes == ["limit crm updated", "schedule report deleted"]
     assert await owners(client) == {

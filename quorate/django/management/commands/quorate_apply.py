@@ -35,8 +35,8 @@ class Command(BaseCommand):
             "--application",
             metavar="NAME",
             default=os.environ.get("QUORATE_APPLICATION") or None,
-            help="Name of your project, if several share the cluster. It separates their modules,"
-            " but not their task types, whose names hold for the whole cluster.",
+            help="Name of your project. It owns what you apply, and may prune it. The names of task"
+            " types still hold for the whole cluster.",
         )
         add(
             "--take-over",
