@@ -62,7 +62,8 @@ class Session:
         self.has_left = False
         self.stalls_at = math.inf  # When the lack of a tick becomes a stall.
         self.refused: tuple[int, Object] | None = None  # Status and body of a failed registration.
-        self._description = description
+        self._declared = description
+        self._description = description  # Without what the current node has refused.
         self._overdue = OverdueLeases()
         # The timeouts that `give_up` must report before the worker leaves, by lease token.
         self._last_failures: dict[int, Object] = {}
@@ -158,7 +159,7 @@ class Session:
         self.calls.is_connected = True
         self._is_leaving = self._may_name_arriving = False
         self._arrived_token, self._arrived_at = 0, -math.inf
-        self._description = replace(self._description, replay=NEWEST_REPLAY)
+        self._description = replace(self._declared, replay=NEWEST_REPLAY)
         if self.heartbeat_seconds is None:
             self._register()
         else:

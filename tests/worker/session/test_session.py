@@ -136,6 +136,23 @@ def test_a_worker_whose_options_are_refused_registers_without_them() -> None:
     assert wire.said() == [("register", "w1", "w", 2, ("q",), ("t",), ())]
 
 
+def test_the_next_node_gets_the_options_that_an_older_one_has_refused() -> None:
+    options = {"t": {"queue": "q", "aliases": ["old"]}}
+    wire = Wire()
+    wire.session = Session(
+        Description(name="w", slots=2, queues=("q",), types=("t",), options=options), lambda: "w1"
+    )
+    wire.session.connected()
+    first = wire.said()
+    errors = [{"field": "options.t.aliases", "message": "unknown field"}]
+    wire.answer("register", 422, {"code": "invalid", "errors": errors})
+    wire.said()
+
+    wire.session.connected()
+
+    assert wire.said() == first
+
+
 def test_only_the_wrong_options_are_left_out() -> None:
     options: dict[str, dict[str, Any]] = {
         "a": {"queue": "q"},
