@@ -51,6 +51,7 @@ class Refusal(StrEnum):
     # Other modules own the limit, queue or schedule, and have declared other settings.
     OWNED_BY_OTHERS = "owned_by_others"
     LIMITS_FULL = "limits_full"  # Too many concurrency and rate limits are defined.
+    SETTINGS_INVALID = "settings_invalid"  # Together with the stored settings that it keeps.
     TASK_ENDED = "task_ended"  # The task takes no more signals.
     STEPS_FULL = "steps_full"  # The task has too many steps for another signal.
     STEP_UNKNOWN = "step_unknown"

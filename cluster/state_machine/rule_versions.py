@@ -333,3 +333,5 @@ ALL_TYPES_PREFETCHED_FROM: Final = 11
 DIAGNOSES_FROM: Final = 11
 # An action selects a workflow by the error of its step (`records/error_filters.py`).
 INNERMOST_ERRORS_FROM: Final = 11
+# A change of a queue or a limit can keep the other settings (`flow_control/merging.py`).
+MERGED_SETTINGS_FROM: Final = 11

@@ -5,6 +5,8 @@ The command line imports this module, so it must not import the server.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from quorate.cluster.constants import COUNT_MAX
 from quorate.cluster.state_machine.records.settings import Rate
 from quorate.protocol import types
@@ -40,6 +42,16 @@ def _check_rate() -> Check[Rate | None]:
 
 
 check_rate = _check_rate()
+
+
+def keep_field(attributes: Mapping[str, str]) -> Field[tuple[str, ...]]:
+    """The field `keep`. *attributes* has the state machine's name for each setting."""
+    return Field(
+        "keep",
+        field_types.list_of(field_types.one_of(attributes), items_max=len(attributes)),
+        "The settings that keep their stored values, whatever the request has for them.",
+        default=[],
+    )
 
 
 def serialize_rate(rate: Rate | None) -> types.Rate | None:

@@ -15,10 +15,16 @@ from quorate.cluster.state_machine.flow_control.queries import (
 )
 from quorate.cluster.state_machine.owners.disowning import Kind
 from quorate.cluster.state_machine.records.settings import LimitSettings
+from quorate.cluster.state_machine.rule_versions import MERGED_SETTINGS_FROM
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.access.roles import MONITOR, OPERATE
 from quorate.gateway.resources import owners
-from quorate.gateway.resources.flow_control import check_maximum, check_rate, serialize_rate
+from quorate.gateway.resources.flow_control import (
+    check_maximum,
+    check_rate,
+    keep_field,
+    serialize_rate,
+)
 from quorate.gateway.routing.calls import Body, BodyParser, Call
 from quorate.gateway.routing.resource import (
     ALL_QUEUES,
@@ -70,7 +76,9 @@ ONLY_IF_MISSING = Field(
     "If the limit exists, change nothing and return it as it is.",
     default=False,
 )
+KEEP = keep_field({PER.name: "per_tenant", CONCURRENCY.name: "concurrency", RATE.name: "rate"})
 _NOT_NULL: Schema = {"not": {"type": "null"}}
+_NOT_EMPTY: Schema = {"type": "array", "minItems": 1}
 SETTINGS = Shape(
     "LimitSettings",
     CONCURRENCY,
@@ -78,10 +86,11 @@ SETTINGS = Shape(
     PER,
     owners.OWNERS,
     ONLY_IF_MISSING,
+    KEEP,
     rule={
         "anyOf": [
-            {"required": [field.name], "properties": {field.name: _NOT_NULL}}
-            for field in (CONCURRENCY, RATE)
+            {"required": [field.name], "properties": {field.name: schema}}
+            for field, schema in ((CONCURRENCY, _NOT_NULL), (RATE, _NOT_NULL), (KEEP, _NOT_EMPTY))
         ]
     },
 )
@@ -90,7 +99,7 @@ TENANT = Field("tenant", check_tenant, "End only the pause of this tenant.")
 
 def _command_of(body: Body) -> SetLimit:
     fields = SETTINGS.read(body.value)
-    if not fields.has_errors and fields[CONCURRENCY] is None and fields[RATE] is None:
+    if not (fields.has_errors or fields[CONCURRENCY] or fields[RATE] or fields[KEEP]):
         fields.refuse("", "give concurrency, rate, or both")
     problems.raise_errors(fields)
     return SetLimit(
@@ -98,6 +107,7 @@ def _command_of(body: Body) -> SetLimit:
         LimitSettings(fields[CONCURRENCY], fields[RATE], bool(fields[PER])),
         owners=fields[owners.OWNERS],
         only_if_missing=fields[ONLY_IF_MISSING],
+        kept=fields[KEEP],
     )
 
 
@@ -142,10 +152,12 @@ async def get_limit(call: Call, name: str, reading: Reading) -> Reply[types.Limi
     is_audited=True,
     body=BodyParser(SETTINGS, _command_of),
     statuses=[200, 201],
-    problems=["limits_full", *owners.PROBLEMS],
+    problems=["limits_full", "upgrade_pending", *owners.PROBLEMS],
 )
 async def set_limit(call: Call, name: str, command: SetLimit) -> Reply[types.Limit]:
     """Create or replace a limit. It applies to all tasks that list it in their `limits`."""
+    if command.kept:
+        await call.service.check_rules(MERGED_SETTINGS_FROM, "`keep`")
     committed = await call.service.propose(command)
     view = (await call.service.read_after(GetLimit(name), committed.index)).value
     # The limit was set, even if another request has already deleted it.

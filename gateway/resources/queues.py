@@ -17,6 +17,7 @@ from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.cluster.state_machine.owners.disowning import Kind
 from quorate.cluster.state_machine.records.settings import QueueSettings
+from quorate.cluster.state_machine.rule_versions import MERGED_SETTINGS_FROM
 from quorate.cluster.state_machine.scheduling.commands import PauseQueue, ResumeQueue
 from quorate.cluster.state_machine.scheduling.queries import (
     CountWorkers,
@@ -34,7 +35,12 @@ from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.gateway import time_slices
 from quorate.gateway.access.roles import MONITOR, OPERATE
 from quorate.gateway.resources import owners
-from quorate.gateway.resources.flow_control import check_maximum, check_rate, serialize_rate
+from quorate.gateway.resources.flow_control import (
+    check_maximum,
+    check_rate,
+    keep_field,
+    serialize_rate,
+)
 from quorate.gateway.resources.operations import start_operation
 from quorate.gateway.routing.calls import Body, BodyParser, Call
 from quorate.gateway.routing.resource import (
@@ -110,9 +116,11 @@ TENANT_RATE = Field(
 TENANT_WEIGHTS = Field(
     "tenant_weights",
     _check_tenant_weights(),
-    "Each tenant's relative share of task starts. Tenants that are not listed have weight 1.",
+    "Each tenant's relative share of task starts. Tenants that are not listed have weight 1, or"
+    " their stored weight if `keep` names this setting.",
     default={},
 )
+KEEP = keep_field({name: name for name in QueueSettings._fields})
 SETTINGS = Shape(
     "QueueSettings",
     MAX_CONCURRENCY,
@@ -123,6 +131,7 @@ SETTINGS = Shape(
     TENANT_RATE,
     TENANT_WEIGHTS,
     owners.OWNERS,
+    KEEP,
 )
 
 
@@ -137,7 +146,9 @@ def _command_of(body: Body) -> SetQueue:
         tenant_rate=fields[TENANT_RATE],
         tenant_weights=fields[TENANT_WEIGHTS],
     )
-    return SetQueue(body.call.path["name"], settings, owners=fields[owners.OWNERS])
+    return SetQueue(
+        body.call.path["name"], settings, owners=fields[owners.OWNERS], kept=fields[KEEP]
+    )
 
 
 @resource.get("", roles=MONITOR, scope=OWN_QUEUES, query=PAGING.query)
@@ -170,10 +181,12 @@ async def get_queue(call: Call, name: str, reading: Reading) -> Reply[types.Queu
     retry=RetrySafety.ALWAYS,
     is_audited=True,
     body=BodyParser(SETTINGS, _command_of),
-    problems=["queues_full", *owners.PROBLEMS],
+    problems=["queues_full", "upgrade_pending", *owners.PROBLEMS],
 )
 async def set_queue(call: Call, name: str, command: SetQueue) -> Reply[types.Queue]:
-    """Replace all settings of a queue. A setting that is omitted or null is removed."""
+    """Replace all settings of a queue, except those in `keep`. An omitted one is removed."""
+    if command.kept:
+        await call.service.check_rules(MERGED_SETTINGS_FROM, "`keep`")
     committed = await call.service.propose(command)
     view = (await call.service.read_after(GetQueue(name), committed.index)).value
     [queue] = await _serialize_queues(call.service, [view or _empty_queue(name)])

@@ -128,7 +128,12 @@ _BY_STATUS = {
     417: "expectation_failed",
 }
 # These refusals say that a field is invalid. Their details begin with its name.
-_OF_FIELDS = (Refusal.STEP_UNKNOWN, Refusal.DEPENDENCY_UNKNOWN, Refusal.CLOCK_AHEAD)
+_OF_FIELDS = (
+    Refusal.STEP_UNKNOWN,
+    Refusal.DEPENDENCY_UNKNOWN,
+    Refusal.CLOCK_AHEAD,
+    Refusal.SETTINGS_INVALID,
+)
 _RETRIED_LATER = tuple(
     code for code, problem_type in PROBLEM_TYPES.items() if problem_type.status in (429, 503)
 )

@@ -31,7 +31,7 @@ KEPT_FIELDS = frozenset({
     "in_maintenance",
     # Queues and limits.
     "max_concurrency", "rate", "max_length", "weight", "tenant_concurrency", "tenant_rate",
-    "tenant_weights", "concurrency", "per", "only_if_missing", "owners",
+    "tenant_weights", "concurrency", "per", "only_if_missing", "keep", "owners",
     # Schedules, and the options of their tasks and of types.
     "cron", "every", "timezone", "overlap", "catch_up", "jitter", "starts_at", "ends_at",
     "priority", "max_attempts", "backoff", "timeout", "ttl", "retention", "requires", "limits",

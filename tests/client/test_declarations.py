@@ -83,7 +83,9 @@ def test_a_declaration_accepts_what_its_route_accepts(kind, shape, least):
             return False
 
     names = [
-        field.name for field in shape.fields if field.name not in ("owners", "only_if_missing")
+        field.name
+        for field in shape.fields
+        if field.name not in ("owners", "only_if_missing", "keep")
     ]
     cases = [least | {name: value} for name in names for value in VALUES]
 

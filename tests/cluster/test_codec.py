@@ -241,6 +241,12 @@ WRITTEN = {
     SetLimit(
         "l", LimitSettings(1), owners=("m",), only_if_missing=True
     ): "9621a16c9301c0c2a764656661756c7491a16dc3",
+    SetLimit(
+        "l", LimitSettings(1), kept=("rate",)
+    ): "9721a16c9301c0c2a764656661756c7490c291a472617465",
+    SetQueue(
+        "q", QueueSettings(1), kept=("rate",)
+    ): "9620a1719701c0c001c0c090a764656661756c749091a472617465",
     Disown(Kind.LIMIT, "l", ("m",)): "952ba56c696d6974a16c91a16da764656661756c74",
     ResumeLimit("l", "t"): "9428a16ca174a764656661756c74",
     DeleteLimit("l"): "9322a16ca764656661756c74",

@@ -239,7 +239,9 @@ async def test_a_released_node_gets_declared_limits_from_a_worker_and_from_apply
         )
 
         assert [each.change async for each in changes] == ["updated"]
-        assert (await client.limit("crm"))["concurrency"] == 2
+        assert (await client.set_limit("crm", per="tenant"))["concurrency"] == 2
+        await client.set_queue("mail", max_length=5)
+        assert (await client.set_queue("mail", weight=2))["max_length"] == 5
 
 
 @pytest.mark.integration

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
-from quorate.cluster.state_machine.flow_control import pauses
+from quorate.cluster.state_machine.flow_control import merging, pauses
 from quorate.cluster.state_machine.flow_control.commands import (
     DeleteLimit,
     SetLimit,
@@ -24,7 +24,7 @@ from quorate.cluster.state_machine.records.ready.sub_queues import (
     SubQueue,
     TaskList,
 )
-from quorate.cluster.state_machine.records.settings import NO_SETTINGS
+from quorate.cluster.state_machine.records.settings import NO_SETTINGS, LimitSettings
 from quorate.cluster.state_machine.records.tasks import SharedSpec
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import (
@@ -47,23 +47,26 @@ def set_queue(state: State, command: SetQueue) -> SettingsChanged | Refused:
     """Replace a queue's settings, and lease the tasks that may start now.
 
     Refused: UPGRADE_PENDING before state machine version 3; QUEUES_FULL when too many queues have
-    settings; and any refusal of `claim` (`owners/records.py`).
+    settings; and any refusal of `merging` or of `claim` (`owners/records.py`).
     """
     if state.machine_version < FLOW_CONTROL_FROM:
         return _limits_unavailable(state)
     queues = state.open_tables().queues
     existing = queues.by_name.get(command.queue)
     before = NO_SETTINGS if existing is None else existing.settings
+    settings = merging.of_queue(command, before)
+    if isinstance(settings, Refused):
+        return settings
     owners = claim(
         () if existing is None else existing.owners,
         command.owners,
         item=f"queue {command.queue}",
-        is_change=before != command.settings,
+        is_change=before != settings,
         version=state.machine_version,
     )
     if isinstance(owners, Refused):
         return owners
-    if before == command.settings:
+    if before == settings:
         if existing is not None and before != NO_SETTINGS:
             set_owners(state, existing, owners)
         return SettingsChanged(command.queue, is_duplicate=True)
@@ -76,12 +79,12 @@ def set_queue(state: State, command: SetQueue) -> SettingsChanged | Refused:
 
     queue = queues.open(command.queue)
     had_weights = queues.turns.weighted > 0
-    queues.set_settings(queue, command.settings)
+    queues.set_settings(queue, settings)
     if had_weights != (queues.turns.weighted > 0):
         _rebuild_lines(state)
     limit_queue(state, queue)
     state.emit_cluster_event("queue_changed", queue=queue.name)
-    if command.settings == NO_SETTINGS:
+    if settings == NO_SETTINGS:
         queue.owners = ()  # There is nothing left to own.
     else:
         set_owners(state, queue, owners)
@@ -101,7 +104,7 @@ def set_limit(state: State, command: SetLimit) -> SettingsChanged | Refused:
     """Create or replace a limit, and lease the tasks that may start now.
 
     Refused: UPGRADE_PENDING before state machine version 3; LIMITS_FULL when there are too many
-    limits; and any refusal of `claim` (`owners/records.py`).
+    limits; and any refusal of `merging` or of `claim` (`owners/records.py`).
     """
     if state.machine_version < FLOW_CONTROL_FROM:
         return _limits_unavailable(state)
@@ -110,16 +113,19 @@ def set_limit(state: State, command: SetLimit) -> SettingsChanged | Refused:
     existing = state.flow.by_key.get(command.name)
     if existing is not None and command.only_if_missing:
         return SettingsChanged(command.name, is_duplicate=True)
+    settings = merging.of_limit(command, LimitSettings() if existing is None else existing.settings)
+    if isinstance(settings, Refused):
+        return settings
     owners = claim(
         () if existing is None else existing.owners,
         command.owners,
         item=f"limit {command.name}",
-        is_change=existing is None or existing.settings != command.settings,
+        is_change=existing is None or existing.settings != settings,
         version=state.machine_version,
     )
     if isinstance(owners, Refused):
         return owners
-    reply = _replace_limit(state, command, existing)
+    reply = _replace_limit(state, command.name, settings, existing)
     if not isinstance(reply, Refused):
         set_owners(state, state.flow.by_key[command.name], owners)
     return reply
@@ -138,11 +144,11 @@ def set_owners(state: State, item: Limit | Queue, owners: Owners) -> None:
 
 
 def _replace_limit(
-    state: State, command: SetLimit, existing: Limit | None
+    state: State, name: str, settings: LimitSettings, existing: Limit | None
 ) -> SettingsChanged | Refused:
     flow = state.flow
-    if existing is not None and existing.settings == command.settings:
-        return SettingsChanged(command.name, is_duplicate=True)
+    if existing is not None and existing.settings == settings:
+        return SettingsChanged(name, is_duplicate=True)
     if existing is None and len(flow.by_key) >= LIMITS_MAX:
         return Refused(
             Refusal.LIMITS_FULL,
@@ -150,7 +156,7 @@ def _replace_limit(
             ("limits_full", LIMITS_MAX),
         )
 
-    limit = Limit(command.name, command.settings)
+    limit = Limit(name, settings)
     if existing is not None:
         flow.remove(existing)
         limit.owners = existing.owners
@@ -162,12 +168,12 @@ def _replace_limit(
     elif existing is not None:
         pauses.drop_all(state, existing)
     for spec in _running_specs(state):
-        for name, units in spec.limits:
-            if name == command.name:
+        for used, units in spec.limits:
+            if used == name:
                 _count(state, limit.limiter(spec.tenant), units)
-    _reattach_users(state, command.name)
-    state.emit_cluster_event("limit_changed", error=f"limit {command.name}")
-    return SettingsChanged(command.name, is_new=existing is None)
+    _reattach_users(state, name)
+    state.emit_cluster_event("limit_changed", error=f"limit {name}")
+    return SettingsChanged(name, is_new=existing is None)
 
 
 @handles(

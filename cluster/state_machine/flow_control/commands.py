@@ -31,6 +31,8 @@ class SetQueue(Command[SettingsChanged | Refused]):
     namespace: str = DEFAULT_NAMESPACE
     # The modules of the user's program that declare these settings: see `owners/records.py`.
     owners: tuple[str, ...] = field(default=(), metadata={"since": 4})
+    # The settings that keep their stored values: see `merging.py`.
+    kept: tuple[str, ...] = field(default=(), metadata={"since": 11})
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +47,8 @@ class SetLimit(Command[SettingsChanged | Refused]):
     owners: tuple[str, ...] = field(default=(), metadata={"since": 4})
     # If true, an existing limit stays unchanged.
     only_if_missing: bool = field(default=False, metadata={"since": 4})
+    # The settings that keep their stored values: see `merging.py`.
+    kept: tuple[str, ...] = field(default=(), metadata={"since": 11})
 
 
 @dataclass(frozen=True, slots=True)

@@ -108,10 +108,12 @@ const limit = ({ name, settings, owners }) =>
 		question: `Limit ${name}?`,
 		detail: `It applies at once. Running tasks continue.${declaredNote({ owners })}`,
 		fields: limitFields(settings.max_concurrency, settings.rate),
-		run(values) {
+		async run(values) {
 			const { concurrency, rate } = parseLimitFields(values, settings.rate);
+			// The other settings may have changed while the dialog was open.
+			const current = await read(`queues/${part(name)}`);
 			return change("PUT", `queues/${part(name)}`, {
-				...settings,
+				...current.settings,
 				max_concurrency: concurrency,
 				rate,
 			});

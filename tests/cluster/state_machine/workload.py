@@ -474,9 +474,10 @@ def flow_draws(
         tenant_weights=(("a", 2),),
     )  # fmt: skip
     owners = owners_at(index, machine)
+    given = {"owners": owners, "kept": ("rate",) if machine.version >= 11 and index % 2 else ()}
     return (
-        (2, SetQueue(rng.choice(QUEUES), rng.choice((queue, QueueSettings())), owners=owners)),
-        (2, SetLimit("api", LimitSettings(concurrency, rate, rng.random() < 0.5), owners=owners)),
+        (2, SetQueue(rng.choice(QUEUES), rng.choice((queue, QueueSettings())), **given)),
+        (2, SetLimit("api", LimitSettings(concurrency, rate, rng.random() < 0.5), **given)),
         (2, Disown(*ITEMS[index // 3 % 3], owners) if owners else DeleteLimit("api")),
     )
 

@@ -63,6 +63,9 @@ def described(url: str) -> dict[str, Any]:
     submission["debounce_max"] = {"enum": [submission["debounce"]["maximum"]]}
     submission["debounce_at"] = {"enum": ["2020-01-31T12:00:00.000001Z"]}
     del document["components"]["schemas"]["Resume"]["properties"]["from"]
+    # Nor whether a limit has a concurrency or a rate to keep.
+    limit = document["components"]["schemas"]["LimitSettings"]
+    del limit["properties"]["keep"], limit["then"]["anyOf"][-1]
     # Nor that two lists have the same length.
     del document["components"]["schemas"]["Emission"]["properties"]["steps"]
     # These values of a step need a certain `replay` in the request around it.

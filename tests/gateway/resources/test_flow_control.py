@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
 
 import aiohttp
 import pytest
 
 from quorate.client.client import Client
+from quorate.client.errors import InvalidRequest
 from quorate.protocol.wire.ids import new_id
 from tests.gateway.calls import call
 from tests.intervals import DECADE
@@ -75,6 +77,28 @@ async def test_settings_that_are_left_out_are_removed(
 
     assert fewer["settings"] == UNSET | {"max_length": 7}
     assert none["settings"] == UNSET
+
+
+async def test_simultaneous_changes_keep_each_other(url: str, queue: str, name: str) -> None:
+    async with Client(url) as client:
+        await client.set_limit(name, concurrency=1)
+
+        await asyncio.gather(
+            *(client.set_queue(queue, **{setting: value}) for setting, value in SETTINGS.items()),
+            client.set_queue(queue, tenant_weights={"other": 2}),
+            client.set_limit(name, concurrency=2),
+            client.set_limit(name, per="tenant"),
+        )
+
+        weights = {"tenant_weights": {"acme": 10, "other": 2}}
+        assert (await client.queue(queue))["settings"] == SETTINGS | weights
+        limit = await client.limit(name)
+        assert (limit["concurrency"], limit["per"]) == (2, "tenant")
+        reset = await client.set_queue(queue, tenant_weights={"acme": 1})
+        assert reset["settings"]["tenant_weights"] == {"other": 2}
+        assert (await client.set_queue(queue, **dict.fromkeys(UNSET)))["settings"] == UNSET
+        with pytest.raises(InvalidRequest, match="give concurrency, rate, or both"):
+            await client.set_limit(name, concurrency=None)
 
 
 @pytest.mark.slow
