@@ -7,6 +7,7 @@ An *item* is a limit, a queue or a schedule, and its *owners* are the modules th
 
 from __future__ import annotations
 
+import contextlib
 import json
 import logging
 import shlex
@@ -22,7 +23,7 @@ from quorate.client.schedules import schedule_body, times_of
 from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.access.roles import Role, queues_with
-from quorate.node.type_owners import TypeOwners, application_of, type_options_for
+from quorate.node.type_owners import TypeOwners, application_of, set_type_options
 from quorate.worker.loading.declared import (
     Declared,
     Key,
@@ -34,6 +35,7 @@ from quorate.worker.loading.encryption_rules import apply_encryption_rules
 from quorate.worker.loading.handlers import queue_of
 from quorate.worker.loading.modules import covers
 from quorate.worker.schedules import Stated
+from quorate.worker.tasks import options_of
 
 log = logging.getLogger(__name__)
 
@@ -96,6 +98,8 @@ async def apply_declarations(
     plan.check_removals(steps)
     await _check_token(client, steps)
     handlers = handlers_of(modules)
+    with contextlib.suppress(RequestRefused):  # `apply_types` reports that.
+        await set_type_options(client, handlers, dry_run=True)
     type_owners = TypeOwners(client, handlers, options.application, [*modules], options.taken_over)
     shared = await type_owners.check()
     if not options.dry_run:
@@ -114,15 +118,14 @@ async def apply_declarations(
 async def apply_types(client: Client, modules: Modules, options: ApplyOptions) -> list[Change]:
     """Make the handlers' options the defaults of their types, and return what that changes.
 
-    Call `apply_declarations` first, which checks that no other application owns them.
+    Call `apply_declarations` first, which checks that they are valid, and ours to set.
     A refusal is only logged, because most workers set these options when they register.
     """
-    type_options = await type_options_for(client, handlers_of(modules))
+    handlers = handlers_of(modules)
     try:
-        body = {"options": type_options, "dry_run": options.dry_run}
-        reply = await client.call("set_type_options", body)
+        reply = await set_type_options(client, handlers, dry_run=options.dry_run)
     except RequestRefused as error:
-        if any(type_options.values()):
+        if any(options_of(handlers).values()):
             log.warning("the options of @task were not applied: %s", error)
         return []
     notes: dict[str, list[str]] = {name: [] for name in reply["changed"]}

@@ -36,14 +36,27 @@ def application_of(owner: str) -> str:
     return owner.rpartition(":")[0]
 
 
-async def type_options_for(client: Client, handlers: Handlers) -> dict[str, Object]:
-    """The options of each type, without the aliases if the cluster is too old for them."""
+async def set_type_options(client: Client, handlers: Handlers, *, dry_run: bool) -> Object:
+    """Store the options of each type, without the aliases if the cluster is too old for them.
+
+    Raises:
+        ConfigurationError: an option is invalid.
+        RequestRefused: the token may not store them.
+    """
     options = options_of(handlers)
     renamed = [of_type for of_type in options.values() if "aliases" in of_type]
     if renamed and (await client.cluster())["rules"] < SCOPED_KEYS_FROM:
         for of_type in renamed:
             del of_type["aliases"]
-    return options
+    changes: Object = {"changed": [], "options": []}
+    for batch in _batches(list(options)):
+        body = {"options": {type_: options[type_] for type_ in batch}, "dry_run": dry_run}
+        try:
+            reply = await client.call("set_type_options", body)
+        except InvalidRequest as error:
+            raise ConfigurationError(f"an option of @task is invalid: {error}") from None
+        changes = {part: changes[part] + reply[part] for part in changes}
+    return changes
 
 
 class TypeOwners:
@@ -135,11 +148,7 @@ class TypeOwners:
             return []
         handlers = {type_: self._handlers[type_] for type_ in types}
         rules = await apply_encryption_rules(self._client, handlers, dry_run=True)
-        body = {"options": await type_options_for(self._client, handlers), "dry_run": True}
-        try:
-            changed = (await self._client.call("set_type_options", body))["changed"]
-        except InvalidRequest as error:
-            raise ConfigurationError(f"an option of @task is invalid: {error}") from None
+        changed = (await set_type_options(self._client, handlers, dry_run=True))["changed"]
         return sorted({*changed, *(type_ for type_, _ in rules)})
 
     def _refusal(self, type_: str, owner: str) -> str:

@@ -187,6 +187,7 @@ async def test_an_application_takes_over_what_it_applied_without_a_name(client):
     [
         ([crm(), scheduled(limits=[crm(5)])], "the limit crm is declared twice: Limit"),
         ([crm(), scheduled(priority=99)], "the schedule report is invalid: .*priority"),
+        ([crm(), task("pay", max_attempts=0)(lambda: 1)], "@task is invalid: .*pay.max_attempts"),
     ],
 )
 async def test_a_mistake_changes_nothing(client, objects, message):
@@ -247,6 +248,13 @@ async def test_each_changed_option_is_printed(client):
         'queue: "shop" -> "blog", timeout: unset -> 0.5, ttl: 60 -> unset,'
         ' limits: {"crm": 1} -> unset'
     )
+
+
+@pytest.mark.slow
+async def test_the_options_of_more_types_than_fit_into_a_request_are_applied(client):
+    handlers = [task(f"type{number}", priority=7)(lambda: None) for number in range(1_001)]
+
+    assert len(await apply_mail(client, {"tasks": handlers})) == 1_001
 
 
 async def test_every_option_of_a_type_can_be_printed(client):
