@@ -24,6 +24,7 @@ from quorate.celery.patience import broker_timeouts, call_options
 from quorate.celery.publisher import Publisher
 from quorate.celery.settings import report_for_broker
 from quorate.client.errors import RequestRefused
+from quorate.cluster.errors import ConfigurationError
 from quorate.protocol.wire.ids import new_id
 
 PURGE_POLL_SECONDS = 0.05
@@ -214,6 +215,13 @@ class Transport(base.Transport):
 
     def __init__(self, client: Any, **options: object) -> None:
         super().__init__(client, **options)
+        if client.transport_options.get("global_keyprefix"):
+            # If it were ignored, applications that it has kept apart would run each other's tasks.
+            raise ConfigurationError(
+                "Quorate does not support global_keyprefix: remove it from"
+                " broker_transport_options, and give each application its own path in the URL,"
+                " as in quorate://HOST:5000/shop"
+            )
         address = parse_address(";".join([*client.alt, client.hostname]))
         # `celery inspect stats` shows all fields of the connection except the password.
         client.password = address.token or client.password

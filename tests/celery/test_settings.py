@@ -6,8 +6,11 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 from celery.app.defaults import DEFAULTS
+from kombu import Connection
 
 from quorate.celery.settings import OF_BACKEND, OF_BROKER
+from quorate.celery.transport import Transport
+from quorate.cluster.errors import ConfigurationError
 from tests.celery.conftest import WAIT
 
 OTHER_BACKENDS = """
@@ -116,12 +119,20 @@ def said_by_a_producer(site, *queues):
     return program.communicate(timeout=WAIT)[1]
 
 
+def test_a_prefix_that_would_not_keep_applications_apart_is_refused(free_port):
+    options = {"global_keyprefix": "staging"}
+    url = f"quorate://127.0.0.1:{free_port}"
+
+    with pytest.raises(ConfigurationError, match=r"global_keyprefix: .* its own path"):
+        Connection(url, transport=Transport, transport_options=options).connect()
+
+
 @pytest.mark.integration
 def test_settings_without_effect_are_reported_once_and_without_their_values(make_site):
     site = make_site(
         broker_pool_limit=0,
         broker_use_ssl=True,
-        broker_transport_options={"global_keyprefix": "secret", "max_retries": 1},
+        broker_transport_options={"sep": "secret", "max_retries": 1},
         result_backend_transport_options={"master_name": "secret"},
         redis_username="secret",
     )
@@ -130,7 +141,7 @@ def test_settings_without_effect_are_reported_once_and_without_their_values(make
 
     assert "secret" not in said
     assert sorted(re.findall(r"does not support (\S+):", said)) == [
-        "broker_transport_options['global_keyprefix']",
+        "broker_transport_options['sep']",
         "broker_use_ssl",
         "queue_arguments['x-message-ttl']",
         "redis_username",
