@@ -100,7 +100,8 @@ def test_a_scheduled_task_runs_in_a_process_with_the_projects_middleware(
     assert (value.pop("pid") == process.pid) == bool(arguments)
     assert value == {"title": "nightly", "orders": 1, "type": "shop.tasks.print_orders"}
     assert limit["concurrency"] == 2
-    assert capsys.readouterr().out.count("created") == 2
+    rows = [line.split() for line in capsys.readouterr().out.splitlines()]
+    assert {row[0] for row in rows if "created" in row} == {"encryption", "limit", "schedule"}
 
 
 def test_without_a_list_of_queues_it_serves_any_queue(environment, finish):
