@@ -28,7 +28,6 @@ from quorate.tracing.active import current_ids
 _VARYING_PARTS = re.compile(r"\S*:\d+\S*|\d+")
 _WORD = re.compile(r'[^\s"=]+')  # A value that needs no quotes in a line of text.
 
-LEVELS = ("debug", "info", "warning", "error")
 TASK_FIELDS = ("task_id", "task_type", "attempt")  # The attributes of a record of a run.
 # All other attributes of a record come from `extra=`.
 _STANDARD = frozenset({*vars(logging.makeLogRecord({})), "asctime", "message", *TASK_FIELDS})

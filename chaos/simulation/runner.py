@@ -107,21 +107,6 @@ class Report:
     attempts: dict[str, int]
     counters: dict[str, int]  # How often each notable event, such as a snapshot transfer, occurred.
 
-    def as_json(self) -> dict[str, Any]:
-        """The report as JSON-compatible values."""
-        return {
-            "seed": self.plan.seed,
-            "verdict": str(self.verdict),
-            "violations": [violation._asdict() for violation in self.violations],
-            "trace_hash": self.trace_hash,
-            "simulated_seconds": round(self.seconds, 3),
-            "events": self.events,
-            "entries": self.entries,
-            "terms": self.terms,
-            "attempts": self.attempts,
-            "happened": self.counters,
-        }
-
 
 class Simulation:
     """One run of a plan."""

@@ -80,9 +80,9 @@ class Engine:
 
     # Projects.
 
-    def containers(self, project: str, service: str = "") -> dict[tuple[str, int], str]:
+    def containers(self, project: str) -> dict[tuple[str, int], str]:
         """Return the ids of a project's containers, running or not, by service and number."""
-        labels = [f"{PROJECT}={project}", f"{SERVICE}={service}" if service else SERVICE]
+        labels = [f"{PROJECT}={project}", SERVICE]
         found = self._api.containers(all=True, filters={"label": labels})
         return {
             (container["Labels"][SERVICE], int(container["Labels"].get(NUMBER, 1))): container["Id"]

@@ -182,11 +182,6 @@ class PeerConnection(asyncio.Protocol):
         return self._dialled_peer is not None
 
     @property
-    def is_open(self) -> bool:
-        """Whether the connection is open, so that data written now can reach the peer."""
-        return self._transport is not None and not self._transport.is_closing()
-
-    @property
     def is_congested(self) -> bool:
         """Whether data is written faster than the peer receives it."""
         if self._transport is None:

@@ -44,7 +44,6 @@ NOT_REACHED = (
     "results that a parent or a dependant outside the tenant has received",
     "tasks without a tenant from a handler's own Thread or process, or a batch of several tenants",
     "what a thread that has outlived its handler, or a lost worker, submits later: erase again",
-    "what the running handlers and the thread pools of Quorate 0.4 or earlier submit",
     "unfinished uploads, which expire after ten minutes",
     "the names of the tenant and its schedules in the audit trail",
 )

@@ -31,7 +31,7 @@ from quorate.cluster.state_machine.step_values import (
     StepStatus,
     signal_of,
 )
-from quorate.cluster.state_machine.tasks import compensations
+from quorate.cluster.state_machine.tasks import compensations, step_losses
 from quorate.cluster.state_machine.uploads.queries import read_whole
 from quorate.node.commands.calls import LOOKUPS_MAX, number_of_tasks, task_if_known
 from quorate.node.commands.output import as_json
@@ -228,7 +228,7 @@ async def list_further_along(client: Client, state: State, twins: Twins, tasks: 
         line = describe(state, task, twins.ids.get(task.id))
         is_active = page["status"] not in FINAL and _restart_lead(task, page) >= 0
         is_compensating = compensations.ends_with_compensation(steps)
-        if is_compensating and any(map(compensations.is_compensation, extra)):
+        if is_compensating and any(map(step_losses.undoes, extra)):
             if is_active:
                 undone.append((task_id, line))
         elif names := [step.name for step in extra]:

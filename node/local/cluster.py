@@ -164,13 +164,13 @@ class LocalCluster:
         """The names of the workers that `start` starts."""
         return tuple(f"worker{number}" for number in range(1, self.settings.workers + 1))
 
-    async def start(self, *, timeout_seconds: float = READY_TIMEOUT_SECONDS) -> None:
+    async def start(self) -> None:
         """Start all nodes as `start_nodes` does, and then all workers.
 
         Workers start last, because another program might be listening on a node's address, and they
         would connect to it.
         """
-        await self.start_nodes(timeout_seconds=timeout_seconds)
+        await self.start_nodes()
         await self.start_workers()
 
     async def start_nodes(self, *, timeout_seconds: float = READY_TIMEOUT_SECONDS) -> None:
@@ -229,7 +229,7 @@ class LocalCluster:
             options.append("--keep-logs")
         return await self._start(name, "worker", *self.settings.modules, "--name", name, *options)
 
-    async def wait_ready(self, *, timeout_seconds: float = READY_TIMEOUT_SECONDS) -> str:
+    async def wait_ready(self) -> str:
         """Wait until all nodes agree on one leader and all workers are listed.
 
         Processes that were killed on purpose are ignored. To rule out other programs on the same
@@ -261,7 +261,7 @@ class LocalCluster:
             return leaders.pop()
 
         what = f"{', '.join(started)} to be ready"
-        return await wait_until(common_leader, what=what, timeout_seconds=timeout_seconds)
+        return await wait_until(common_leader, what=what, timeout_seconds=READY_TIMEOUT_SECONDS)
 
     async def view(self, name: str) -> types.Cluster | None:
         """A node's view of the cluster, or None if it does not answer."""

@@ -317,11 +317,6 @@ class Handler(ManyItems[R], Generic[P, R]):
         submission.returns, submission.reports = self.returns, self.reports
         return submission
 
-    @property
-    def object_parameter(self) -> str | None:
-        """The parameter that may get a whole object whose keys name no parameter."""
-        return self.reading.object_parameter
-
     @cached_property
     def returns(self) -> Annotation:
         """The annotated type of the result."""

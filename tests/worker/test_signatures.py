@@ -156,5 +156,5 @@ def test_workers_run_all_kinds_of_handlers_without_a_context():
 def test_a_handler_that_is_made_without_a_context_gives_its_first_parameter_the_data():
     handler = Handler("echo", lambda context: context, {}, has_context=False)
 
-    assert handler.object_parameter == "context"
+    assert handler.reading.object_parameter == "context"
     assert handler.call(Context(), handler.bind(handler.submission(7).data)) == 7

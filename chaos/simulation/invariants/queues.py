@@ -167,7 +167,7 @@ class Promises:
         self._losses = Losses(machine)
         self._duplicates = DuplicatePromises(machine)
         self._invariants: list[Invariant] = [
-            *(self._duplicates, TypePromises(machine), RefusalPromises(machine)),
+            *(self._duplicates, TypePromises(), RefusalPromises(machine)),
             *(kind(machine) for workload in WORKLOADS for kind in workload.invariants),
         ]
         # These two know of further reasons to remove a task.

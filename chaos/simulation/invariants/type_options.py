@@ -14,7 +14,6 @@ from typing import Any
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.events import Event
-from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import NewTask, TaskSpec
 from quorate.cluster.state_machine.schedules.commands import PutSchedule, ScheduleChanged
@@ -28,8 +27,7 @@ _TRIES = 16  # A task may fail permanently once workers have failed to start it 
 class TypePromises:
     """Tracks each type's options, the submitted tasks, and each task's failed starts."""
 
-    def __init__(self, machine: StateMachine) -> None:
-        self._machine = machine
+    def __init__(self) -> None:
         self._queues: dict[str, str | None] = {}  # Queue of each type.
         # Submitted tasks by id, without the fields that may differ in a repeated submission.
         self._submitted: dict[str, NewTask] = {}

@@ -24,7 +24,6 @@ from quorate.cluster.state_machine.step_values import (
     AFTER_FAILURE,
     BEGUN_PREFIX,
     CANCEL,
-    CLEANUP,
     OPEN,
     THIRD_REPLAY,
     TIMEOUT_PREFIX,
@@ -33,6 +32,7 @@ from quorate.cluster.state_machine.step_values import (
     StepStatus,
 )
 from quorate.cluster.state_machine.tasks import step_losses
+from quorate.cluster.state_machine.tasks.step_losses import undoes
 
 GROUP_CHARACTERS: Final = 8
 _TIMEOUTS: Final = (TIMER_PREFIX, TIMEOUT_PREFIX)
@@ -52,7 +52,7 @@ def has_compensated(task: Task) -> bool:
     steps = steps_of(task)
     if steps is None or not has_begun(task):
         return False
-    return not any(map(is_compensation, step_losses.lost_steps(steps, None)))
+    return not any(map(undoes, step_losses.lost_steps(steps, None)))
 
 
 def is_unfinished(task: Task) -> bool:
@@ -102,7 +102,7 @@ def resume_obstacle(task: Task, start: Step | None, *, goes_forward: bool) -> st
         advice = f"To go on after all: {command} --from {step.name}" if step else start_over
         return f"task {task.id} was cancelled, which only a resume from a step overrides. {advice}"
     if not goes_forward:
-        if is_compensation(start) or not has_begun(task) or has_compensated(task):
+        if undoes(start) or not has_begun(task) or has_compensated(task):
             return None
         return (
             f"task {task.id} cannot go back, because a compensation is unfinished. "
@@ -111,7 +111,7 @@ def resume_obstacle(task: Task, start: Step | None, *, goes_forward: bool) -> st
     if (reason := _forward_obstacle(task, start)) is None:
         return None
     lost = step_losses.resumed_steps(task, start, goes_forward=False)
-    work = [step for step in lost if step_losses.is_work(step) and not is_compensation(step)]
+    work = [step for step in lost if step_losses.is_work(step) and not undoes(step)]
     done = [step.name for step in work if step.status is StepStatus.COMPLETED]
     if has_begun(task) and not has_compensated(task):
         start_over = f"To finish the compensations: {command}"
@@ -157,14 +157,9 @@ def causes_of(task: Task) -> list[str]:
     return list(causes)
 
 
-def is_compensation(step: Step) -> bool:
-    """Whether *step* may undo something, or is what a retry has left of such a step."""
-    return step.compensates not in (None, CLEANUP) and step.kind is not StepKind.SLEEP
-
-
 def list_begun(steps: Steps) -> Iterator[tuple[str, bool]]:
     """The name of each compensation that has begun, and whether it has completed."""
-    for step in filter(is_compensation, steps.by_name.values()):
+    for step in filter(undoes, steps.by_name.values()):
         name = step.name.removeprefix(BEGUN_PREFIX)
         if name == step.name:
             yield name, step.status is StepStatus.COMPLETED
@@ -188,7 +183,7 @@ def ends_with_compensation(steps: Steps) -> bool:
     """Whether the last steps compensate. If the workflow has gone on, they were a fallback."""
     is_last = True  # Whether no other work follows the current step.
     for step in reversed(steps.by_name.values()):
-        if is_compensation(step):
+        if undoes(step):
             # A step in `compensating(False)`, such as an alert, has not moved the horizon.
             return is_last or (
                 step.compensates == AFTER_FAILURE and step.position > steps.horizon > 0
@@ -208,7 +203,7 @@ def _forward_obstacle(task: Task, start: Step) -> str | None:
         return _undone(task) or "that step has completed"
     lost = step_losses.resumed_steps(task, start, goes_forward=True)
     failed = [step for step in lost if step.kind is not StepKind.SLEEP or step is start]
-    failed = [step for step in failed if not is_compensation(step)]
+    failed = [step for step in failed if not undoes(step)]
     return _undone(task) or _compensates_again(start, lost, failed)
 
 
@@ -235,7 +230,7 @@ def _inventory(steps: Steps) -> str:
     work = [step for step in steps.by_name.values() if step_losses.is_work(step)]
     lists = [
         step_losses.format_names([f"{step.name} ({step.status})" for step in part], str)
-        for part in (filterfalse(is_compensation, work), filter(is_compensation, work))
+        for part in (filterfalse(undoes, work), filter(undoes, work))
     ]
     return f"Steps: {lists[0] or 'none'}. Compensations: {lists[1] or 'none'}."
 

@@ -187,7 +187,7 @@ def work_of(task_steps: Steps) -> list[Step]:
 
 
 def undoes(step: Step) -> bool:
-    """Whether *step* is a function or a child of a compensation."""
+    """Whether *step* is a function or a child of a compensation, or what a retry left of one."""
     return step.compensates not in (None, CLEANUP) and step.kind is not StepKind.SLEEP
 
 
