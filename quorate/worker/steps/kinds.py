@@ -26,6 +26,7 @@ from quorate.worker.steps.step import Step
 if TYPE_CHECKING:
     from quorate.worker.steps.core.replay import Replay
     from quorate.worker.steps.matching.marks import Marked
+    from quorate.worker.steps.running.arguments import Snapshot
     from quorate.worker.steps.workflow import Workflow
 
 Claims = dict[str, int]  # How many signals of each name the earlier parts of one wait would read.
@@ -151,6 +152,7 @@ class Single(Part):
     remedy = ""  # An adapter's advice for the error about a changed order. Empty for the default.
     inputs: str | None = None
     marked: Marked | None = None
+    snapshot: Snapshot | None = None  # From its first attempt in this run, until its last one.
     sent_inputs: str | None = None  # `inputs` and the marks, as they are saved.
     key_id: str | None = None  # Of the key for its digests, if its inputs may be secret.
     options: Object = MappingProxyType({})  # Those of a function, from `using`.

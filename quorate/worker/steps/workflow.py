@@ -51,6 +51,7 @@ from quorate.worker.steps.kinds import All, First, Part, Patch, Signal, Single
 from quorate.worker.steps.matching import inputs
 from quorate.worker.steps.matching.branches import Branches
 from quorate.worker.steps.matching.hash_order import mistake_in
+from quorate.worker.steps.running import arguments
 from quorate.worker.steps.running.functions import (
     StepContext,
     calling_step,
@@ -140,6 +141,9 @@ class Workflow:
         self._branches = Branches(None) if engine is None else engine.branches
         self._depends_on = depends_on
         self._patches: dict[str, Patch] = {}
+        # By id: a step, and a value that it has changed and returned. Only its result has that
+        # change in a replay, so no later step may get the value itself.
+        self.outdated: dict[int, tuple[str, Any]] = {}
         if engine is not None:
             context.__class__ = StepContext
         if context._effect is not None:
@@ -324,6 +328,8 @@ class Workflow:
             except EncryptionError as error:
                 self.replay.refuse(step, error)
             self.replay.matching.add(step)
+            if self.outdated and step.marked is not None:
+                arguments.check_outdated(step, step.marked.watched)
         shared = None if self.engine is None else self.engine.shared
         if shared and shared.replays and (mistake := mistake_in(step, shared.searched_loops)):
             self.reject(mistake)

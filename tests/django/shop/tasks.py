@@ -9,6 +9,7 @@ import asyncio
 import contextvars
 import os
 import threading
+from types import SimpleNamespace
 
 from django.core.cache import cache, caches
 from django.db import connections
@@ -190,15 +191,15 @@ def repeat_all(values):
 @task
 async def count_connections():
     """How many connections the task and two steps have to the cache, and how many stay open."""
-    context, to_cache, to_database = current_context(), {caches["default"]}, []
+    context, to = current_context(), SimpleNamespace(cache={caches["default"]}, database=[])
 
     def connect():
         Order.objects.count()
-        to_cache.add(caches["default"])
-        to_database.append(connections["default"])
+        to.cache.add(caches["default"])
+        to.database.append(connections["default"])
 
     await context.all(context.step("connect", connect) for _ in range(2))
-    return [len(to_cache), sum(each.connection is not None for each in to_database)]
+    return [len(to.cache), sum(each.connection is not None for each in to.database)]
 
 
 @options(output=Encrypted[str])

@@ -11,7 +11,7 @@ import pytest
 
 from quorate import BlockingClient, GiveUp, task
 from tests.worker.steps.flows import double
-from tests.worker.steps.trail import settle, started
+from tests.worker.steps.trail import begun_by_0_9_0, settle, started
 
 hash_seed = [0]
 
@@ -229,14 +229,16 @@ def test_inputs_that_change_with_each_run_are_no_mix_up(quorate_cluster, argumen
                 await context.step("work", lambda _: (note(1), count(1)), given)
             await context.step("pause", double, 1)
 
-    ended = started(quorate_cluster, flow, double).task()
+    handle = begun_by_0_9_0(flow)  # A newer workflow refuses steps that fill the handler's list.
+    quorate_cluster.serve(flow, double)
+    ended = handle.ended(timeout=30)
 
-    assert (ended["status"], ended["deliveries"], len(calls)) == ("completed", 4, 6)
+    assert (ended["status"], ended["deliveries"], len(calls)) == ("completed", 5, 6)
     assert len(ended["warnings"]) == warnings
 
 
 @pytest.mark.slow
-def test_a_cache_that_functions_fill_is_no_mix_up(quorate_cluster):
+def test_a_cache_that_functions_fill_is_no_mix_up_in_an_older_workflow(quorate_cluster):
     @task("flow")
     async def flow(context):
         cache = {}
@@ -245,9 +247,11 @@ def test_a_cache_that_functions_fill_is_no_mix_up(quorate_cluster):
                 await context.step("ping", dict.setdefault, cache, host)
             await context.step("pause", double, 1)
 
-    ended = started(quorate_cluster, flow, double).task()
+    handle = begun_by_0_9_0(flow)
+    quorate_cluster.serve(flow, double)
+    ended = handle.ended(timeout=30)
 
-    assert (ended["status"], ended["deliveries"]) == ("completed", 4)
+    assert (ended["status"], ended["deliveries"]) == ("completed", 5)
 
 
 async def shuffles(context):

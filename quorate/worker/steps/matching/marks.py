@@ -6,12 +6,14 @@ of a correct handler. Marks must not: they cover only what may say which item a 
 
 from __future__ import annotations
 
-import contextlib
+import dis
 import sys
+from collections import deque
 from collections.abc import Sequence
 from functools import lru_cache, partial
 from types import (
     BuiltinFunctionType,
+    CellType,
     CodeType,
     FrameType,
     FunctionType,
@@ -30,6 +32,7 @@ from quorate.worker.steps.matching import inputs
 
 _DIGEST_BYTES = 3
 _CODES_MAX = 1_024
+_CONTAINERS = (list, dict, set, tuple, deque)
 _NAMED = (FunctionType, BuiltinFunctionType, MethodDescriptorType)
 
 
@@ -59,11 +62,13 @@ class Marks(NamedTuple):
 class Marked:
     """The marks of a step. Create it while the code that makes the step is on the stack."""
 
-    __slots__ = ("changeable", "is_identified", "marks")
+    __slots__ = ("changeable", "is_identified", "marks", "watched")
 
     def __init__(self, salt: str, step: Single) -> None:
         work, resources = step.call[0], step.workflow.context.resources
-        values, outer = _values_of(step.call)
+        # For `arguments.py`: the values that may hold something changeable, and such variables.
+        self.watched: list[Any] = []
+        values, outer = _values_of(step.call, self.watched)
         opened = {id(each) for each in list(resources.values())} if resources else ()
         fixed, changeable, code, number = [], [], [*_names(work)], len(values)
         if step.kind == "function":  # Also a callable object, such as one of `sync_to_async`.
@@ -81,17 +86,19 @@ class Marked:
             elif kind is str or kind is bytes:
                 fixed.append(serializer.of_text(value))
                 continue
-            elif _can_change(value):
+            elif can_change(value):
                 changeable.append(serializer.text(value))
                 self.changeable.append(value)
             else:
                 fixed.append(serializer.text(value))
-            if _is_record(value):
+            if has_fields := is_record(value):
                 number += len(inputs.fields_of(value) or ())
+            if has_fields or issubclass(kind, _CONTAINERS):
+                self.watched.append(value)
             code += _names(value)
         for value in outer:
             code += _names(value)
-            if _can_change(value):
+            if can_change(value):
                 serializer.has_left_out = True
             else:
                 code.append(serializer.text(value))
@@ -110,14 +117,17 @@ def _is_literal(name: str) -> bool:
     return name in caller.f_code.co_consts
 
 
-def _values_of(call: Call) -> tuple[list[Any], list[Any]]:
-    """The values that the run gives to a call, and those of its function that outlive the run."""
+def _values_of(call: Call, cells: list[CellType]) -> tuple[list[Any], list[Any]]:
+    """The values that the run gives to a call, and those of its function that outlive the run.
+
+    The variables of the run that the function could change are added to *cells*.
+    """
     work, args, kwargs = call
     values = [*args, *kwargs.values()]
     outer: list[Any] = []
     if type(work) is FunctionType:
         if "<" in work.__qualname__:  # `<lambda>` or `<locals>`.
-            own, outer = _variables_of(work)
+            own, outer = _variables_of(work, cells)
             values += own
         return values, outer
     if type(work) is Submission:
@@ -125,15 +135,15 @@ def _values_of(call: Call) -> tuple[list[Any], list[Any]]:
     if type(work) is Submission or isinstance(work, Handler):
         values += (work.options.get("tenant"), work.options.get("key"))
     elif type(work) is partial:
-        inner, outer = _values_of((work.func, work.args, work.keywords))
+        inner, outer = _values_of((work.func, work.args, work.keywords), cells)
         values += inner
     else:
         for owner in inputs.captured(work):  # One that can change is a service, and not an item.
-            (outer if _can_change(owner) else values).append(owner)
+            (outer if can_change(owner) else values).append(owner)
     return values, outer
 
 
-def _variables_of(function: FunctionType) -> tuple[list[Any], list[Any]]:
+def _variables_of(function: FunctionType, cells: list[CellType]) -> tuple[list[Any], list[Any]]:
     """What an inner function takes from the running function that defines it, and the rest."""
     code = function.__code__
     defaults = [*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()]
@@ -143,10 +153,25 @@ def _variables_of(function: FunctionType) -> tuple[list[Any], list[Any]]:
         definer = definer.f_back
     own, outer = (defaults, []) if definer else ([], defaults)
     own_names = definer.f_code.co_cellvars if definer else ()
+    assigned = () if code.co_name == "<lambda>" else _assigned_in(code)
     for name, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):
-        with contextlib.suppress(ValueError):  # The variable has no value yet.
-            (own if name in own_names else outer).append(cell.cell_contents)
+        try:
+            value = cell.cell_contents
+        except ValueError:  # The variable has no value yet.
+            continue
+        if name not in own_names:
+            outer.append(value)
+            continue
+        own.append(value)
+        if name in assigned or issubclass(type(value), _CONTAINERS) or is_record(value):
+            cells.append(cell)
     return own, outer
+
+
+@lru_cache(maxsize=_CODES_MAX)
+def _assigned_in(code: CodeType) -> Sequence[str]:
+    """The variables that a function shares with another one, and to which it assigns."""
+    return [each.argval for each in dis.get_instructions(code) if each.opname == "STORE_DEREF"]
 
 
 def _names(value: Any) -> Sequence[str]:
@@ -174,13 +199,15 @@ def _hashed(salt: str, texts: list[str]) -> str:
     return inputs.hashed(f"{salt} {','.join(sorted(texts))}", _DIGEST_BYTES) if texts else ""
 
 
-def _can_change(value: Any) -> bool:
+def can_change(value: Any) -> bool:
+    """Whether it is a list, a dict, a set, or a record that is not frozen."""
     if issubclass(type(value), (list, dict, set)):
         return True
-    return _is_record(value) and not inputs.is_unchangeable(value)
+    return is_record(value) and not inputs.is_unchangeable(value)
 
 
-def _is_record(value: Any) -> bool:
+def is_record(value: Any) -> bool:
+    """Whether it is a dataclass or a pydantic model, and no row of a database."""
     kind = type(value)
     has_fields = hasattr(kind, "__dataclass_fields__") or hasattr(kind, "__pydantic_validator__")
     return has_fields and not (issubclass(kind, Context) or hasattr(kind, "__mapper__"))

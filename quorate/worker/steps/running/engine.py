@@ -50,6 +50,9 @@ class Ordering(Protocol):
     def is_alone(self) -> bool:
         """Whether the caller may have an outcome without regard to other branches."""
 
+    def count_turns(self) -> int | None:
+        """A number that grows whenever the handler's own code runs. None if it may run now."""
+
     def admit(self, waiter: Waiter) -> None:
         """Add a wait that has not ended at once."""
 

@@ -254,6 +254,8 @@ def _around(step: Single, *, is_moved: bool) -> contextlib.AbstractContextManage
 
 def _completed(step: Single, result: Any) -> Ended:
     replay, annotation = step.workflow.replay, step.returns.annotation
+    if (snapshot := step.snapshot) is not None:
+        snapshot.result = result
     may_be_large = step.kind == "task" or replay.rules.saves_large_results
     bytes_max = LARGE_BYTES_MAX if may_be_large else PAYLOAD_BYTES_MAX
     keeps_types = step.kind == "function" and replay.rules.keeps_types

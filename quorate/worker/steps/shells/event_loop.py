@@ -114,6 +114,11 @@ class AsyncioShell:
             self.replay.waits or activity.tasks or activity.timers or self._cancels.owed
         )
 
+    def count_turns(self) -> int | None:
+        activity = self._activity
+        is_at_rest = activity.callbacks == self._callbacks_at_rest and not self._engine.woken
+        return activity.callbacks if is_at_rest else None
+
     def admit(self, waiter: Waiter) -> None:
         if self.replay.restart is not None and not self._closes_generator(waiter.owner):
             self._engine.turn_away(waiter)

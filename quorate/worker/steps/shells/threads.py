@@ -30,6 +30,9 @@ class ThreadShell:
     def is_alone(self) -> bool:
         return True
 
+    def count_turns(self) -> int | None:
+        return None if self._engine.branches.has_others else 0
+
     def admit(self, waiter: Waiter) -> None:
         if self.replay.waits and self.replay.rules.orders_branches:
             self.replay.backlog.warn(UNORDERED_WARNING)
