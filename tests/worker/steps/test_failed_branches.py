@@ -11,7 +11,7 @@ import pytest
 
 from quorate import GiveUp, StepFailed, task
 from tests.worker.steps.test_compensation import refuse
-from tests.worker.steps.trail import settle, started, statuses
+from tests.worker.steps.trail import begun_by_0_9_0, settle, started, statuses
 
 pytestmark = pytest.mark.slow
 
@@ -254,18 +254,60 @@ def test_a_child_can_be_awaited_again_after_a_timeout(quorate_cluster):
     assert (handle.status(), calls) == ("completed", ["remind", "paid"])
 
 
-def test_a_compensation_that_overtakes_the_loser_of_a_race_gives_a_warning(quorate_cluster):
-    go = threading.Event()
+async def lose_race(context, charge, begun):
+    await context.first(charge, begun)
+
+
+async def cancel_branch(_context, charge, begun):
+    branch = asyncio.create_task(charge)
+    await begun
+    branch.cancel()
+    await asyncio.wait([branch])
+
+
+def refunding(stop, calls, *, is_async=False):
+    """A workflow that stops a charge in vain, and lets it end once the refund has had its time."""
+    has_begun, go = threading.Event(), threading.Event()
+
+    def charge():
+        has_begun.set()
+        go.wait(30)
+        calls.append("charge")
+
+    async def refund():
+        calls.append("refund")
 
     @task("flow", max_attempts=1)
     async def flow(context):
-        charge = context.step("charge", go.wait, 30)
-        await context.first(charge, context.step("other", int))
+        work = (asyncio.to_thread, charge) if is_async else (charge,)
+        await stop(context, context.step("charge", *work), context.step("b", has_begun.wait, 30))
         with context.compensating():
-            await context.step("refund", go.set)
+            undoing = asyncio.create_task(context.step("refund", refund))
+        await context.step("meanwhile", int)
+        await context.step("later", int)
+        go.set()
+        await undoing
+
+    return flow
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("stop", [lose_race, cancel_branch])
+def test_a_compensation_waits_for_the_thread_of_a_stopped_step(quorate_cluster, stop, is_async):
+    calls = []
+
+    ended = started(quorate_cluster, refunding(stop, calls, is_async=is_async)).task()
+
+    assert (ended["status"], calls) == ("completed", ["charge", "refund"])
+    assert not ended.get("warnings")
+
+
+def test_a_workflow_of_the_last_release_warns_that_it_overtakes_such_a_thread(quorate_cluster):
+    flow = refunding(lose_race, [])
+    handle = begun_by_0_9_0(flow)
 
     quorate_cluster.serve(flow)
-    (warning,) = flow.submit().ended(timeout=30)["warnings"]
+    (warning,) = handle.ended(timeout=30)["warnings"]
 
     assert "the compensation 'refund' began while the function of 'charge' still ran" in warning
 

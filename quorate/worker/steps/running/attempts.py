@@ -29,7 +29,7 @@ from quorate.worker.retry import Retry
 from quorate.worker.session.actions import Object
 from quorate.worker.steps.core.journal import base_of
 from quorate.worker.steps.interpreter import blocks
-from quorate.worker.steps.kinds import Part, Single
+from quorate.worker.steps.kinds import Part, Single, Wait
 from quorate.worker.steps.running import arguments
 from quorate.worker.steps.running.functions import Ended, FunctionRun, call_on, failure_fields
 from quorate.worker.steps.running.waiters import Waiter
@@ -113,7 +113,8 @@ class Attempts:
         if not replay.rules.keeps_one_path:
             return
         for step, wait in replay.running.items():
-            if self._functions[step].has_started and step.name not in replay.saved:
+            is_unknown = step.name not in replay.saved and not step.is_needless
+            if is_unknown and self._functions[step].has_started:
                 replay.backlog.add(step, {"attempt": self._attempt_fields(step)}, wait=wait)
 
     def untimed_seconds(self) -> float:
@@ -152,12 +153,16 @@ class Attempts:
             if at <= before and function.occupies_thread and not function.is_cut_off:
                 self._settle(function, asyncio.CancelledError())
 
-    def warn_of_overtaking(self, undoing: Part) -> None:
-        """Warn if a function that has timed out or lost a race still runs on its thread."""
-        losers = (call for call in self._functions.values() if call.step.is_needless)
+    def keep_from_overtaking(self, undoing: Part) -> None:
+        """Hold a compensation until the losers of races have ended. Warn of other threads."""
+        replay = self._replay
+        losers = [call for call in self._functions.values() if call.step.is_needless]
         for function in (*losers, *self._timed_out):
-            if function.occupies_thread:
-                self._replay.backlog.warn(
+            if replay.rules.awaits_threads and function in losers:
+                # `Replay.start` holds a compensation while a function runs whose wait is gone.
+                replay.running[function.step] = Wait(function.step)
+            elif function.occupies_thread:
+                replay.backlog.warn(
                     f"the compensation {base_of(undoing.name)!r} began while the function of"
                     f" {base_of(function.step.name)!r} still ran on its thread: make that function"
                     " async, or a child"
@@ -292,11 +297,11 @@ class Attempts:
                 self._link.tell("retire")
                 self._replay.phases.take("leave")
                 self._on_end(function, asyncio.CancelledError())
-            elif function.is_on_thread:  # The attempt lasts until the thread has returned.
+            elif function.is_on_thread or function.job:  # The attempt lasts until it has returned.
                 self._timed_out.setdefault(function, monotonic_seconds())
 
     def _on_end(self, function: FunctionRun, ended: Ended) -> None:
-        if function.has_timed_out and self._awaits_job(function, ended):
+        if function.is_interrupted and self._awaits_job(function, ended):
             return
         if self._is_draining or isinstance(ended, Completed) or not is_interruption(ended):
             self._settle(function, ended)
@@ -306,14 +311,20 @@ class Attempts:
 
     def _awaits_job(self, function: FunctionRun, ended: Ended) -> bool:
         """A cancelled `await` leaves its job running in a pool. The attempt lasts until it ends."""
-        if self._in_process or isinstance(ended, Completed):
+        replay = self._replay
+        if function.has_timed_out:
+            may_wait = not self._in_process  # Otherwise the job ends with its process.
+        else:
+            may_wait = replay.rules.awaits_threads and replay.phases.lease != "ended"
+        if not may_wait or isinstance(ended, Completed):
             return False
         with self._lock:
             jobs = function.view.jobs.copy()  # Other threads change the set.
             if (job := next((job for job in jobs if not job.done()), None)) is None:
                 return False
             function.job = job
-            self._timed_out.setdefault(function, monotonic_seconds())
+            if function.has_timed_out or function.is_cut_off:
+                self._timed_out.setdefault(function, monotonic_seconds())
         job.add_done_callback(lambda _job: self._on_end(function, ended))
         return True
 
@@ -328,8 +339,9 @@ class Attempts:
                 return
             self._forget(function)
             self._on_change()
-            if step not in replay.running:
-                return  # It has lost a race.
+            if step.is_needless or step not in replay.running:  # It has lost a race.
+                replay.running.pop(step, None)
+                return
             # A function that knew of its stop may have returned a part of its result.
             has_noticed = function.view.cancelled.was_noticed or (
                 self._cancelled.was_noticed and not step.compensates

@@ -220,7 +220,8 @@ class Engine:
     def emit(self, value: Any) -> None:
         """Append to the output, unless the run has ended: a replay would not repeat that value."""
         step = calling_step(self.replay)
-        if self.phases.lease != "ended" and (step is None or step in self.replay.running):
+        matters = step is None or (step in self.replay.running and not step.is_needless)
+        if self.phases.lease != "ended" and matters:
             self.context.on_emit(value if step is None else OfStep(step.name, value))
             if step is not None:
                 step.has_emitted = True
@@ -274,7 +275,7 @@ class Engine:
             if self.branches.uses:  # Reading its dependencies does not make a task a workflow.
                 self.link.tell("use")
             if waiter.step.is_protected and waiter.step.undoes:
-                self.attempts.warn_of_overtaking(waiter.step)
+                self.attempts.keep_from_overtaking(waiter.step)
             if self.replay.has_shown_failure:
                 waiter.is_harmless = waiter.step.workflow.is_harmless() and not waiter.step.undoes
             self.shell.admit(waiter)
