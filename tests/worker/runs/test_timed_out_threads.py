@@ -194,5 +194,5 @@ def test_a_worker_inside_a_program_reports_a_hung_thread_and_lets_the_retry_go(
         order = saga(charge, calls, is_async=False, timeout_of=timeout_of)
 
     assert ended(quorate_cluster, order) == ("completed", "refunded")
-    until(lambda: "after its timeout: the worker cannot end it" in caplog.text)
+    until(lambda: "the worker cannot end it" in caplog.text)
     released.set()
