@@ -26,6 +26,6 @@ def shows_steps(event: Event) -> bool:
     Cancellations, signals and dependencies are stored as steps too, but no handler makes them.
     """
     if event.kind == "step":
-        name = event.error or ""  # A `step` event carries the step's name in `error`.
+        name = event.step or ""
         return name != CANCEL and not name.startswith((SIGNAL_PREFIX, DEPENDENCY_PREFIX))
     return event.kind in ("blocked", "restarted") and event.worker_id is not None

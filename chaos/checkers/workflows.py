@@ -64,7 +64,7 @@ class _Rounds:
                 self.of_lease[token] = round_
                 self.submitted[token] = submitted.get(task_id, 0)
             elif event.kind == "step" and event.attempt is None:  # Otherwise the step stays open.
-                name = event.error or ""  # A `step` event carries the step's name in `error`.
+                name = event.step or ""
                 self.stored.setdefault((round_, name), (tokens.get(task_id, 0), event))
 
     def after(self, task_id: str, index: int) -> _Round:

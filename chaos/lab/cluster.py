@@ -201,8 +201,7 @@ class TestCluster:
         async for message in source:
             position = positions.check(message["position"]).position
             fields: dict[str, Any] = {name: message.get(name) for name in Event._fields}
-            if message["kind"] == "step":
-                fields["error"] = message["step"]  # Where the state machine keeps the name.
+            fields["detail"] = message["error"] or message["step"] or message["key"]
             fields |= {"offset": position.offset, "time_ms": message["time"]}
             async with self._arrived:
                 self.events.append(Event(**fields))

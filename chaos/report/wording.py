@@ -27,8 +27,7 @@ def format_witness(witness: Any) -> str:
             return _format_row(witness)
         case Event():
             fields = {name: getattr(witness, name) for name in _EVENT_FIELDS}
-            if witness.kind == "step":
-                fields["name"] = fields.pop("error")  # A `step` event has the step's name there.
+            fields["name"] = witness.step
             details = ", ".join(f"{name} {value}" for name, value in fields.items() if value)
             return f"entry {witness.index}, term {witness.term}: {witness.kind}, {details}"
         case Observation():

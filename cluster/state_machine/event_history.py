@@ -85,9 +85,9 @@ class Ring:
         for number, event in enumerate(events, start):
             if texts and erases and event.kind == "removed":
                 self._erase(texts.pop(event.task_id, []))
-            error = event.error
-            if error is not None:
-                self.bytes_used += _error_bytes(error)
+            detail = event.detail
+            if detail is not None:
+                self.bytes_used += _text_bytes(detail)
                 if has_text_of_task(event):
                     texts.setdefault(event.task_id, []).append(number)
         excess = len(self._events) - EVENTS_MAX
@@ -106,7 +106,7 @@ class Ring:
     def _erase(self, numbers: list[int]) -> None:
         for number in numbers:
             event = self._events[number - self._first]
-            erased = self._events[number - self._first] = event._replace(error=ERASED)
+            erased = self._events[number - self._first] = event._replace(detail=ERASED)
             self.bytes_used += bytes_of(erased) - bytes_of(event)
 
     def _drop(self, count: int) -> None:
@@ -115,9 +115,9 @@ class Ring:
         self._first += count
         self.bytes_used -= EVENT_BYTES * count
         for event in gone:
-            error = event.error
-            if error is not None:
-                self.bytes_used -= _error_bytes(error)
+            detail = event.detail
+            if detail is not None:
+                self.bytes_used -= _text_bytes(detail)
                 if has_text_of_task(event):
                     del self._texts[event.task_id][0]
                     if not self._texts[event.task_id]:
@@ -128,17 +128,17 @@ class Ring:
 def has_text_of_task(event: Event) -> bool:
     """Whether *event* has a text that goes with its task, such as an error or a step's name."""
     is_of_task = event.task_id is not None and event.kind != "removed"
-    return is_of_task and event.error is not None and event.error != ERASED
+    return is_of_task and event.detail is not None and event.detail != ERASED
 
 
 def bytes_of(event: Event) -> int:
     """How much *event* adds to `Ring.bytes_used`."""
-    error = event.error
-    return EVENT_BYTES if error is None else EVENT_BYTES + _error_bytes(error)
+    detail = event.detail
+    return EVENT_BYTES if detail is None else EVENT_BYTES + _text_bytes(detail)
 
 
-def _error_bytes(error: str) -> int:
-    return len(error) if error.isascii() else 4 * len(error)
+def _text_bytes(text: str) -> int:
+    return len(text) if text.isascii() else 4 * len(text)
 
 
 ENTRIES_MAX: Final = 64  # The maximum number of entries per timeline, including the submission.

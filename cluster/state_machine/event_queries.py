@@ -73,4 +73,4 @@ def as_kept(state: State, event: Event) -> Event:
         return state.ring.at(event.position)
     task = state.task(event.task_id or "")
     is_kept = task is not None and task.created.index <= event.index
-    return event if is_kept else event._replace(error=event_history.ERASED)
+    return event if is_kept else event._replace(detail=event_history.ERASED)

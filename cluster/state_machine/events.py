@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from typing import Any, Final, NamedTuple
 
+from quorate.cluster.constants import KEY_EVENT_KINDS
+
 # The error message in an event is truncated to this many characters. The task keeps the whole
 # error.
 EVENT_ERROR_MAX: Final = 256
+_STEP_EVENT_KINDS: Final = ("step", "woken")
 
 
 class Position(NamedTuple):
@@ -30,7 +33,7 @@ class Event(NamedTuple):
     worker_id: str | None = None
     lease_token: int | None = None
     attempt: int | None = None
-    error: str | None = None  # For the kinds `step` and `woken`, the name of the step.
+    detail: str | None = None  # By the kind, it is the `step`, the `key` or the `error`.
     node: str | None = None  # The node that the worker is connected to, or the new leader.
     # The schedule that the event is about, or the schedule that submitted the task. This field was
     # added in state machine version 3 (see `values_of_event`).
@@ -43,6 +46,22 @@ class Event(NamedTuple):
     def position(self) -> Position:
         """The position among all events."""
         return Position(self.index, self.offset)
+
+    @property
+    def step(self) -> str | None:
+        """The name of the step that has changed, or that has woken the task."""
+        return self.detail if self.kind in _STEP_EVENT_KINDS else None
+
+    @property
+    def key(self) -> str | None:
+        """The key of the store that has changed."""
+        return self.detail if self.kind in KEY_EVENT_KINDS else None
+
+    @property
+    def error(self) -> str | None:
+        """The error, or the reason for the transition."""
+        is_name = self.kind in _STEP_EVENT_KINDS or self.kind in KEY_EVENT_KINDS
+        return None if is_name else self.detail
 
 
 def values_of_event(event: Event) -> tuple[Any, ...]:

@@ -41,5 +41,5 @@ def note_change(state: State, command: NoteChange) -> Noted:
     """Add the event about a change of the cluster."""
     if state.machine_version < SIGNED_FROM:
         return Noted(is_news=False)
-    state.emit_cluster_event("cluster_changed", node=command.node, error=command.change)
+    state.emit_cluster_event("cluster_changed", node=command.node, detail=command.change)
     return Noted(is_news=True)

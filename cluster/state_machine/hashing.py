@@ -86,7 +86,7 @@ def _released_event(event: Event) -> Any:
 
 
 _event_of_version_1: Final = _fields(
-    "index offset term time_ms kind task_id queue status worker_id lease_token attempt error node"
+    "index offset term time_ms kind task_id queue status worker_id lease_token attempt detail node"
 )
 _released_lease: Final = _fields(
     "task_id token type queue payload content_type attempt timeout_ms meta traceparent priority "

@@ -276,15 +276,15 @@ class State:
         task: Task,
         worker_id: str | None = None,
         attempt: int | None = None,
-        error: str | None = None,
+        detail: str | None = None,
     ) -> None:
         """Add an event after *task* has changed, and extend the task's timeline if it has one."""
         now, run, events, token = self.now, task.run, self.events, None
         actor = None if kind == "leased" else self.actor  # Users do not grant leases.
         if run is not None and (worker_id is not None or attempt is not None):
             token = run.lease_token  # A run has caused the event.
-        if error is not None:
-            error = error[:EVENT_ERROR_MAX]
+        if detail is not None:
+            detail = detail[:EVENT_ERROR_MAX]
         # `_new` is three times as fast as `Event(…)`, and each task has at least three events.
         event = _new(
             Event,
@@ -300,7 +300,7 @@ class State:
                 worker_id,
                 token,
                 attempt,
-                error,
+                detail,
                 None,  # node
                 task.spec.schedule,
                 actor,
@@ -311,9 +311,9 @@ class State:
             return
         if actor is not None and self.machine_version >= AUDIT_FROM:
             worker_id = with_actor(worker_id, actor)
-        entry = (now.index, now.term, now.cluster_ms, kind, worker_id, token, attempt, error)
+        entry = (now.index, now.term, now.cluster_ms, kind, worker_id, token, attempt, detail)
         timeline = run.timeline
-        if error is None and len(timeline) < event_history.LENGTH_MAX:
+        if detail is None and len(timeline) < event_history.LENGTH_MAX:
             run.timeline = timeline + entry  # The usual case, whose size is known.
             self.bytes_used += sizes.ENTRY_BYTES
         else:
@@ -334,7 +334,7 @@ class State:
         status: str | None = None,
         queue: str | None = None,
         schedule: str | None = None,
-        error: str | None = None,
+        detail: str | None = None,
     ) -> None:
         """Add an event that is not about a single task."""
         self.events.append(
@@ -347,7 +347,7 @@ class State:
                 queue=queue,
                 status=status,
                 worker_id=worker_id,
-                error=None if error is None else error[:EVENT_ERROR_MAX],
+                detail=None if detail is None else detail[:EVENT_ERROR_MAX],
                 node=node,
                 schedule=schedule,
                 by=self.actor,

@@ -44,7 +44,7 @@ class Evictions:
         """Count the evictions among these `removed` events."""
         newest = {}
         for event in removals:
-            if limit := _LIMITS.get(event.error):
+            if limit := _LIMITS.get(event.detail):
                 self.counts[limit] += 1
                 newest[limit] = event
         for limit, event in newest.items():

@@ -125,7 +125,7 @@ class Notifier:
                         subscriber.on_event(event)
                 if by_key and event.kind in KEY_EVENT_KINDS:
                     # An event of the store has its bucket in `queue`, and its key in `error`.
-                    for subscriber in by_key.get(f"{event.queue}/{event.error}", ()):
+                    for subscriber in by_key.get(f"{event.queue}/{event.key}", ()):
                         subscriber.on_event(event)
         except Exception as error:  # noqa: BLE001 - A subscriber's bug must not stop the node.
             _log.error("an event subscriber failed", exc_info=error)

@@ -114,7 +114,7 @@ class Pusher:
             self._granted_token = event.lease_token or 0
             self._woken.set()
             return
-        if kind in _ENDED_BY_WORKER and event.error is None:  # The worker knows already.
+        if kind in _ENDED_BY_WORKER and event.detail is None:  # The worker knows already.
             self._known.pop(event.lease_token or 0, None)
             return
         if kind == "cancel_requested" and event.task_id is not None:
@@ -152,7 +152,7 @@ class Pusher:
         if token not in self._known:
             return
         del self._known[token]
-        is_released_by_worker = event.kind == "released" and event.error is None
+        is_released_by_worker = event.kind == "released" and event.detail is None
         if not is_released_by_worker:
             self._lost.append(token)
 

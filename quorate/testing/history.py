@@ -112,7 +112,7 @@ class History:
             elif event.kind == "leased":
                 self.runs[task.id] += 1
             elif event.kind == "step":
-                self._on_step(task, event.error or "")  # There, the event has the step's name.
+                self._on_step(task, event.step or "")
             elif event.kind == "failed" and not task.spec.plain.is_child:
                 self._unreported[task.id] = task
             elif event.status == RETRYING:

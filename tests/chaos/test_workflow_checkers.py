@@ -28,7 +28,7 @@ def alarms(story, rows=(), **seen):
         kind, attempt = ("step", 2) if kind == "attempt" else (kind, None)
         event = Event(index, 0, 1, index, kind, task_id or "a", "q", STATUSES.get(kind, kind))
         step = "f#1" if kind == "step" else None
-        events.append(event._replace(lease_token=token, attempt=attempt, error=step))
+        events.append(event._replace(lease_token=token, attempt=attempt, detail=step))
     verdicts = check(Evidence(rows=rows, events=events, workflows=Workflows(**seen)))
     return [name for name in WORKFLOW_PROMISES if verdicts[name].status is Status.BROKEN]
 

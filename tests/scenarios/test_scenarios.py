@@ -199,8 +199,8 @@ def told_event(event: Event) -> str:
         parts.append(event.queue)
     elif event.task_id is None and event.worker_id is None:
         parts.append(f"node {event.node}, term {event.term}")
-    if event.error is not None:
-        parts.append(f"({event.error})")
+    if event.detail is not None:
+        parts.append(f"({event.detail})")
     return " ".join(parts)
 
 

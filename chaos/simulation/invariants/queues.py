@@ -280,7 +280,7 @@ class Promises:
             if event.kind == "failed":
                 seen.arrival, seen.error = self._machine.state.newest_arrival, event.error
             seen.has_steps |= shows_steps(event)
-            seen.is_cancelling |= (event.kind, event.error) == ("step", CANCEL)
+            seen.is_cancelling |= (event.kind, event.step) == ("step", CANCEL)
             if is_put_back or event.kind not in _NO_CHANGE:
                 seen.moved = index
                 seen.moved_ms = self._machine.wall_time_ms

@@ -96,7 +96,7 @@ class Suspicions:
             yield from self._leased(worker, task, held)
         elif event.kind == "worker_lost":
             self._lost(worker, held)
-        elif event.kind == "step" and (task, event.error) in self._added:  # `error` is its name.
+        elif event.kind == "step" and (task, event.step) in self._added:
             self._losses.pop(task, None)
             self._on_trial.discard(task)
         elif event.kind == "step" and event.status == "processing" and task in self._returned:

@@ -382,5 +382,5 @@ def _emit_removed(
     """Add the event for a task that was removed from the archive."""
     now, queue, status = state.now, task_class.queue, task_class.status
     place = now.index, len(state.events), now.term, now.cluster_ms
-    event = Event(*place, "removed", task_id, queue, status, error=why, schedule=schedule)
+    event = Event(*place, "removed", task_id, queue, status, detail=why, schedule=schedule)
     state.events.append(event)

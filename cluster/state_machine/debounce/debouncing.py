@@ -137,7 +137,7 @@ def merge(state: State, new: NewTask) -> str:
         record = record._replace(rank=rank, replaced_arrival=state.newest_arrival)
     elif new.id != record.rank.submission_id:
         why = f"task {record.task_id} has newer data than submission {new.id}"
-        state.emit_cluster_event("submission_outdated", queue=new.spec.queue, error=why)
+        state.emit_cluster_event("submission_outdated", queue=new.spec.queue, detail=why)
     _store_record(state, new, record)
     return record.task_id
 

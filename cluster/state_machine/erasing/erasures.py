@@ -97,7 +97,7 @@ def finish_erasure(state: State, command: FinishErasure) -> Noted:
         # This entry must go too, because it may have a submission that was refused.
         operations.erase_before = operation.erase_before = state.now.index + 1
         operations.finish(operation, state.now.cluster_ms)
-        state.emit_cluster_event("tenant_erased", error=operation.id)
+        state.emit_cluster_event("tenant_erased", detail=operation.id)
     state.actor = None
     return Noted(is_news=True)
 

@@ -116,8 +116,8 @@ def _forget_unique_periods(state: State, tenant: str) -> Iterator[int]:
 
 def _without_names(tenant: str, schedules: Container[str], event: Event) -> Event:
     if event.schedule is not None and event.schedule in schedules:
-        error = ERASED if event.error and not event.task_id else event.error
-        return event._replace(schedule=ERASED, error=error)
+        detail = ERASED if event.detail and not event.task_id else event.detail
+        return event._replace(schedule=ERASED, detail=detail)
     if event.kind in ("limit_paused", "limit_resumed"):
-        return event._replace(error=pauses.without_tenant(event.error or "", tenant))
+        return event._replace(detail=pauses.without_tenant(event.detail or "", tenant))
     return event

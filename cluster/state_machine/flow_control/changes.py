@@ -138,9 +138,9 @@ def set_owners(state: State, item: Limit | Queue, owners: Owners) -> None:
     item.owners = owners
     if isinstance(item, Queue):
         text = described(f"queue {item.name}", owners)
-        state.emit_cluster_event("owners_changed", queue=item.name, error=text)
+        state.emit_cluster_event("owners_changed", queue=item.name, detail=text)
     else:
-        state.emit_cluster_event("owners_changed", error=described(f"limit {item.name}", owners))
+        state.emit_cluster_event("owners_changed", detail=described(f"limit {item.name}", owners))
 
 
 def _replace_limit(
@@ -172,7 +172,7 @@ def _replace_limit(
             if used == name:
                 _count(state, limit.limiter(spec.tenant), units)
     _reattach_users(state, name)
-    state.emit_cluster_event("limit_changed", error=f"limit {name}")
+    state.emit_cluster_event("limit_changed", detail=f"limit {name}")
     return SettingsChanged(name, is_new=existing is None)
 
 
@@ -199,7 +199,7 @@ def delete_limit(state: State, command: DeleteLimit) -> SettingsChanged | Refuse
     state.flow.remove(limit)
     pauses.drop_all(state, limit)
     _reattach_users(state, command.name)
-    state.emit_cluster_event("limit_deleted", error=f"limit {command.name}")
+    state.emit_cluster_event("limit_deleted", detail=f"limit {command.name}")
     return SettingsChanged(command.name)
 
 

@@ -74,7 +74,7 @@ def begin(state: State, task: Task, name: str, duration_ms: int, of_step: Limits
     pause = Pause(until_ms, name, tenant or "")
     state.bytes_used += _bytes_of(pause)
     _add(state, pause)
-    state.emit_cluster_event("limit_paused", error=PauseSubject(name, tenant).to_text())
+    state.emit_cluster_event("limit_paused", detail=PauseSubject(name, tenant).to_text())
     return None
 
 
@@ -95,7 +95,7 @@ def resume_limit(state: State, command: ResumeLimit) -> Noted | Refused:
         _end(state, limit, pause)
     if ended:
         state.emit_cluster_event(
-            "limit_resumed", error=PauseSubject(command.name, command.tenant).to_text()
+            "limit_resumed", detail=PauseSubject(command.name, command.tenant).to_text()
         )
     return Noted(is_news=bool(ended))
 
@@ -124,7 +124,7 @@ def _end_due(state: State) -> bool:
         return False
     _end(state, state.flow.by_key[first.name], first)
     state.emit_cluster_event(
-        "limit_resumed", error=PauseSubject(first.name, first.tenant).to_text()
+        "limit_resumed", detail=PauseSubject(first.name, first.tenant).to_text()
     )
     return True
 

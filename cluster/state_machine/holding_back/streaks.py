@@ -186,4 +186,4 @@ def readmit(state: State, streak: Streak) -> None:
 def _emit(state: State, kind: str, streak: Streak) -> None:
     queue, type_, _ = streak.work
     worker_id = state.sessions[streak.worker].id
-    state.emit_cluster_event(kind, worker_id=worker_id, queue=queue, error=f"type {type_}")
+    state.emit_cluster_event(kind, worker_id=worker_id, queue=queue, detail=f"type {type_}")

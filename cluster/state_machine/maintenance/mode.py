@@ -51,7 +51,7 @@ def begin(state: State, command: BeginMaintenance) -> Noted:
         return Noted(is_news=False)
     state.of(Maintenance).mode = new_restriction(state, command.reason)
     state.of(Operations).set_held(is_held=True)
-    state.emit_cluster_event("maintenance_began", error=command.reason)
+    state.emit_cluster_event("maintenance_began", detail=command.reason)
     return Noted(is_news=True)
 
 

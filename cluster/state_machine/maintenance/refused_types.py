@@ -49,7 +49,7 @@ def refuse(state: State, command: RefuseType) -> Noted | Refused:
         detail = f"{REFUSED_TYPES_MAX:,} types are refused, which is the limit: accept some"
         return Refused(Refusal.TYPES_FULL, detail)
     refused[command.type] = new_restriction(state, command.reason)
-    state.emit_cluster_event("type_refused", error=command.type)
+    state.emit_cluster_event("type_refused", detail=command.type)
     return Noted(is_news=True)
 
 
@@ -65,5 +65,5 @@ def accept(state: State, command: AcceptType) -> Noted:
     """Remove the type, if it is refused."""
     if state.of(Maintenance).refused_types.pop(command.type, None) is None:
         return Noted(is_news=False)
-    state.emit_cluster_event("type_accepted", error=command.type)
+    state.emit_cluster_event("type_accepted", detail=command.type)
     return Noted(is_news=True)

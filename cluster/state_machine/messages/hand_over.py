@@ -34,7 +34,7 @@ def task_ended(state: State, task: Task) -> None:
         text = f"no task will read {len(unread):,} of the messages, because {why}"
         warning_texts.keep(state, task, (text,))
         if text not in task_steps.warnings:  # It did not fit, but the loss must not be silent.
-            state.emit_event("warning", task, error=text)
+            state.emit_event("warning", task, detail=text)
         return
 
     next_task = equal_task(state, task, unread) or _start_next(state, task)

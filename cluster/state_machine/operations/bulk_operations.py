@@ -213,7 +213,7 @@ def cancel(state: State, command: CancelOperation) -> Noted | Refused:
     operation.is_cancelled = True
     state.of(Maintenance).erasing.pop(operation.id, None)
     state.of(Operations).finish(operation, state.now.cluster_ms)
-    state.emit_cluster_event("operation_cancelled", queue=operation.queue, error=operation.id)
+    state.emit_cluster_event("operation_cancelled", queue=operation.queue, detail=operation.id)
     return Noted(is_news=True)
 
 

@@ -267,7 +267,7 @@ def _add_task(
     restoring.put_in(state, task)
     # The event grows the task's timeline, which counts as memory of an ended task.
     before = state.bytes_used
-    state.emit_event(status, task, error="resubmitted from a backup")
+    state.emit_event(status, task, detail="resubmitted from a backup")
     state.count_ended(task, state.bytes_used - before)
 
 

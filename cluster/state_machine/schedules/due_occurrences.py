@@ -281,4 +281,4 @@ def emit_event(state: State, kind: str, schedule: Schedule, why: str | None = No
     task_spec = schedule.definition.spec
     is_resolved = state.machine_version >= TYPE_QUEUES_FROM
     queue = state.of(OptionsByType).queue_of(task_spec) if is_resolved else task_spec.queue
-    state.emit_cluster_event(kind, schedule=schedule.name, queue=queue, error=why)
+    state.emit_cluster_event(kind, schedule=schedule.name, queue=queue, detail=why)

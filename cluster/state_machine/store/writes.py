@@ -92,7 +92,7 @@ def _put(state: State, command: PutKey) -> int | Refused:
         command.is_final,
     )
     space.add(state, item)
-    state.emit_cluster_event("key_stored", queue=item.bucket, error=item.key)
+    state.emit_cluster_event("key_stored", queue=item.bucket, detail=item.key)
     return item.version
 
 
@@ -128,4 +128,4 @@ def _clear(state: State, command: ClearBucket) -> int | Refused:
 
 def _remove(state: State, item: Item, kind: str) -> None:
     space.remove(state, item)
-    state.emit_cluster_event(kind, queue=item.bucket, error=item.key)
+    state.emit_cluster_event(kind, queue=item.bucket, detail=item.key)

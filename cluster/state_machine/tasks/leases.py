@@ -283,7 +283,7 @@ def give_back(
     run.worker_id = None
     run.started_at_ms = None
     transitions.move(state, task, PENDING, sort_key)
-    state.emit_event("released", task, worker_id=worker.id, error=why)
+    state.emit_event("released", task, worker_id=worker.id, detail=why)
 
 
 def free_slots_of(worker: Worker) -> int:

@@ -48,7 +48,7 @@ def reopen(state: State, parent: Task, step: Step, cancelled: list[Step]) -> Non
 def tell(state: State, parent: Task, step: Step) -> None:
     """Keep an unfinished *parent* from acting on the former outcome of *step*."""
     parent_steps = steps.of(state, parent)
-    state.emit_event("step", parent, error=step.name)  # This event has the step's name there.
+    state.emit_event("step", parent, detail=step.name)
     transitions.run_of(state, parent).late_token = None  # Accept no outcome from a lost worker.
     if parent.status is PROCESSING:
         cancellation.let_overrun(state, parent)

@@ -152,7 +152,7 @@ def announce(state: State, task: Task, step: Step) -> None:
         return
     attempts = step.attempts if step.status is OPEN else None
     next_attempt = None if attempts is None else attempts.failed + 1
-    state.emit_event("step", task, attempt=next_attempt, error=step.name)  # See `Event.error`.
+    state.emit_event("step", task, attempt=next_attempt, detail=step.name)
     steps = of(state, task)
     is_urgent = urgency.is_urgent(step)
     if is_urgent:  # Even if it does not wake the task, which a child's end may have made pending.

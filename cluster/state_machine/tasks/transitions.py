@@ -393,7 +393,7 @@ def _remove(state: State, task: Task, why: str | None) -> None:
     tables = task.spec.tables
     tables.tally.removed_ever += 1
     tables.queues.close_if_idle(task.spec.queue_record)
-    state.emit_event("removed", task, error=why)
+    state.emit_event("removed", task, detail=why)
 
 
 def _take_out(state: State, task: Task) -> None:

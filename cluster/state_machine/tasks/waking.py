@@ -47,7 +47,7 @@ def is_wakeable(task: Task) -> bool:
 
 def request(state: State, task: Task, signal: str | None = None) -> None:
     """Wake a task for which `is_wakeable` holds. *signal* is the step that causes this."""
-    state.emit_event("woken", task, error=signal)  # This event has the step's name there.
+    state.emit_event("woken", task, detail=signal)
     urgency.mark(state, task, is_urgent=signal is not None)
     steps.wake(state, task)
 

@@ -19,4 +19,4 @@ def keep(state: State, task: Task, texts: tuple[str, ...]) -> None:
         if text not in task_steps.warnings and len(task_steps.warnings) < WARNINGS_MAX:
             task_steps.warnings = (*task_steps.warnings, text)
             steps.grow(state, task, task_steps, sizes.name_bytes(text))
-            state.emit_event("warning", task, error=text)
+            state.emit_event("warning", task, detail=text)

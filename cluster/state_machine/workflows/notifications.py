@@ -37,7 +37,7 @@ def submit(state: State, task: Task, notify: Notify) -> None:
     is_erased = origins.is_being_erased(state, task)
     refused = origins.BEING_ERASED if is_erased else state.of(Maintenance).refuse_type(notify.type)
     if refused:
-        state.emit_event("notification_refused", task, error=refused.detail)
+        state.emit_event("notification_refused", task, detail=refused.detail)
         return
     run, extras = transitions.run_of(state, task), task.extras or NO_EXTRAS
     meta = extras.meta or task.spec.meta

@@ -53,6 +53,7 @@ const TASKS = {
 	restarted: "{was} restarted by {worker}",
 	scheduled: "finished waiting for dependencies",
 	step: "added or ended {steps}",
+	woken: "{was} woken",
 	warning: "got a warning",
 	debounced: "got newer data",
 	submission_outdated: "dropped an outdated submission",
@@ -65,7 +66,7 @@ const TASKS = {
 	removed: "{was} removed",
 };
 // For these kinds, the event's `error` is no error: it names what the event is about.
-const ERROR_IS_SUBJECT = /^(key_|limit_|owners_|type_|operation_|tenant_|step$)/;
+const ERROR_IS_SUBJECT = /^(limit|owners|type|operation|tenant)_/;
 const OTHERS = {
 	queue_paused: "The queue {queue} was paused",
 	queue_resumed: "The queue {queue} was resumed",
@@ -303,7 +304,7 @@ function describeGroup(group, term, names, types) {
 	const [{ kind, worker_id: id, node, queue, schedule, error, count, by }] = group;
 	const ids = [...new Set(group.map((event) => event.task_id))];
 	const values = {
-		steps: shortList([...new Set(group.map((event) => brief(event.step ?? event.error, 40)))]),
+		steps: shortList([...new Set(group.map((event) => brief(event.step ?? "", 40)))]),
 		keys: shortList(group.map(({ key }) => brief(key, 40))),
 		bucket: queue && link(["store", queue], queue), // Events of the store have it in `queue`.
 		was: ids.length > 1 ? "were" : "was",

@@ -23,7 +23,7 @@ def room_for_four(monkeypatch):
 
 
 def entry(index, count=1, error=None):
-    return [Event(index, offset, 1, 0, "failed", error=error) for offset in range(count)]
+    return [Event(index, offset, 1, 0, "failed", detail=error) for offset in range(count)]
 
 
 def task_lists(events):
@@ -124,3 +124,13 @@ def test_paging_shows_each_event_once(counts, index, offset):
         at = page[-1].position
 
     assert shown == expected
+
+
+def test_the_kind_of_an_event_says_what_its_detail_is():
+    events = [Event(1, 0, 1, 0, kind, detail="x") for kind in ("failed", "woken", "key_expired")]
+
+    assert [(each.error, each.step, each.key) for each in events] == [
+        ("x", None, None),
+        (None, "x", None),
+        (None, None, "x"),
+    ]

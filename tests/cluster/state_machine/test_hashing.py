@@ -25,7 +25,7 @@ from quorate.cluster.state_machine.scheduling.commands import PauseQueue
 from quorate.cluster.state_machine.tasks.commands import Accepted, SubmittedTask
 from tests.cluster.state_machine.conftest import Driver
 
-EVENT = Event(1, 0, 1, 40, "failed", "a", error="broken")
+EVENT = Event(1, 0, 1, 40, "failed", "a", detail="broken")
 UNKNOWN = Refused(Refusal.TASK_UNKNOWN, "no such task", ("task_unknown", "a"))
 ACCEPTED = Accepted("a", TaskStatus.FAILED)
 
@@ -59,7 +59,7 @@ def test_a_refusal_may_be_reworded(version):
 
 
 def test_the_newest_hash_covers_no_text_of_an_event():
-    assert hashed_values(4, [], [EVENT._replace(error="failed")]) == hashed_values(4, [], [EVENT])
+    assert hashed_values(4, [], [EVENT._replace(detail="failed")]) == hashed_values(4, [], [EVENT])
 
 
 def test_a_refusal_that_no_old_release_gives_is_hashed_by_its_code():

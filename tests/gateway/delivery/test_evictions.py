@@ -6,7 +6,7 @@ from quorate.gateway.schema.outcomes import unknown
 
 
 def removed(index, time_ms, why="evicted"):
-    return Event(index, 0, 1, time_ms, "removed", "t", "default", "completed", error=why)
+    return Event(index, 0, 1, time_ms, "removed", "t", "default", "completed", detail=why)
 
 
 def test_evictions_are_counted_and_logged_once_a_minute(caplog):

@@ -83,12 +83,12 @@ class ErasurePromises:
                 yield STATE, f"its section {name} names {tenant}"
 
     def _check_texts(self, events: Sequence[Event]) -> Iterator[Finding]:
-        self._with_texts |= {event.task_id for event in events if event.error}
+        self._with_texts |= {event.task_id for event in events if event.detail}
         removals = [event for event in events if event.kind == "removed"]
         gone = {event.task_id: event for event in removals if event.task_id in self._with_texts}
         if not gone:
             return
         for event in self._machine.state.ring:
             is_earlier = event.task_id in gone and event.position < gone[event.task_id].position
-            if is_earlier and event.kind != "removed" and event.error not in (None, ERASED):
+            if is_earlier and event.kind != "removed" and event.detail not in (None, ERASED):
                 yield TEXTS, f"{event.kind} of {event.task_id} has one"

@@ -100,7 +100,7 @@ class _Model:
         removals = defaultdict(list)  # By the number of changes before them.
         for event in result.events:
             if event.kind in ("key_stored", "key_deleted"):
-                reported.append((event.kind, event.queue, event.error))
+                reported.append((event.kind, event.queue, event.key))
             elif event.kind in ("key_expired", "key_evicted"):
                 removals[len(reported)].append(event)
         for command, reply in result.replies:
@@ -191,7 +191,7 @@ class _Model:
         state = self._machine.state
         for event in events:
             oldest = self._oldest_evictable()
-            gone = self._buckets[event.queue or ""].pop(event.error or "")
+            gone = self._buckets[event.queue or ""].pop(event.key or "")
             if event.kind == "key_expired" and gone.expires_ms > state.now.wall_ms:
                 yield EXPIRY, f"{gone.put.write_id} expired early"
             if event.kind == "key_evicted" and (gone.version != oldest or not state.disk.quotas):

@@ -100,7 +100,7 @@ def test_earlier_rules_derive_nothing_and_keep_the_texts_of_events():
     driver.do(deleting(tenant="acme"))
 
     assert len(driver.ids()) == 2
-    assert ADDRESS in [event.error for event in driver.machine.state.ring]
+    assert ADDRESS in [event.detail for event in driver.machine.state.ring]
 
 
 @pytest.mark.parametrize("is_archived", [False, True])
@@ -119,7 +119,7 @@ def test_the_events_of_a_removed_task_lose_their_texts(driver, way, is_archived)
     driver.settle()
 
     events = driver.machine.answer(EventsAfter(event_history.START)).events
-    assert [each.error for each in events if each.error] == ["(erased)"] * 2 + ["kept"] * 2
+    assert [each.detail for each in events if each.detail] == ["(erased)"] * 2 + ["kept"] * 2
 
 
 @sources_only
@@ -138,8 +138,8 @@ async def test_only_a_reader_from_before_a_deletion_gets_the_text(
 
     watches.push(driver.entry(DeleteTask("a"), Submit((new("a"),))).events)
 
-    assert [each.error for each in await early.batch(2)] == [ADDRESS, "kept"]
-    assert [each.error for each in await watches.open(start).batch(2)] == ["(erased)", "kept"]
+    assert [each.detail for each in await early.batch(2)] == [ADDRESS, "kept"]
+    assert [each.detail for each in await watches.open(start).batch(2)] == ["(erased)", "kept"]
 
 
 def test_a_finished_operation_keeps_no_filter_but_knows_its_repetition(driver):
@@ -195,4 +195,4 @@ def test_a_deletion_erases_the_right_event_after_older_ones_were_dropped(driver,
 
     driver.do(DeleteTask("a"))
 
-    assert [each.error for each in driver.machine.state.ring] == ["limit db", "(erased)", None]
+    assert [each.detail for each in driver.machine.state.ring] == ["limit db", "(erased)", None]

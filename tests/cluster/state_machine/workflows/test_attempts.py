@@ -81,7 +81,7 @@ def test_the_event_of_a_function_that_stays_open_names_its_next_attempt(driver):
 
     for step in (begun("f"), begun("g"), raised("g"), saved("g")):
         driver.add("a", step)
-        found += [(event.error, event.attempt) for event in driver.events]
+        found += [(event.detail, event.attempt) for event in driver.events]
 
     assert found == [("f", 1), ("g", 2), ("g", None)]
 

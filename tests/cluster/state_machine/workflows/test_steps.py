@@ -46,7 +46,7 @@ def test_a_saved_function_keeps_its_outcome_its_times_and_its_code_version(drive
         ("f", "function", "completed", 1, 1, b"5", JSON, None, None, None, None, now, now, "v7"),
         ("g", "function", "failed", 2, 2, None, None, "no", b"e", None, None, now, now, "v7"),
     )
-    assert [(event.kind, event.error) for event in driver.events] == [("step", "f"), ("step", "g")]
+    assert [(event.kind, event.step) for event in driver.events] == [("step", "f"), ("step", "g")]
 
 
 def test_a_function_without_a_result_or_an_error_has_completed(driver):

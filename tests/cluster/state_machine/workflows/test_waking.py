@@ -21,7 +21,7 @@ def test_a_signal_of_another_name_wakes_a_workflow(driver):
     driver.signal("a", "approved")
 
     step = "signal:approved#1"
-    happened = [(each.kind, each.error) for each in driver.events]
+    happened = [(each.kind, each.detail) for each in driver.events]
     assert happened == [("step", step), ("woken", step), ("ready", None)]
 
 

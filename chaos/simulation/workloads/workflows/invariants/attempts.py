@@ -66,8 +66,7 @@ class AttemptPromises:
         if old is None or new is None or change.is_retried(task_id):
             self._unexplained.discard(task_id)
             return
-        # A `step` event has the step's name in `error`.
-        if event.kind == "step" and event.error not in self._begun[old.lease_token]:
+        if event.kind == "step" and event.step not in self._begun[old.lease_token]:
             self._missed.add(old.lease_token)
         if event.kind not in ("retrying", "failed") or old.spec.replay == FIRST_REPLAY:
             return
