@@ -29,6 +29,10 @@ BY_DEPENDENCY: Final = Prefix("its dependency")
 # The error of a workflow from a backup: until its last part has come, and afterwards.
 INCOMPLETE: Final = Prefix("resubmit_incomplete:")
 RESUBMITTED: Final = Prefix("resubmitted:")
+# The error of a child that waits for its workflow to be retried: see `tasks/dormancy.py`.
+DORMANT: Final = RESUBMITTED.message("this child is from a backup, and goes on with its workflow")
+# The error of a task or a step at which a retry has stopped, because it cannot resume a child.
+STOPPED: Final = Prefix("retry_stopped", ": ")
 # The error of an invalid child or sleep.
 REJECTED: Final = Prefix("the cluster rejected a step", ": ")
 # The message of `Undecodable` for a value with too many levels.
@@ -80,6 +84,24 @@ class StepFailure:
     def error_in(cls, line: str) -> str:
         """The error of the innermost step, without the advice. Other lines stay as they are."""
         return cls._WRAPPING.sub("", line)
+
+
+class StopReason(NamedTuple):
+    """The error of a step at which a retry has stopped."""
+
+    task_id: str  # The child or descendant that cannot go on.
+    reason: str
+
+    def to_error(self) -> str:
+        """The text that the step stores."""
+        return STOPPED.message(f"task {self.task_id} {self.reason}")
+
+    @staticmethod
+    def from_error(error: str | None) -> "StopReason | None":
+        """The inverse of `to_error`. None for other errors, also for that of a stopped task."""
+        words = (error or "").split(" ", 3)
+        has_reason = STOPPED.matches(error) and len(words) == 4 and words[1] == "task"
+        return StopReason(words[2], words[3]) if has_reason else None
 
 
 class FieldDetail(NamedTuple):

@@ -52,36 +52,9 @@ BEGUN_PREFIX: Final = "begun:"  # Of what a retry leaves of a step that no run m
 PATCH_PREFIX: Final = "patch:"  # Of the saved result of `context.patched`.
 NOTE_PREFIX: Final = "note:"  # Of a step in which an adapter keeps a fact for later runs.
 REJECTION_PREFIX: Final = "invalid:"  # Of the step which saves that a signal's data do not fit.
-# The start of the error if a retry cannot resume a child. It is stored, so its text is frozen.
-STOPPED: Final = "retry_stopped"
-# The error of a child that waits for its workflow to be retried: see `tasks/dormancy.py`.
-DORMANT: Final = "resubmitted: this child is from a backup, and goes on with its workflow"
 # The key in `StepPage.discarded` for the resumes that have gone back. Its value is a part of each
 # `step_key`. Followed by the name of a step, it has the earlier value that this step keeps.
 RETRIES_FROM: Final = "from:"
-
-
-class StopReason(NamedTuple):
-    """The error of a step at which a retry has stopped. It is stored, so its text is frozen."""
-
-    task_id: str  # The child or descendant that cannot go on.
-    reason: str
-
-    def to_error(self) -> str:
-        """The text that the step stores."""
-        return f"{STOPPED}: task {self.task_id} {self.reason}"
-
-    @staticmethod
-    def from_error(error: str | None) -> StopReason | None:
-        """The inverse of `to_error`. None for other errors, also for that of a stopped task."""
-        words = (error or "").split(" ", 3)
-        has_reason = is_stop(error) and len(words) == 4 and words[1] == "task"
-        return StopReason(words[2], words[3]) if has_reason else None
-
-
-def is_stop(error: str | None) -> bool:
-    """Whether *error* is that of a task or a step at which a retry has stopped."""
-    return error is not None and error.startswith(STOPPED)
 
 
 class StepKind(StrEnum):

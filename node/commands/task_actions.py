@@ -12,8 +12,7 @@ import click
 
 from quorate.client.client import Client
 from quorate.client.errors import RequestRefused
-from quorate.cluster.frozen_texts import BY_DEPENDENCY
-from quorate.cluster.state_machine.step_values import DORMANT
+from quorate.cluster.frozen_texts import BY_DEPENDENCY, DORMANT
 from quorate.node.commands.calls import (
     check_strict,
     cluster_name,

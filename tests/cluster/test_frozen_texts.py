@@ -7,14 +7,15 @@ from quorate.cluster.frozen_texts import (
     INCOMPLETE,
     REJECTED,
     RESUBMITTED,
+    STOPPED,
     TOO_DEEP,
     UNKNOWN_FIELD,
     ChosenRetry,
     FieldDetail,
     StepFailure,
+    StopReason,
 )
 from quorate.cluster.state_machine.flow_control.pauses import PauseSubject
-from quorate.cluster.state_machine.step_values import StopReason, is_stop
 from quorate.worker.steps.errors import StepFailed
 
 
@@ -45,7 +46,7 @@ def test_the_reason_of_a_stop_is_read_as_it_was_written():
     [("retry_stopped: the child b is gone", True), ("a task b failed", False), (None, False)],
 )
 def test_other_errors_have_no_reason_of_a_stop(error, has_stopped):
-    assert (is_stop(error), StopReason.from_error(error)) == (has_stopped, None)
+    assert (STOPPED.matches(error), StopReason.from_error(error)) == (has_stopped, None)
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from typing import Final
 
 import msgspec
 
-from quorate.cluster.frozen_texts import INCOMPLETE, RESUBMITTED
+from quorate.cluster.frozen_texts import DORMANT, INCOMPLETE, RESUBMITTED
 from quorate.cluster.state_machine import calendar, payloads
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.model import COMPLETED, FAILED, TaskStatus, due_ms
@@ -33,7 +33,7 @@ from quorate.cluster.state_machine.resubmitting.commands import (
     SavedStep,
 )
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import DORMANT, OPEN, StepKind, StepStatus
+from quorate.cluster.state_machine.step_values import OPEN, StepKind, StepStatus
 from quorate.cluster.state_machine.tasks import compensations
 from quorate.cluster.state_machine.uploads.queries import read_whole
 

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from typing import Final
 
+from quorate.cluster.frozen_texts import STOPPED, StopReason
 from quorate.cluster.state_machine.model import PROCESSING
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import DETACHED, RETRIED, Resumable, Step, Steps
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import StopReason, is_stop
 from quorate.cluster.state_machine.tasks import (
     cancellation,
     leases,
@@ -64,7 +64,7 @@ def hide_stops(state: State, task: Task, task_steps: Steps) -> None:
     """Keep the next run of a failed task from seeing the steps at which its retry has stopped."""
     for step in task_steps.by_name.values():
         error = None if step.outcome is None else step.outcome.error
-        has_stopped = is_stop(error) and not step.is_dependency
+        has_stopped = STOPPED.matches(error) and not step.is_dependency
         if has_stopped and step.fate != DETACHED and step.name not in (task_steps.resumable or ()):
             # Without the reason that `resuming.py` has stored, the next run would resume the child.
             found = StopReason.from_error(error)

@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from quorate.cluster.frozen_texts import BY_DEPENDENCY
+from quorate.cluster.frozen_texts import BY_DEPENDENCY, STOPPED, StopReason
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import NotLookedUp, Refusal, Refused
@@ -51,13 +51,11 @@ from quorate.cluster.state_machine.step_values import (
     OPEN,
     PATCH_PREFIX,
     STEPS_MAX,
-    STOPPED,
     THIRD_REPLAY,
     TIMER_PREFIX,
     WARNING_CHARACTERS_MAX,
     StepKind,
     StepStatus,
-    StopReason,
 )
 from quorate.cluster.state_machine.tasks import (
     cancellation,
@@ -253,7 +251,7 @@ def stop(state: State, task: Task, stops: list[Stop]) -> None:
         worker = leases.take_back(state, task)
         run.worker_id = None
         transitions.move(state, task, BLOCKED)
-        state.emit_event(BLOCKED, task, worker.id, run.attempts + 1, STOPPED)
+        state.emit_event(BLOCKED, task, worker.id, run.attempts + 1, STOPPED.words)
         steps.block(state, task, [others])
         return
     recorded = stops if shows_all else stops[:_NAMED_MAX]
@@ -416,7 +414,7 @@ def _format_stops(stops: list[Stop], named_max: int) -> str:
     ]
     if len(stops) > named_max:
         lines.append(f"{len(stops) - named_max:,} more cannot go on either.")
-    return f"{STOPPED}: " + "\n".join(lines)
+    return STOPPED.message("\n".join(lines))
 
 
 def _warning(stops: list[Stop]) -> str:
@@ -469,8 +467,8 @@ def _former_error(root: Task, stops: list[Stop]) -> str:
     first, count = stops[0], len(stops) - 1
     others = f" {count:,} more cannot go on either." if count else ""
     options = _anew_options([stop.task_id for stop in stops[:_NAMED_MAX]])
-    return (
-        f"{STOPPED}: the child {first.task_id}, under the step {first.step.name!r}, {first.reason}."
+    return STOPPED.message(
+        f"the child {first.task_id}, under the step {first.step.name!r}, {first.reason}."
         f"{others} To run it again from its start, and leave the other children alone, retry with"
         f" `anew`: quorate retry {root.id}{options}"
     )

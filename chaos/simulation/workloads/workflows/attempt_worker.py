@@ -21,6 +21,7 @@ from quorate.chaos.simulation.workloads.workflows.step_worker import (
     StepWorker,
     WorkflowRun,
 )
+from quorate.cluster.frozen_texts import STOPPED
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.new_task import Backoff
@@ -33,7 +34,6 @@ from quorate.cluster.state_machine.step_values import (
     OPEN,
     PATCH_PREFIX,
     SECOND_REPLAY,
-    STOPPED,
     THIRD_REPLAY,
     TIMER_PREFIX,
     StepStatus,
@@ -216,7 +216,7 @@ class _TreeRun(_AttemptRun):
             continues |= second.name in self._copy.steps
         await super()._add(new_steps, continues=continues)
         children = [self._copy.steps.get(new.name) for new in new_steps if new.task is not None]
-        if any(step is None or (step.error or "").startswith(STOPPED) for step in children):
+        if any(step is None or STOPPED.matches(step.error) for step in children):
             raise RunEnded  # The cluster has taken the lease, because a child cannot go on.
 
     def _may_send_more(self) -> bool:

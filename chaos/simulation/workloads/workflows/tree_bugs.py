@@ -6,16 +6,11 @@ from functools import partial
 from typing import Any
 
 from quorate.chaos.simulation.workloads.workflows import bugs as workflows
+from quorate.cluster.frozen_texts import STOPPED
 from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.records import step_rows
 from quorate.cluster.state_machine.records.steps import NO_STAKE
-from quorate.cluster.state_machine.step_values import (
-    AFTER_FAILURE,
-    CLEANUP,
-    OPEN,
-    STOPPED,
-    StepStatus,
-)
+from quorate.cluster.state_machine.step_values import AFTER_FAILURE, CLEANUP, OPEN, StepStatus
 from quorate.cluster.state_machine.tasks import (
     cancellation,
     leases,
@@ -111,7 +106,7 @@ def _stopping_children_replaced(original: Any, *args: Any) -> None:
 def _stops_cancel_siblings(original: Any, state: Any, task: Any, stops: Any) -> None:
     original(state, task, stops)
     if not task.status.is_final:
-        cancellation.abort(state, task, FAILED, STOPPED)
+        cancellation.abort(state, task, FAILED, STOPPED.words)
 
 
 @bug_in(step_rows, "of_head", "children-lost-in-snapshots", "a snapshot has the waiting children")

@@ -9,6 +9,7 @@ from quorate.chaos.simulation.invariants.entries import without_rows
 from quorate.chaos.simulation.invariants.raft import Applied
 from quorate.chaos.simulation.workloads.workflows.step_worker import step_key
 from quorate.cluster import codec
+from quorate.cluster.frozen_texts import STOPPED
 from quorate.cluster.state_machine.archive.lookups import read_task
 from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.commands import Command, NotLookedUp, Refused
@@ -30,7 +31,6 @@ from quorate.cluster.state_machine.step_values import (
     CLEANUP,
     DEPENDENCY_PREFIX,
     OPEN,
-    STOPPED,
     StepCursor,
     StepKind,
     StepStatus,
@@ -181,7 +181,7 @@ class Change(NamedTuple):
         if step is None:
             runs_again = task.status in (TaskStatus.PENDING, TaskStatus.PROCESSING)
             return not (runs_again and new.name in task.resumable)
-        return not (step.error or "").startswith(STOPPED)
+        return not STOPPED.matches(step.error)
 
     @property
     def adds_steps(self) -> bool:
@@ -412,7 +412,7 @@ class _Replay:
             blocked_on=view.blocked_on,
             resumable=frozenset(steps.resumable or ()),
             restarts=steps.restarts,
-            is_stopped=task.status is TaskStatus.FAILED and (run.error or "").startswith(STOPPED),
+            is_stopped=task.status is TaskStatus.FAILED and STOPPED.matches(run.error),
             code_version=run.code_version,
             was_cut_off=bool(run.losses or steps.was_cut_off or run.late_token),
             doubts_code=run.other_code_was_cut_off,

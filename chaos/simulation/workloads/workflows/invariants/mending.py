@@ -10,12 +10,12 @@ from collections.abc import Iterator
 
 from quorate.chaos.simulation.invariants.entries import Finding
 from quorate.chaos.simulation.workloads.workflows.invariants.changes import Change, TaskCopy
+from quorate.cluster.frozen_texts import STOPPED
 from quorate.cluster.state_machine.model import BLOCKED, FAILED, PROCESSING
 from quorate.cluster.state_machine.rule_versions import HELD_CANCEL_FROM
 from quorate.cluster.state_machine.step_values import (
     BEGUN_PREFIX,
     OPEN,
-    STOPPED,
     THIRD_REPLAY,
     WARNINGS_MAX,
     StepKind,
@@ -118,6 +118,6 @@ class MendingPromises:
         for step in old.steps.values():
             is_later = step.status is OPEN or (step.position or 0) > first
             is_lost = step.status is not StepStatus.COMPLETED and step.name not in old.lasting
-            is_lost &= not (step.error or "").startswith(STOPPED)  # The next run stops there again.
+            is_lost &= not STOPPED.matches(step.error)  # The next run stops there again.
             if step.task_id in self._abandoned and is_later and is_lost and old.status.is_final:
                 yield "no ancestor goes on without the children that it has cancelled", new.id
