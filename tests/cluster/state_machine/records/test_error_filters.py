@@ -75,3 +75,11 @@ def test_released_rules_refuse_the_new_filter():
     action = ActOnTasks("o", OperationKind.DELETE, TaskFilter(error=ErrorFilter("g")))
 
     assert Archiving(rules=INNERMOST_ERRORS_FROM - 1).do(action).refusal is Refusal.UPGRADE_PENDING
+
+
+def test_the_log_shows_the_group_but_not_the_variant():
+    wanted = TaskFilter(error=ErrorFilter("KeyError: …", "salary"))
+
+    described = ActOnTasks("o", OperationKind.DELETE, wanted).described()
+
+    assert described["filter"]["error"] == "KeyError: …"
