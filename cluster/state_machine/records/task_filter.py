@@ -17,7 +17,9 @@ Pair = tuple[str, str]
 _ERROR = 10  # A log has at least the values before this one.
 _STORED_MIN = 15  # A snapshot has at least this many.
 _FORMER_GROUP = 21  # Here follow a group, a code, `skips_children` and a step.
-_PACKED_DEFAULTS: tuple[Any, ...] = (*[None] * 8, (), *[None] * 10, False, (), None, None, False, None)
+_PACKED_DEFAULTS: tuple[Any, ...] = (
+    *[None] * 8, (), *[None] * 10, False, (), None, None, False, None,
+)  # fmt: skip
 
 
 class TaskFilter(NamedTuple):
