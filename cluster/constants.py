@@ -25,6 +25,7 @@ COUNT_MAX: Final = 1_000_000  # The largest concurrency, and the largest count a
 LENGTH_MAX: Final = 1_000_000_000
 WEIGHT_MAX: Final = 1_000
 TENANTS_WEIGHTED_MAX: Final = 1_000
+LIMITS_OF_TASK_MAX: Final = 8
 CLEAR_PLACES_MAX: Final = 1_000  # Of a task type that requires encryption.
 PAUSED_TENANTS_MAX: Final = 20  # How many paused tenants the view of a limit names.
 

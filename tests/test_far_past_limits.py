@@ -118,6 +118,7 @@ CALLS = {
     "client.submit('t', depends_on=IDS)": "depends_on must have 0 to 10000 items",
     "client.submit('t', depends_on=[TEXT])": "depends_on[0] must be a UUID",
     "client.submit('t', requires=IDS)": "requires must have 0 to 32 items",
+    "client.submit('t', limits=IDS)": "limits must have at most 8 items",
     "client.submit('t', meta={'a': TEXT})": "meta.a must have 0 to 1024 characters",
     "client.submit_many([Submission('t'), Submission('t', key=TEXT)])": f"tasks[1].key {KEY}",
     "Submission('t', key=TEXT).to_json()": f"key {KEY}",

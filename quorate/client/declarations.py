@@ -10,7 +10,14 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Literal, Required, TypedDict, Unpack
 
-from quorate.cluster.constants import COUNT_MAX, LENGTH_MAX, TENANTS_WEIGHTED_MAX, WEIGHT_MAX
+from quorate.cluster.constants import (
+    COUNT_MAX,
+    LENGTH_MAX,
+    LIMITS_OF_TASK_MAX,
+    PAYLOAD_BYTES_MAX,
+    TENANTS_WEIGHTED_MAX,
+    WEIGHT_MAX,
+)
 from quorate.protocol.validation import field_types
 from quorate.protocol.wire.timestamps import Duration, in_seconds
 from quorate.runtime.mistakes import suggestion
@@ -171,9 +178,12 @@ def units_by_name(limits: LimitUnits) -> dict[str, int]:
 
     Raises:
         TypeError: *limits* is neither a list nor a mapping of limits or their names.
+        ValueError: it is larger than any request.
     """
     if isinstance(limits, str) or not isinstance(limits, Mapping | Sequence):
         raise TypeError(f"limits must be a list such as [crm] or a mapping, not {limits!r:.64}")
+    if len(limits) > PAYLOAD_BYTES_MAX:  # It would take seconds to look at each.
+        raise ValueError(f"limits must have at most {LIMITS_OF_TASK_MAX} items, has {len(limits)}")
     for limit in limits:
         if not isinstance(limit, Limit | str):
             raise TypeError(f"limits must contain limits or their names, not {limit!r:.64}")

@@ -15,6 +15,7 @@ from quorate.cluster.constants import (
     BATCH_SIZE_MAX,
     BATCH_WAIT_SECONDS_MAX,
     DEFAULT_QUEUE,
+    LIMITS_OF_TASK_MAX,
     PRIORITY_MAX,
 )
 from quorate.cluster.state_machine.new_task import (
@@ -53,7 +54,6 @@ ATTEMPTS_MAX = 1_000
 SECONDS_MAX = 315_360_000  # Ten years.
 MULTIPLIER_MAX = 1_000
 LIMIT_UNITS_MAX = 1_000
-LIMITS_OF_TASK_MAX = 8
 VERSION_MAX = (1 << 63) - 1
 
 ENDINGS = Notify("").on  # The default of `on` has all statuses in which a task ends.

@@ -17,6 +17,7 @@ LIMITS = {
         "newest exceptions that a task keeps": f"{MACHINE}.tasks.exceptions:ATTEMPTS_MAX",
         "size of each exception": "gateway.resources.diagnostics:EXCEPTION_BYTES_MAX",
         "events that a task keeps": f"{MACHINE}.event_history:ENTRIES_MAX",
+        "rate and concurrency limits of one task": "cluster.constants:LIMITS_OF_TASK_MAX",
         "items in one call of a batch handler": "cluster.constants:BATCH_SIZE_MAX",
     },
     "Workflows": {
