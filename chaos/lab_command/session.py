@@ -11,8 +11,8 @@ from tempfile import TemporaryDirectory
 
 from quorate.chaos.lab import observer
 from quorate.chaos.lab.observer import Observer
-from quorate.chaos.playground.connection import Reply, listening
-from quorate.chaos.playground.orders import Order, Playground
+from quorate.chaos.lab_command.connection import Reply, listening
+from quorate.chaos.lab_command.orders import Order, Playground
 from quorate.chaos.targets.local import LocalTarget
 from quorate.cluster.errors import QuorateError
 from quorate.node.local.cluster import LocalSettings

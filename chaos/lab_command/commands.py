@@ -9,9 +9,9 @@ import click
 
 from quorate.chaos.lab.healing import run_to_the_end
 from quorate.chaos.lab.setting import TEACHING_PACE
-from quorate.chaos.playground.connection import send, single_lab_lock, wait_for_end
-from quorate.chaos.playground.orders import DOWN, Order, Rows
-from quorate.chaos.playground.session import run_lab
+from quorate.chaos.lab_command.connection import send, single_lab_lock, wait_for_end
+from quorate.chaos.lab_command.orders import DOWN, Order, Rows
+from quorate.chaos.lab_command.session import run_lab
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.settings import ELECTION_SECONDS
 from quorate.node.commands.options import LEASE_SECONDS_MIN, SECONDS_MAX, Number, json_option

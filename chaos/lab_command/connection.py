@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from quorate.chaos.lab.undo_journal import STATE_VARIABLE, state_directory
-from quorate.chaos.playground.orders import Order
+from quorate.chaos.lab_command.orders import Order
 from quorate.cluster.errors import ConfigurationError, QuorateError
 from quorate.cluster.system import files
 

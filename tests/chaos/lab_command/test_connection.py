@@ -6,8 +6,8 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from quorate.chaos.lab.undo_journal import STATE_VARIABLE
-from quorate.chaos.playground.connection import listening, send, single_lab_lock
-from quorate.chaos.playground.orders import Order
+from quorate.chaos.lab_command.connection import listening, send, single_lab_lock
+from quorate.chaos.lab_command.orders import Order
 
 
 @pytest.mark.parametrize("kind", [OSError, ValueError, KeyError])
