@@ -11,7 +11,7 @@ from quorate import BlockingClient
         ({}, [3, 2, 1, 0]),
         ({"sort": "oldest"}, [0, 1, 2, 3]),
         ({"sort": "last_failed"}, [1, 0, 2]),
-        ({"sort": "last_failed", "error": "even"}, [0, 2]),
+        ({"sort": "last_failed", "error_group": "even"}, [0, 2]),
         ({"sort": "last_failed", "status": "pending"}, []),
     ],
 )
