@@ -36,7 +36,7 @@ DESCRIPTION = (
     "A filter of a request that changes tasks cannot be `null`."
 )
 # The problem codes that are common to all routes of a kind.
-_ALWAYS = ("forbidden_host", "starting")
+_ALWAYS = ("bad_request", "forbidden_host", "starting")
 _WITH_ROLES = ("unauthorized", "forbidden")
 _NEGOTIATED = ("not_acceptable",)
 _WRITING = ("forbidden_origin", "overloaded", "no_quorum", "outcome_unknown")

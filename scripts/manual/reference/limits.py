@@ -46,6 +46,7 @@ LIMITS = {
         "queue patterns in a token's grant": "gateway.access.grants:PATTERNS_MAX",
     },
     "HTTP requests": {
+        "characters in a URL": "protocol.wire.headers:HEADER_CHARACTERS_MAX",
         "tasks in a batch request": "cluster.constants:BATCH_TASKS_MAX",
         "values in a batch request, including nested ones": "gateway.schema.bulk:VALUES_MAX",
         "dependencies in one request": "gateway.submitting.submissions:REQUEST_DEPENDENCIES_MAX",
