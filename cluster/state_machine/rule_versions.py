@@ -335,3 +335,5 @@ DIAGNOSES_FROM: Final = 11
 INNERMOST_ERRORS_FROM: Final = 11
 # A change of a queue or a limit can keep the other settings (`flow_control/merging.py`).
 MERGED_SETTINGS_FROM: Final = 11
+# The id of a signal or a message counts within its name (`workflows/signals.py`, `sending.py`).
+NAMED_IDS_FROM: Final = 11

@@ -156,6 +156,16 @@ def signal_step(name: str, number: int) -> str:
     return f"{SIGNAL_PREFIX}{name}#{number}"
 
 
+def signal_key(name: str, signal_id: str) -> str:
+    """The key in `Steps.signal_ids`. Rules before 11 have stored the id alone."""
+    return f"\0{name}#{signal_id}"
+
+
+def signal_id_of(key: str) -> str:
+    """The id in a key of `Steps.signal_ids`."""
+    return key.partition("#")[2] if key.startswith("\0") else key
+
+
 def signal_of(step: str) -> tuple[str, int]:
     """The inverse of `signal_step`."""
     name, _, number = step.removeprefix(SIGNAL_PREFIX).rpartition("#")

@@ -52,8 +52,8 @@ DATA = Field("data", field_types.anything, "Any value; null if omitted; 1 MiB at
 MESSAGE_ID = Field(
     "id",
     field_types.text(characters_max=255),
-    "Any text. A message with the same id for an equal task is not stored again, for as long as "
-    "idempotency keys are kept.",
+    "Any text. A message with the same name and id for an equal task is not stored again, for as "
+    "long as idempotency keys are kept.",
 )
 MESSAGE = Shape("MessageToTask", TASK, DATA, MESSAGE_ID)
 

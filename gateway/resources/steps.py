@@ -253,7 +253,7 @@ DATA = Field("data", field_types.anything, "Any value; null if omitted; 1 MiB at
 SIGNAL_ID = Field(
     "id",
     field_types.text(characters_max=255),
-    "Any text. A signal with the id of one of the task's newest 1,000 signals is not stored again.",
+    "Any text. A signal with the name and id of one of the newest 1,000 is not stored again.",
 )
 IN_MAINTENANCE = Field(
     "in_maintenance",

@@ -29,6 +29,7 @@ from quorate.cluster.state_machine.step_values import (
     RETRIES_FROM,
     StepKind,
     StepStatus,
+    signal_id_of,
     signal_of,
 )
 from quorate.cluster.state_machine.tasks import compensations, step_losses
@@ -250,7 +251,8 @@ def _signal_command(state: State, task_id: str, steps: Steps, step: Step) -> str
         text = json.dumps(value, ensure_ascii=False, allow_nan=False)
     except (StorageDamaged, TypeError, ValueError):
         return None
-    ids = [f"--id={id_}" for id_, name in (steps.signal_ids or {}).items() if name == step.name]
+    known = (steps.signal_ids or {}).items()
+    ids = [f"--id={signal_id_of(key)}" for key, name in known if name == step.name]
     signal_name, _ = signal_of(step.name)
     words = ["--in-maintenance", *ids, "--", task_id, signal_name, text]
     line = shlex.join(["quorate", "signal", *words])

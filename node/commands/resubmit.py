@@ -44,6 +44,7 @@ from quorate.cluster.state_machine.step_values import (
     SIGNAL_PREFIX,
     StepKind,
     StepStatus,
+    signal_id_of,
 )
 from quorate.cluster.state_machine.uploads.queries import read_whole
 from quorate.cluster.state_machine.workflows import endings
@@ -553,7 +554,7 @@ async def _send_signals(client: Client, machine: StateMachine, task: Task) -> No
     steps = steps_of(task)
     if steps is None:
         return
-    ids = {step: signal_id for signal_id, step in (steps.signal_ids or {}).items()}
+    ids = {step: signal_id_of(key) for key, step in (steps.signal_ids or {}).items()}
     for step in steps.by_name.values():
         if step.kind is StepKind.SIGNAL:
             body, content_type, _, _ = step.outcome or StepOutcome()

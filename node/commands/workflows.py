@@ -92,8 +92,8 @@ def send_signal(
         reply = await send(task_id, name, value, id=signal_id)
         if reply.get("duplicate") and signal_id is not None and not wants_json:
             echo(
-                "No new signal was stored, because the task has had one with this id. If that was"
-                " discarded, and the task must get it again, use another id or none.",
+                "No new signal was stored, because the task has had one with this name and id."
+                " If that was discarded, and the task must get it again, use another id or none.",
                 err=True,
             )
         echo(as_json(reply) if wants_json else reply["step"])

@@ -298,7 +298,7 @@ class Client(
             task: from `Handler.submission` or `Submission`. It gets `unique="unfinished"`.
             name: a `Signal`, or the signal's name.
             data: what the workflow's `context.signal` returns.
-            id: a message with the same id for an equal task is not stored again.
+            id: a message with the same name and id for an equal task is not stored again.
 
         Raises:
             TypeError: *task* is no submission, or *data* is not valid for the type of the `Signal`.

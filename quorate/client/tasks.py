@@ -300,7 +300,7 @@ class Tasks(Calls):
             task_id: the task's id.
             name: a `Signal`, or the signal's name.
             data: what the workflow's `context.signal` returns.
-            id: a signal with the id of one of the task's newest 1,000 signals is not stored again.
+            id: a signal with the name and id of one of the task's newest 1,000 is not stored again.
 
         Raises:
             TypeError: *name* is a `Signal`, and *data* is not valid for its type.

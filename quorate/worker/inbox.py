@@ -49,7 +49,7 @@ class Inbox(Generic[R]):
         Args:
             name: a `Signal`, or the signal's name.
             data: what the workflow's `context.signal` returns.
-            id: a message with the same id for an equal task is not stored again.
+            id: a message with the same name and id for an equal task is not stored again.
         """
         from quorate.client import default_client  # noqa: PLC0415 - It loads aiohttp.
 
@@ -75,7 +75,7 @@ class Inbox(Generic[R]):
         Args:
             name: a `Signal`, or the signal's name.
             data: what the workflow's `context.signal` returns.
-            id: a message with the same id for an equal task is not stored again.
+            id: a message with the same name and id for an equal task is not stored again.
         """
         from quorate.client import default_client  # noqa: PLC0415 - It loads aiohttp.
 

@@ -26,7 +26,7 @@ from quorate.cluster.state_machine.queue_patterns import Patterns
 from quorate.cluster.state_machine.records.steps import StepOutcome, Steps
 from quorate.cluster.state_machine.records.tasks import steps_of, tenant_of
 from quorate.cluster.state_machine.registry import SUBMISSION, handles
-from quorate.cluster.state_machine.rule_versions import MESSAGES_FROM
+from quorate.cluster.state_machine.rule_versions import MESSAGES_FROM, NAMED_IDS_FROM
 from quorate.cluster.state_machine.scope import new_tasks
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import THIRD_REPLAY
@@ -92,7 +92,7 @@ def send(state: State, command: Send) -> Sent | Refused:
     (new,) = state.of(OptionsByType).apply(command.tasks)
     visible = None if command.visible is None else (*command.visible, new.spec.queue)
     (new,) = origins.recorded(state, (new,), visible)
-    keys = _keys_of(state, new, submitted.spec.queue)
+    keys = _keys_of(state, new, submitted.spec.queue, command.name)
     for key in keys:
         if earlier := idempotency_keys.find_key(state, key, visible):
             return Sent(earlier.task_id, has_started=False, is_duplicate=True)
@@ -119,18 +119,20 @@ def _unique_of(new: NewTask) -> Unique:
     return unique
 
 
-def _keys_of(state: State, new: NewTask, named_queue: str) -> list[Idempotency]:
+def _keys_of(state: State, new: NewTask, named_queue: str, name: str) -> list[Idempotency]:
     """The keys under which the message's id may be stored. A new id is stored under the first.
 
-    An id counts where its `unique_key` does. The gateway's key, which older rules have stored,
-    lacks the type, the queue and a derived tenant.
+    An id counts within the message's *name*, and where its `unique_key` does. The gateway's key,
+    which older rules have stored, lacks the name, the type, the queue and a derived tenant.
     """
     key = new.idempotency
-    if key is None or not duplicates.is_scoped(state, new, _unique_of(new)):
+    if key is None or state.machine_version < NAMED_IDS_FROM:
         return [] if key is None else [key]
-    scope = f"{key.key} {named_queue} {tenant_of(new) or ''}"
-    names = state.of(OptionsByType).names_of(new.spec.type)
-    scoped = [key._replace(key=f"{scope}\n{name}") for name in names]
+    scopes = [""]
+    if duplicates.is_scoped(state, new, _unique_of(new)):
+        types = state.of(OptionsByType).names_of(new.spec.type)
+        scopes = [f"{named_queue} {tenant_of(new) or ''}\n{type_}" for type_ in types]
+    scoped = [key._replace(key=f"{key.key} {name}#{scope}") for scope in scopes]
     slots = [slot_of(each.key) for each in scoped]
     lookups.require(state, [KEY_PREFIX + slot for slot in slots])
     known = [record.task_id for slot in slots for record in lookups.known_keys(state, slot)]

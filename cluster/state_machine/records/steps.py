@@ -281,7 +281,7 @@ class Steps:
             reacted to the failures up to this position, so a plain retry keeps them.
         discarded: how often each function step was discarded since the last restart, by name.
         former_children: the unfinished children of discarded steps. `force` must still find them.
-        signal_ids: the step name for each recent signal id, oldest first. At most `SIGNAL_IDS_MAX`.
+        signal_ids: the step name for each recent `signal_key`, oldest first, to `SIGNAL_IDS_MAX`.
         readers: the workers that keep a copy of the steps, each with its `StepCursor.change` in the
             current epoch. At most `READERS_MAX`.
         cancel_token: the lease during which a cancel was requested. That run may not know of it.

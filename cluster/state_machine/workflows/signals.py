@@ -15,7 +15,11 @@ from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import Step, StepOutcome, Steps
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.registry import SUBMISSION, handles
-from quorate.cluster.state_machine.rule_versions import STEPS_FROM, STORED_SIGNALS_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    NAMED_IDS_FROM,
+    STEPS_FROM,
+    STORED_SIGNALS_FROM,
+)
 from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
@@ -24,6 +28,8 @@ from quorate.cluster.state_machine.step_values import (
     STEPS_MAX,
     StepKind,
     StepStatus,
+    signal_key,
+    signal_of,
 )
 from quorate.cluster.state_machine.tasks import (
     later_signals,
@@ -42,7 +48,7 @@ SHARE_PERCENT: Final = 90
 
 @handles(Signal, code=47, since=STEPS_FROM, traffic=SUBMISSION, scope=of_task, describe=all_fields)
 def signal(state: State, command: Signal) -> Signalled | Refused:
-    """Store the signal, unless the task knows its id.
+    """Store the signal, unless the task knows its name and id.
 
     Refused: TASK_ENDED, SIGNAL_DISCARDED, TOO_LARGE, STEPS_FULL, CLUSTER_FULL and IN_MAINTENANCE.
     """
@@ -52,8 +58,9 @@ def signal(state: State, command: Signal) -> Signalled | Refused:
     if not isinstance(task, Task):
         return task
     before = steps_of(task) or Steps(0)
-    if before.signal_ids and command.signal_id in before.signal_ids:
-        if (step := before.signal_ids[command.signal_id]) != later_signals.DISCARDED:
+    key = _key_of(state, before, command)
+    if before.signal_ids and key in before.signal_ids:
+        if (step := before.signal_ids[key]) != later_signals.DISCARDED:
             return Signalled(step, is_duplicate=True)
         return Refused(
             Refusal.SIGNAL_DISCARDED,
@@ -66,8 +73,8 @@ def signal(state: State, command: Signal) -> Signalled | Refused:
     restoring.restore(state, task)
     outcome = StepOutcome(state.store(command.payload), command.content_type)
     step = store(state, task, command.name, outcome)
-    if command.signal_id is not None:
-        _remember(state, task, command.signal_id, step)
+    if key is not None:
+        _remember(state, task, key, step)
     return Signalled(step, is_duplicate=False)
 
 
@@ -128,12 +135,24 @@ def _refusal(state: State, task: Task, task_steps: Steps, content: bytes) -> Ref
     return lack_of_space(state, task.id, task_steps, content)
 
 
-def _remember(state: State, task: Task, signal_id: str, step: str) -> None:
+def _key_of(state: State, task_steps: Steps, command: Signal) -> str | None:
+    """The key under which the signal's id is known, or will be kept."""
+    signal_id = command.signal_id
+    if signal_id is None or state.machine_version < NAMED_IDS_FROM:
+        return signal_id
+    # The step of an id from older rules tells its name, unless that step was discarded.
+    older = (task_steps.signal_ids or {}).get(signal_id)
+    if older == later_signals.DISCARDED or (older and signal_of(older)[0] == command.name):
+        return signal_id
+    return signal_key(command.name, signal_id)
+
+
+def _remember(state: State, task: Task, key: str, step: str) -> None:
     """Keep the id of a signal, and forget the oldest if there are too many."""
     task_steps = steps.of(state, task)
     ids = task_steps.signal_ids = task_steps.signal_ids or {}
-    ids[signal_id] = step
-    grown = sizes.name_bytes(signal_id)
+    ids[key] = step
+    grown = sizes.name_bytes(key)
     if len(ids) > SIGNAL_IDS_MAX:
         oldest = next(iter(ids))
         del ids[oldest]

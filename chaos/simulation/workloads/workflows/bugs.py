@@ -154,6 +154,11 @@ field_bug(Signal, "signals-stored-twice", "a repeated signal is stored once", si
 field_bug(Restart, "signals-read-again", "a restart discards the signals it has read", read=())
 
 
+@bug_in(signals, "signal_key", "signal-ids-shared", "the id of a signal counts within its name")
+def _signal_ids_shared(original: Any, _name: str, signal_id: str) -> Any:
+    return original("", signal_id)
+
+
 @handler_bug(AddSteps, "children-doubled", "a repeated step creates no second child")
 def _children_doubled(original: Any, state: Any, command: AddSteps) -> Any:
     reply = original(state, command)

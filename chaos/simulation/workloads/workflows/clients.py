@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from typing import Any
 
 from quorate.chaos.simulation.clients.clients import QUEUES, TENANTS, Client
@@ -23,6 +24,7 @@ from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.output.queries import GetOutput
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.rule_versions import NAMED_IDS_FROM
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.searches.queries import ListTasks
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Retry, Submit, Wake
@@ -43,6 +45,7 @@ class WorkflowUser(Client):
         super().__init__(*args)
         self._count = 0
         self._signals: deque[Signal] = deque(maxlen=5)
+        self._sent: Counter[tuple[str, str]] = Counter()  # Signals, by task and name.
 
     async def run(self) -> None:
         # The cluster must ignore this option for the delivery tasks that it submits itself.
@@ -87,8 +90,11 @@ class WorkflowUser(Client):
             await self.propose(self.rng.choice(self._signals))
             return
         for task_id in await self._some_task((*_UNFINISHED, TaskStatus.FAILED)):
-            name = self._new_name()
-            signal = Signal(task_id, self.rng.choice(SIGNALS), self.body(name), signal_id=name)
+            label, name = self._new_name(), self.rng.choice(SIGNALS)
+            signal = Signal(task_id, name, self.body(label), signal_id=label)
+            if self.has_version(NAMED_IDS_FROM):  # Each name then uses the same ids.
+                self._sent[task_id, name] += 1
+                signal = replace(signal, signal_id=f"{self.name}-{self._sent[task_id, name]}")
             self._signals.append(signal)
             await self.propose(signal)
             kind = self.rng.choice((GetSteps, GetOutput))

@@ -18,8 +18,8 @@ class Reference:
         self._keys = set()
 
     def send(self, name, text, key):
-        if key not in self._keys:
-            self._keys.add(key)
+        if (name, key) not in self._keys:
+            self._keys.add((name, key))
             self._deliver([(name, text)], 1)
 
     def restart(self, task, read):

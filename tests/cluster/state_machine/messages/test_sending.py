@@ -97,6 +97,16 @@ def test_the_id_of_a_message_counts_where_its_key_does(driver, other):
     assert driver.send("c", key="1") == Sent("a", False, True)
 
 
+@pytest.mark.parametrize("in_queue", [False, True], ids=["by key", "by arguments"])
+def test_the_id_of_a_message_counts_within_its_name(driver, in_queue):
+    unique = CHAT._replace(in_queue=in_queue)
+
+    for text, name in zip("abcd", ("paid", "sent") * 2, strict=True):
+        driver.send(text, name, key="7", unique=unique)
+
+    assert driver.inbox("a") == ["a", "b"]
+
+
 @pytest.mark.parametrize("version", [10, NEWEST_VERSION])
 def test_a_conversation_survives_an_upgrade_and_the_renaming_of_its_type(version):
     driver = Messenger(version)

@@ -2,8 +2,11 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import Refusal
+from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
 from quorate.cluster.state_machine.new_task import Notify
+from quorate.cluster.state_machine.records.tasks import steps_of
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
+from quorate.cluster.state_machine.step_values import signal_id_of
 from quorate.cluster.state_machine.workflows.commands import Signal
 from tests.cluster.state_machine.workflows.conftest import WorkflowDriver, new, saved, sleep
 
@@ -29,6 +32,20 @@ def test_an_ended_task_recognizes_a_repeated_signal_and_refuses_a_new_one(driver
 
     assert driver.signal("a", signal_id="i") == ("signal:go#1", True)
     assert driver.signal("a", signal_id="j").refusal is Refusal.TASK_ENDED
+
+
+@pytest.mark.parametrize("version", [10, NEWEST_VERSION])
+def test_the_id_of_a_signal_counts_within_its_name(version):
+    driver = WorkflowDriver(version)
+    driver.put("a")
+    driver.signal("a", "paid", signal_id="7")
+    assert driver.signal("a", "packed", signal_id="7").is_duplicate == (version == 10)
+    driver.do(RaiseVersion(NEWEST_VERSION))
+
+    replies = [driver.signal("a", name, signal_id="7") for name in ("sent", "sent", "paid")]
+
+    assert replies == [("signal:sent#1", False), ("signal:sent#1", True), ("signal:paid#1", True)]
+    assert set(map(signal_id_of, steps_of(driver.machine.state.task("a")).signal_ids)) == {"7"}
 
 
 def test_under_the_released_rules_a_failed_task_asks_for_the_signal_again():

@@ -36,7 +36,7 @@ class StepPromises:
     """Compares the steps of each task before and after a change."""
 
     def __init__(self) -> None:
-        self._signal_ids: defaultdict[str, set[str | None]] = defaultdict(set)
+        self._signal_ids: defaultdict[str, set[tuple[str, str | None]]] = defaultdict(set)
         # The data of the signals that a resume has discarded. They identify these signals.
         self._discarded: set[tuple[str, bytes | None]] = set()
         # For each task, the position of the last step to which its handler may have reacted.
@@ -186,10 +186,11 @@ class StepPromises:
         if refusal is Refusal.IN_MAINTENANCE and not added:
             return
         is_open = old.status is FAILED and change.rules >= STORED_SIGNALS_FROM
-        if command.signal_id in ids and (old.id, command.payload) in self._discarded:
+        named_id = command.name, command.signal_id
+        if named_id in ids and (old.id, command.payload) in self._discarded:
             if added or refusal is not Refusal.SIGNAL_DISCARDED:
                 yield "the id of a discarded signal is refused", what
-        elif command.signal_id in ids:
+        elif named_id in ids:
             if added or isinstance(change.reply, Refused):
                 yield "a repeated signal is acknowledged, and stored once", what
         elif old.status.is_final and not is_open:
@@ -199,7 +200,7 @@ class StepPromises:
             if added:
                 yield "a refused signal is not stored", what
         else:
-            ids.add(command.signal_id)
+            ids.add(named_id)
             count = sum(name == command.name for name, _ in _signals(old))
             if added != {signal_step(command.name, count + 1): command.payload}:
                 yield "a signal is stored after the earlier ones of its name", what
