@@ -337,3 +337,5 @@ INNERMOST_ERRORS_FROM: Final = 11
 MERGED_SETTINGS_FROM: Final = 11
 # The id of a signal or a message counts within its name (`workflows/signals.py`, `sending.py`).
 NAMED_IDS_FROM: Final = 11
+# A unique task can submit its own next run, with a delay or a date (`unique/duplicates.py`).
+NEXT_RUNS_FROM: Final = 11

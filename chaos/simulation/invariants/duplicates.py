@@ -16,8 +16,12 @@ from quorate.cluster.state_machine.idempotency.records import Keys
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.model import FINAL
-from quorate.cluster.state_machine.new_task import Idempotency, NewTask
-from quorate.cluster.state_machine.rule_versions import DELETED_KEYS_FROM, SCOPED_KEYS_FROM
+from quorate.cluster.state_machine.new_task import NO_EXTRAS, Idempotency, NewTask
+from quorate.cluster.state_machine.rule_versions import (
+    DELETED_KEYS_FROM,
+    NEXT_RUNS_FROM,
+    SCOPED_KEYS_FROM,
+)
 from quorate.cluster.state_machine.tasks.commands import (
     SetKeyRetention,
     Submit,
@@ -103,7 +107,8 @@ class DuplicatePromises:
         what = f"{task.id} was answered with {earlier}"
         if visible is not None and self._queues[earlier] not in visible:
             yield "names match only in visible queues", f"{what} of {self._queues[earlier]}"
-        unique = None if task.extras is None else task.extras.unique
+        extras = task.extras or NO_EXTRAS
+        unique = extras.unique
         if unique is None or task.idempotency is not None:
             return
         if unique.in_queue and self._tenants[earlier] != task.spec.tenant:
@@ -112,6 +117,9 @@ class DuplicatePromises:
         is_alike = owner == (task.spec.type, task.spec.tenant)
         if not (unique.in_queue or is_alike) and self._machine.version >= SCOPED_KEYS_FROM:
             yield "a unique key counts within one type and tenant", what
+        is_next_run = extras.origin == earlier and task.delay_ms and not unique.period_ms
+        if is_next_run and self._rules >= NEXT_RUNS_FROM:
+            yield "a unique task can submit its next run", what
         if earlier in self._withdrawn:
             yield "a cancelled or deleted task has no duplicates", what
 

@@ -24,7 +24,7 @@ from quorate.cluster.state_machine.new_task import (
 )
 from quorate.cluster.state_machine.queue_patterns import Patterns
 from quorate.cluster.state_machine.records.steps import StepOutcome, Steps
-from quorate.cluster.state_machine.records.tasks import steps_of, tenant_of
+from quorate.cluster.state_machine.records.tasks import Task, steps_of, tenant_of
 from quorate.cluster.state_machine.registry import SUBMISSION, handles
 from quorate.cluster.state_machine.rule_versions import MESSAGES_FROM, NAMED_IDS_FROM
 from quorate.cluster.state_machine.scope import new_tasks
@@ -96,13 +96,17 @@ def send(state: State, command: Send) -> Sent | Refused:
     for key in keys:
         if earlier := idempotency_keys.find_key(state, key, visible):
             return Sent(earlier.task_id, has_started=False, is_duplicate=True)
-    if refused := _refusal(state, new, visible, command.payload):
+    # A message goes to the equal task even if that has sent it. It never asks for a next run.
+    found = state.task(duplicates.find_equal(state, _at_once(new), _unique_of(new), visible) or "")
+    if refused := _refusal(state, new, found, visible, command.payload):
         return refused
 
     # Workers with earlier versions of replays do not say which messages they have read.
     spec = submitted.spec._replace(replay=THIRD_REPLAY)
     submitted = submitted._replace(spec=spec, idempotency=keys[0] if keys else None)
-    reply = submissions.submit(state, Submit((submitted,), command.visible))
+    reply = submissions.submit(
+        state, Submit((submitted if found is None else _at_once(submitted),), command.visible)
+    )
     if isinstance(reply, Refused):
         return reply
     task = state.tables.tasks[reply.tasks[0].task_id]
@@ -111,6 +115,10 @@ def send(state: State, command: Send) -> Sent | Refused:
     # Each message allows one follow-up task if it stays unread: see `hand_over.py`.
     steps.of(state, task).hand_overs += 1
     return Sent(task.id, has_started=not reply.tasks[0].is_duplicate, is_duplicate=False)
+
+
+def _at_once(new: NewTask) -> NewTask:
+    return new._replace(delay_ms=0, run_at_ms=None)
 
 
 def _unique_of(new: NewTask) -> Unique:
@@ -140,10 +148,11 @@ def _keys_of(state: State, new: NewTask, named_queue: str, name: str) -> list[Id
     return [*scoped, key]
 
 
-def _refusal(state: State, new: NewTask, visible: Patterns, content: bytes) -> Refused | None:
+def _refusal(
+    state: State, new: NewTask, task: Task | None, visible: Patterns, content: bytes
+) -> Refused | None:
     """Refuse now if storing the message would fail, so that no task is submitted without it."""
     unique = _unique_of(new)
-    task = state.task(duplicates.find_equal(state, new, unique, visible) or "")
     if duplicates.is_scoped(state, new, unique):
         part = None if task else duplicates.foreign_part(state, new, unique, visible)
     else:

@@ -38,6 +38,7 @@ from quorate.cluster.state_machine.records.tasks import Task, tenant_of
 from quorate.cluster.state_machine.rule_versions import (
     CANCELLED_UNIQUE_FROM,
     DUPLICATE_SCOPES_FROM,
+    NEXT_RUNS_FROM,
     SCOPED_KEYS_FROM,
 )
 from quorate.cluster.state_machine.state import State
@@ -109,7 +110,23 @@ def find_equal(state: State, new: NewTask, unique: Unique, visible: Patterns) ->
         and not _is_cancelled(state, task)
         and matches(visible, task.spec.queue)
     ]
-    return max(equal, key=by_number).id if equal else None
+    if not equal:
+        return None
+    # Only the newest decides: the earlier runs of a chain may not have ended yet.
+    newest = max(equal, key=by_number).id
+    return None if is_next_run(state, new, unique, newest) else newest
+
+
+def is_next_run(state: State, new: NewTask, unique: Unique, task_id: str) -> bool:
+    """Whether the equal task *task_id* has submitted *new* for later, and so cannot stand for it.
+
+    Without a delay, `unique` may be what ends a recursion, such as a handler that saves the record
+    whose changes submit it. A period limits how often the work is done, whoever asks for it.
+    """
+    if new.extras is None or new.extras.origin != task_id or unique.among is UniqueAmong.RECENT:
+        return False
+    is_later = new.delay_ms > 0 or new.run_at_ms is not None
+    return is_later and state.machine_version >= NEXT_RUNS_FROM
 
 
 def foreign_part(state: State, new: NewTask, unique: Unique, visible: Patterns) -> str | None:

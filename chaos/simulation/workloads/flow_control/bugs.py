@@ -126,6 +126,11 @@ def _unique_keys_shared(stack: ExitStack) -> None:
     replace(stack, duplicates, "is_scoped", constant(False))
 
 
+@planted("next-runs-dropped", removes="a unique task can submit its next run", profile=PROFILE)
+def _next_runs_dropped(stack: ExitStack) -> None:
+    replace(stack, duplicates, "is_next_run", constant(False))
+
+
 @planted(
     "periods-outlive-tasks",
     removes="a cancelled or deleted task has no duplicates",

@@ -25,7 +25,7 @@ from quorate.cluster.state_machine.records.settings import (
     QueueSettings,
     Rate,
 )
-from quorate.cluster.state_machine.rule_versions import SCOPED_KEYS_FROM
+from quorate.cluster.state_machine.rule_versions import NEXT_RUNS_FROM, SCOPED_KEYS_FROM
 from quorate.cluster.state_machine.tasks.commands import Cancel, SetKeyRetention, Submit
 
 
@@ -35,7 +35,7 @@ class LimitAdmin(Client):
     _tasks = 0
 
     async def run(self) -> None:
-        await asyncio.gather(self._change_limits(), self._choose_names())
+        await asyncio.gather(self._change_limits(), self._choose_names(), self._chain())
 
     async def _change_limits(self) -> None:
         for name in LIMITS:
@@ -58,6 +58,18 @@ class LimitAdmin(Client):
             if self.rng.random() < 0.05:
                 # The leader soon restores its own setting, but the older keys are gone by then.
                 await self.propose(SetKeyRetention(1_000))
+
+    async def _chain(self) -> None:
+        """Submit equal tasks, each in the name of the one before it."""
+        unique = Unique(self.name.encode(), UniqueAmong.UNFINISHED)
+        for number in count(1):
+            await self.rest(5 * self.plan.pause_seconds)
+            if self.has_version(NEXT_RUNS_FROM):
+                task_id, origin = (f"{self.name}-run-{n}" for n in (number, number - 1))
+                task = NewTask.of(
+                    task_id, "echo", b"", "text/plain", unique=unique, origin=origin, delay_ms=500
+                )
+                await self.propose(Submit((task,)))
 
     def _named_task(self) -> NewTask:
         self._tasks += 1

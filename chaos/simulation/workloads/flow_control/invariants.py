@@ -32,7 +32,7 @@ from quorate.cluster.state_machine.records.settings import (
 )
 from quorate.cluster.state_machine.records.steps import RETRIED
 from quorate.cluster.state_machine.records.tasks import steps_of
-from quorate.cluster.state_machine.rule_versions import MISSING_LIMITS_FROM
+from quorate.cluster.state_machine.rule_versions import MISSING_LIMITS_FROM, NEXT_RUNS_FROM
 
 _ENDS = ("completed", "failed", "cancelled", "expired", "removed")
 
@@ -145,7 +145,8 @@ class FlowPromises:
             origin = self._machine.state.task(extras.origin or "")
             steps = origin and steps_of(origin)
             if not (steps and steps.next_task == task.id):  # `messages/` checks such a task.
-                yield from self._check_unique(new)
+                is_later = task.run_at_ms is not None
+                yield from self._check_unique(new, extras.origin if is_later else None)
         submitted = self._tasks.get(event.task_id or "")
         if submitted is not None and shows_steps(event):
             submitted = submitted._replace(spec=submitted.spec._replace(has_steps=True))
@@ -202,8 +203,11 @@ class FlowPromises:
         steps = None if record is None else steps_of(record)
         return steps is not None and any(step.fate == RETRIED for step in steps.open_steps())
 
-    def _check_unique(self, new: _Submitted) -> Iterator[Finding]:
-        """If *new* must be unique, check that it had no duplicate, and begin its period if any."""
+    def _check_unique(self, new: _Submitted, origin: str | None) -> Iterator[Finding]:
+        """If *new* must be unique, check that it had no duplicate, and begin its period if any.
+
+        *origin* has submitted it for later.
+        """
         unique = new.unique
         if unique is None:
             return
@@ -212,6 +216,9 @@ class FlowPromises:
         if unique.among is UniqueAmong.WAITING:
             others = [task_id for task_id in others if task_id not in self._running]
             others = [task_id for task_id in others if not self._tasks[task_id].spec.has_steps]
+        if origin in others and self._machine.version >= NEXT_RUNS_FROM:
+            since_origin = set(takewhile(lambda id_: id_ != origin, reversed(self._tasks)))
+            others = [task_id for task_id in others if task_id in since_origin]
         if unique.among is not UniqueAmong.RECENT and others:
             yield "a unique task is submitted once", f"{new.id} is equal to {others}"
         if unique.among is UniqueAmong.RECENT:

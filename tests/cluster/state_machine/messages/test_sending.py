@@ -42,6 +42,13 @@ def test_a_message_for_a_task_that_is_being_cancelled_starts_another(driver):
     assert driver.send("b") == Sent("b", True, False)
 
 
+def test_a_task_gets_its_own_message_even_if_its_inbox_has_a_delay(driver):
+    driver.send("a", delay_ms=5)
+
+    assert driver.send("b", delay_ms=5, origin="a") == Sent("a", False, False)
+    assert driver.status("a") == "scheduled"
+
+
 def test_a_repetition_is_not_stored(driver):
     driver.send("a", key="k")
 

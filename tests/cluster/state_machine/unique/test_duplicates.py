@@ -54,6 +54,30 @@ def test_equal_tasks_of_different_tenants_are_no_duplicates(driver, unique):
     assert found == ["t0", "t1", "t2"] * 2
 
 
+@pytest.mark.parametrize("later", [{"delay_ms": 1}, {"run_at_ms": 1}])
+@pytest.mark.parametrize("unique", UNIQUES[:2])
+def test_each_task_of_a_chain_submits_one_next_run(driver, unique, later):
+    origins = {"a": None, "b": "a", "again": "a", "c": "b", "stranger": None}
+
+    found = [
+        submitted(driver, id_, unique=unique, origin=by, **later) for id_, by in origins.items()
+    ]
+
+    assert found == ["a", "b", "b", "c", "c"]
+
+
+@pytest.mark.parametrize(
+    ("version", "unique", "delay_ms"),
+    [(10, UNIQUES[1], 1), (NEWEST_VERSION, UNIQUES[1], 0), (NEWEST_VERSION, HOUR, 1)],
+    ids=["under older rules", "at once", "within its period"],
+)
+def test_a_task_that_submits_itself_gets_itself(version, unique, delay_ms):
+    driver = FlowDriver(version)
+    submitted(driver, "a", unique=unique)
+
+    assert submitted(driver, "b", unique=unique, origin="a", delay_ms=delay_ms) == "a"
+
+
 @pytest.mark.parametrize("unique", UNIQUES)
 def test_the_tenant_counts_within_a_batch(driver, unique):
     tasks = [new(f"t{n}", unique=unique, tenant=of) for n, of in enumerate("nsns")]
