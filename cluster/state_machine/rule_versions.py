@@ -339,3 +339,5 @@ MERGED_SETTINGS_FROM: Final = 11
 NAMED_IDS_FROM: Final = 11
 # A unique task can submit its own next run, with a delay or a date (`unique/duplicates.py`).
 NEXT_RUNS_FROM: Final = 11
+# Only its owners give a schedule another type of task (`schedules/changes.py`).
+OWNED_TYPES_FROM: Final = 11

@@ -21,7 +21,7 @@ OWNERS = Field(
     _check_owners,
     "Modules that declare these settings; they are added to the owners. If there are owners, and "
     "none of these is among them, other settings are refused with `owned_by_others`. Without this "
-    "field, the owners stay as they are.",
+    "field, the owners stay as they are, and a schedule with owners must keep its task's type.",
     default=[],
 )
 LEAVING = Field("owners", _check_owners, "The owners to remove.", is_required=True)

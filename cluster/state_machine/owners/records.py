@@ -1,6 +1,6 @@
 """The owners of a limit, a queue's settings or a schedule: the modules whose code declares it.
 
-A change that names no owners leaves them as they are, so operators can change everything by hand.
+A change that names no owners leaves them as they are, so operators can change settings by hand.
 An item loses its owners when it is deleted. `owners/` has the rest of this feature.
 """
 

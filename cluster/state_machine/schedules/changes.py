@@ -17,6 +17,7 @@ from quorate.cluster.state_machine.records.tasks import is_dead_letter
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import (
     EXACT_SCHEDULES_FROM,
+    OWNED_TYPES_FROM,
     RESUMED_RUNS_FROM,
     SCHEDULES_FROM,
 )
@@ -80,6 +81,8 @@ def put(state: State, command: PutSchedule) -> ScheduleChanged | Refused:
         )
     by_key, key = state.of(Schedules).by_key, command.name
     old = by_key.get(key)
+    if old is not None and (refused := _name_clash(state, command, old)):
+        return refused
     owners = claim(
         () if old is None else old.owners,
         command.owners,
@@ -93,6 +96,19 @@ def put(state: State, command: PutSchedule) -> ScheduleChanged | Refused:
     if not isinstance(reply, Refused):
         set_owners(state, by_key[key], owners)
     return reply
+
+
+def _name_clash(state: State, command: PutSchedule, old: Schedule) -> Refused | None:
+    """An operator may adjust a declared schedule, but another type of task would end its work."""
+    type_ = old.definition.spec.type
+    is_clash = old.owners and not command.owners and command.definition.spec.type != type_
+    if not is_clash or state.machine_version < OWNED_TYPES_FROM:
+        return None
+    return Refused(
+        Refusal.OWNED_BY_OTHERS,
+        f"schedule {old.name} belongs to {', '.join(old.owners)}, and submits {type_}:"
+        " choose another name, or delete that schedule first",
+    )
 
 
 def set_owners(state: State, schedule: Schedule, owners: Owners) -> None:

@@ -40,6 +40,11 @@ def _owners_dropped_by_hand(stack: ExitStack) -> None:
     )
 
 
+@planted("schedules-overwritten", removes="only an owner changes the type", profile=PROFILE)
+def _schedules_overwritten(stack: ExitStack) -> None:
+    replace(stack, schedules, "_name_clash", constant(None))
+
+
 @planted("others-pruned", removes="pruning spares what others own", profile=PROFILE)
 def _others_pruned(stack: ExitStack) -> None:
     replace(stack, disowning, "remaining", constant(()))

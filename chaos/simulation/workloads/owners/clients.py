@@ -34,7 +34,7 @@ class Deployer(Client):
 def draw_change(rng: Random) -> Command[Any]:
     """A random command for the limit, the queue or the schedule."""
     number, owners = rng.choice((1, 2)), rng.choice(OWNERS)
-    spec = TaskSpec(TYPES[0], "text/plain", schedule=NAME)
+    spec = TaskSpec(TYPES[number - 1], "text/plain", schedule=NAME)
     definition = Definition(Timing(every_ms=number * 1_000), b"", spec)
     draws: tuple[tuple[int, Command[Any]], ...] = (  # Each command with its weight.
         (6, SetLimit(NAME, LimitSettings(number), owners=owners)),

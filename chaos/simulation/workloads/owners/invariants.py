@@ -6,7 +6,7 @@ The checker builds a model from the commands alone, and compares the state machi
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.chaos.simulation.workloads.owners.clients import NAME
@@ -17,8 +17,10 @@ from quorate.cluster.state_machine.flow_control.queries import GetLimit
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.owners.disowning import Disown, Kind
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS
+from quorate.cluster.state_machine.rule_versions import OWNED_TYPES_FROM
 from quorate.cluster.state_machine.schedules.commands import DeleteSchedule, PutSchedule
 from quorate.cluster.state_machine.schedules.queries import GetSchedule
+from quorate.cluster.state_machine.schedules.records import Definition
 from quorate.cluster.state_machine.scheduling.queries import GetQueue
 
 # Refusals that do not depend on owners.
@@ -59,7 +61,12 @@ class OwnerPromises:
             case SetQueue(name, of_queue, _, owners) if name == NAME:
                 yield self._set(Kind.QUEUE, None if of_queue == NO_SETTINGS else of_queue, owners)
             case PutSchedule(name, definition, _, owners) if name == NAME:
-                yield self._set(Kind.SCHEDULE, definition, owners)
+                old = self._items[Kind.SCHEDULE]
+                is_kept = old.owners and not owners and self._machine.version >= OWNED_TYPES_FROM
+                if is_kept and cast("Definition", old.settings).spec.type != definition.spec.type:
+                    yield Kind.SCHEDULE, "only an owner changes the type of a schedule"
+                else:
+                    yield self._set(Kind.SCHEDULE, definition, owners)
             case DeleteLimit(name) if name == NAME:
                 yield self._set(Kind.LIMIT, None, ())
             case DeleteSchedule(name) if name == NAME:

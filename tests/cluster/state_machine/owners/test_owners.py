@@ -94,6 +94,24 @@ def test_another_module_cannot_change_an_item(item):
     assert item.read() == (1, "shop")
 
 
+@pytest.mark.parametrize(
+    ("version", "first", "second", "type_"),
+    [
+        (NEWEST_VERSION, ("shop",), (), "t"),
+        (NEWEST_VERSION, ("shop",), ("shop",), "other"),
+        (NEWEST_VERSION, (), (), "other"),
+        (10, ("shop",), (), "other"),
+    ],
+)
+def test_only_its_owners_give_a_schedule_another_type(version, first, second, type_):
+    driver, old = FlowDriver(version), definition("a")
+    driver.do(PutSchedule("a", old, owners=first))
+
+    driver.do(PutSchedule("a", old._replace(spec=old.spec._replace(type="other")), owners=second))
+
+    assert driver.machine.answer(GetSchedule("a")).definition.spec.type == type_
+
+
 @pytest.mark.parametrize("owners", [(), ("mail",)], ids=["by hand", "by one owner"])
 def test_a_change_keeps_the_owners(item, owners):
     item.put(1, "shop", "mail")
