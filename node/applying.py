@@ -22,8 +22,10 @@ from quorate.client.failover import Object
 from quorate.client.schedules import schedule_body, times_of
 from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.cluster.errors import ConfigurationError
+from quorate.cluster.state_machine.model import TaskStatus
 from quorate.gateway.access.roles import Role, queues_with
 from quorate.node.type_owners import TypeOwners, application_of, set_type_options
+from quorate.worker.kept_values import kept
 from quorate.worker.loading.declared import (
     Declared,
     Key,
@@ -41,6 +43,13 @@ log = logging.getLogger(__name__)
 
 _SETTERS = {"limit": "set_limit", "queue": "set_queue", "schedule": "put_schedule"}
 _IN_USE = "unfinished tasks name it; --prune removes it when they have ended"
+_POSTPONED = "a run has not ended, so only a later apply renames it to {new}"
+_DOUBT = (
+    "the schedule {old} is paused, and {new} may be its new name or another schedule. To keep the"
+    " pause, keep the arguments for now, and list the old type in former_names if it has changed."
+    " To let {new} run: quorate schedules delete {old}"
+)
+_UNFINISHED = {status.value for status in TaskStatus if not status.is_final}
 
 
 class Change(NamedTuple):
@@ -96,6 +105,7 @@ async def apply_declarations(
         plan.declare(key, declaration, is_change=is_change)
     steps = plan.finish()
     plan.check_removals(steps)
+    steps = plan.with_safe_renames(steps)
     await _check_token(client, steps)
     handlers = handlers_of(modules)
     with contextlib.suppress(RequestRefused):  # `apply_types` reports that.
@@ -161,6 +171,7 @@ class _Plan:
         self._ours = {owner for owner in owners if any(covers(name, owner) for name in named)}
         self._steps: dict[Key, _Step] = {}
         self._schedules: dict[Key, Object] = {}  # The request for each declared schedule.
+        self._renames: list[tuple[_Step, _Step]] = []  # The old and the new schedule.
         self._handlers = handlers_of(modules)
         handlers = self._handlers.items()
         # Maps each former name of a task type to the current name.
@@ -246,6 +257,33 @@ class _Plan:
                 " --application NAME from now on, so that the cluster knows what is yours"
             )
 
+    def with_safe_renames(self, steps: list[_Step]) -> list[_Step]:
+        """Carry pauses over to new names, and postpone the renames that would let runs overlap.
+
+        Raises:
+            ConfigurationError: a new schedule may or may not be a paused one under another name.
+        """
+        for old, new in self._renames:
+            stored, body = self.existing[old.key], self._schedules[new.key]
+            is_certain = self._is_same_task(stored["task"], body["task"])
+            if stored["paused"]:
+                if not is_certain:
+                    raise ConfigurationError(_DOUBT.format(old=old.key.name, new=new.key.name))
+                new.pause = {"name": new.key.name, "note": stored["note"]}
+                new.note = f"{new.note}, and is paused too"
+            # `overlap` counts the tasks of one name. Other owners must keep their settings.
+            is_ours = old.leaving == self._owners(old.key)
+            if is_certain and is_ours and _is_running(stored) and body.get("overlap") != "allow":
+                old.change, old.note = "updated", _POSTPONED.format(new=new.key.name)
+                old.body, old.claimed = body | {"name": old.key.name}, new.claimed | old.leaving
+                old.leaving -= new.claimed
+                steps = [old if step is new else step for step in steps if step is not old]
+        return steps
+
+    def _is_same_task(self, old: Object, new: Object) -> bool:
+        is_same_type = new["type"] in (old["type"], self._new_names.get(old["type"]))
+        return is_same_type and bool(old["data"] == kept(new["data"]))
+
     def _is_handled(self, key: Key) -> bool:
         """Whether an item is a schedule whose tasks the modules' own handlers run."""
         if key.kind != "schedule":
@@ -274,9 +312,8 @@ class _Plan:
                 continue
             old.change, old.note = "renamed", f"to {step.key.name}"
             step.note = f"replaces {old.key.name}"
-            if (schedule := self.existing[old.key])["paused"] and step.change == "created":
-                step.pause = {"name": step.key.name, "note": schedule["note"]}
-                step.note += ", and is paused too"
+            if step.change == "created":
+                self._renames.append((old, step))
             renamed.append(old)
         return renamed
 
@@ -332,6 +369,11 @@ class _Plan:
 
     def _owners(self, key: Key) -> set[str]:
         return set(self.existing.get(key, {}).get("owners", ()))
+
+
+def _is_running(schedule: Object) -> bool:
+    """Whether the last task of a schedule has not ended."""
+    return schedule["last"] is not None and schedule["last"]["status"] in _UNFINISHED
 
 
 def _is_in_use(item: Object) -> bool:

@@ -102,7 +102,7 @@ async def test_items_without_an_owner_are_adopted(client):
 
 @pytest.mark.parametrize(
     "new",
-    [scheduled(name="nightly", cron="0 4 * * *"), scheduled("nightly")],
+    [scheduled(name="nightly", cron="0 4 * * *"), scheduled("nightly", former_names=["report"])],
     ids=["by its name", "with its function"],
 )
 async def test_a_renamed_schedule_replaces_the_old_one_and_stays_paused(client, new):
@@ -114,6 +114,32 @@ async def test_a_renamed_schedule_replaces_the_old_one_and_stays_paused(client, 
     assert changes == ["schedule report renamed", "schedule nightly created", "schedule other kept"]
     shown = [(each["name"], each["paused"], each["note"]) for each in await client.schedules()]
     assert shown == [("nightly", True, "holidays"), ("other", False, None)]
+
+
+async def test_a_pause_is_neither_passed_on_nor_dropped_by_a_guess(client):
+    await apply(client, {"shop": [scheduled("cleanup")]}, application="a")
+    await client.pause_schedule("cleanup")
+    shop = {"shop": [scheduled("bill")]}
+
+    with pytest.raises(ConfigurationError, match="quorate schedules delete cleanup"):
+        await apply(client, shop, application="a", prune=True)
+    await client.delete_schedule("cleanup")
+
+    assert await apply(client, shop, application="a") == ["schedule bill created"]
+    assert not (await client.schedule("bill"))["paused"]
+
+
+async def test_a_schedule_keeps_its_name_while_a_run_would_overlap(client):
+    await apply(client, {"old": [scheduled("old.report")]})
+    run = await client.run_schedule("old.report")
+    moved = {"new": [scheduled("report", "@yearly", former_names=["old.report"])]}
+
+    assert await apply(client, moved) == ["schedule old.report updated"]
+    (kept,) = await client.schedules()
+    await client.cancel(run["id"])
+
+    assert (kept["cron"], kept["task"]["type"], kept["owners"]) == ("@yearly", "report", ["new"])
+    assert await apply(client, moved) == ["schedule old.report renamed", "schedule report created"]
 
 
 async def test_a_declaration_can_move_to_another_module_and_change(client):
