@@ -37,6 +37,10 @@ ActionName = Literal["cancel", "run_now", "wake", "delete"]
 
 _PREVIEWED_MAX = 100  # How many ids one preview request takes.
 _OWES = "a compensation or a shielded step has failed"
+_OTHER_WAITS = {
+    "scheduled": "waits for its time. If it has no callback, cancel and resume it to run it now",
+    "blocked": "is blocked. To see what it waits for: quorate task {id} --steps",
+}
 
 ids_argument = click.argument("task_ids", metavar="[ID]...", nargs=-1)
 all_option = click.option(
@@ -45,6 +49,10 @@ all_option = click.option(
 dry_run_option = click.option(
     "--dry-run", is_flag=True, help="Change nothing, and print what would be changed."
 )
+
+
+class _Unchanged(Exception):
+    """The cluster has accepted an action, but that has not done what the user asked for."""
 
 
 class _Verdict(Enum):
@@ -64,8 +72,17 @@ class _Action(NamedTuple):
     many: Callable[..., Awaitable[str]]
 
 
+async def _run_one_now(client: Client, task_id: str) -> Row:
+    """End a backoff. The cluster leaves a task that waits for something else as it is."""
+    task = await client.run_now(task_id)
+    if task["status"] in _OTHER_WAITS:
+        reason = _OTHER_WAITS[task["status"]].format(id=task_id)
+        raise _Unchanged(f"run-now ends only a backoff, and task {task_id} {reason}")
+    return task
+
+
 _CANCEL = _Action("cancel", "cancelled", Client.cancel, Client.cancel_tasks)
-_RUN_NOW = _Action("run_now", "made due", Client.run_now, Client.run_tasks_now)
+_RUN_NOW = _Action("run_now", "made due", _run_one_now, Client.run_tasks_now)
 _WAKE = _Action("wake", "woken", Client.wake, Client.wake_tasks)
 _DELETE = _Action(
     "delete",
@@ -339,7 +356,7 @@ async def apply_to(
     for task_id in task_ids:
         try:
             task = await action(task_id)
-        except RequestRefused as error:
+        except (RequestRefused, _Unchanged) as error:
             echo(f"quorate: {error}", err=True)
             status = 1
             continue
