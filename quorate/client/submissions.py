@@ -24,6 +24,7 @@ from quorate.client.long_fields import check_options
 from quorate.client.other_options import our_options
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.conversion.annotations import Annotation, short_repr
+from quorate.conversion.copies import copied
 from quorate.conversion.encryption.envelopes import deterministic, has_envelope, is_marked
 from quorate.conversion.encryption.keys import check_comparable
 from quorate.conversion.refusals import explained
@@ -159,6 +160,15 @@ def without_none(options: Options) -> Options:
     return cast("Options", {name: value for name, value in options.items() if value is not None})
 
 
+def own_options(options: Options) -> Options:
+    """Like `without_none`, and with copies of the lists and dicts, which the caller may reuse."""
+    own: Any = {}
+    for name, value in options.items():
+        if value is not None:
+            own[name] = value.copy() if type(value) in (list, dict) else value
+    return own
+
+
 # Options that need no conversion. A submission that has no others takes a shortcut.
 _SENT_AS_GIVEN = frozenset({"id", "idempotency_key", "key", "meta", "priority", "queue", "tenant"})
 _NAMES = ("idempotency_key", "key", "tenant", "unique_key")
@@ -238,7 +248,7 @@ class Submission(Generic[R_co]):
 
     Args:
         type_: the name of the task's type.
-        data: what its handler gets.
+        data: what its handler gets. The submission keeps a copy.
         **options: its `SubmitOptions`. An unknown one causes a warning.
 
     Attributes:
@@ -258,10 +268,9 @@ class Submission(Generic[R_co]):
     ) -> None:
         if options:
             warn_of_unknown(type_, options, _ONE_VALUE)
-            if None in options.values():
-                options = without_none(options)
+            options = own_options(options)
         self.type = type_
-        self.data = data
+        self.data = None if data is None else copied(data)
         self.options: Any = options  # Not `SubmitOptions`, whose values may be None.
         # The options that the caller did not choose, as they were added. None: this is unknown.
         self._implicit: Mapping[str, Any] | None = _NO_OPTIONS
@@ -276,8 +285,8 @@ class Submission(Generic[R_co]):
 
     def __copy__(self) -> Submission[R_co]:
         # Each child of a workflow is copied twice, and the usual way takes five times as long.
-        other: Submission[R_co] = Submission(self.type, self.data)
-        other.options, other._implicit = self.options, self._implicit
+        other: Submission[R_co] = Submission(self.type)
+        other.data, other.options, other._implicit = self.data, self.options, self._implicit
         other.argument, other._typed = self.argument, self._typed
         other.returns, other.reports = self.returns, self.reports
         return other
@@ -317,7 +326,8 @@ class Submission(Generic[R_co]):
                 f"a submission must be an object with a `type`, not {short_repr(body)}"
             )
         argument, names = body.pop("argument", None), body.pop("implicit", None)
-        submission: Submission[Any] = Submission(body.pop("type"), body.pop("data", None))
+        submission: Submission[Any] = Submission(body.pop("type"))
+        submission.data = body.pop("data", None)
         submission.options = body  # No warning of unknown options: the writer has got one.
         submission.argument = argument
         submission._implicit = None  # Unknown, unless the text lists them.
@@ -391,6 +401,8 @@ def submission_of(
 ) -> Submission[R_co]:
     """Return the submission for a handler with arguments, or for a type with data and options.
 
+    It may share its data with the caller, so send or copy that at once.
+
     Raises:
         TypeError: *task* is neither a handler nor a type, or the arguments do not match the
             handler's parameters.
@@ -398,7 +410,11 @@ def submission_of(
     if isinstance(task, str):
         if len(args) > 1:
             raise TypeError(f"{task}: a task has one value as data, not {len(args)}{_ONE_VALUE}")
-        return Submission(task, *args, **kwargs)
+        submission: Submission[Any] = Submission(task, **kwargs)
+        submission.data = args[0] if args else None
+        return submission
+    if now := getattr(type(task), "_submission_now", None):  # A handler.
+        return now(task, args, kwargs)
     if not hasattr(task, "submission"):
         raise TypeError(f"{task!r} is neither a task type nor a handler decorated with @task")
     return task.submission(*args, **kwargs)

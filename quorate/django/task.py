@@ -219,8 +219,8 @@ def submission_of(
     if (annotation := of_arguments(task)).is_encrypted:
         data = {name: annotation.encrypted(value) for name, value in data.items()}
         data[ARGUMENT] = ALL_ARGUMENTS
-    submission = Submission(task.module_path, data, **options)
-    submission._implicit = implicit
+    submission = Submission(task.module_path, **options)
+    submission.data, submission._implicit = data, implicit
     submission._typed = typed_fields(task.func, takes_context=task.takes_context)
     submission.returns, submission.reports = of_result(task), getattr(task, "reports", UNDECLARED)
     submission.argument = ALL_ARGUMENTS  # `enqueue` has already validated the arguments.

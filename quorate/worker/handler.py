@@ -33,11 +33,13 @@ from quorate.client.submissions import (
     ALL_ARGUMENTS,
     Submission,
     SubmitOptions,
+    own_options,
     warn_of_unknown,
     without_none,
 )
 from quorate.cluster.errors import EncryptionError
 from quorate.conversion.annotations import Annotation, Misfit, signature_of
+from quorate.conversion.copies import copied
 from quorate.conversion.dropped_fields import dropped_fields
 from quorate.conversion.encryption import child_data
 from quorate.conversion.encryption.envelopes import (
@@ -287,7 +289,7 @@ class Handler(ManyItems[R], Generic[P, R]):
         return Inbox(self.submission(*args, **kwargs))
 
     def submission(self, /, *args: P.args, **kwargs: P.kwargs) -> Submission[R]:
-        """Return the submission of a task that calls the handler with these arguments.
+        """Return the submission of a task that calls the handler with a copy of these arguments.
 
         Args:
             *args: the handler's arguments, without the context.
@@ -296,6 +298,15 @@ class Handler(ManyItems[R], Generic[P, R]):
         Raises:
             TypeError: the arguments do not match the parameters or their annotations.
         """
+        submission = self._submission_now(args, kwargs)
+        submission.data, submission.options = (
+            copied(submission.data),
+            own_options(submission.options),
+        )
+        return submission
+
+    def _submission_now(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Submission[R]:
+        """Like `submission`, without a copy of the arguments: the caller sends it at once."""
         try:
             return self._submission(*self.reading.encode(args, kwargs))
         except Mismatch as error:
@@ -307,7 +318,8 @@ class Handler(ManyItems[R], Generic[P, R]):
         return self._submission(*self.reading.encode_arguments(bound))
 
     def _submission(self, data: Any, argument: str) -> Submission[R]:
-        submission: Submission[R] = Submission(self.name, data)
+        submission: Submission[R] = Submission(self.name)
+        submission.data = data
         submission.options = self.options.copy()  # `using` has warned of unknown ones.
         submission._implicit = self._implicit_options
         submission.argument, submission._typed = argument, self._typed_names
@@ -537,7 +549,7 @@ class Handler(ManyItems[R], Generic[P, R]):
         names_first = isinstance(data, dict) and any(p.name in data for p in self.parameters[:1])
         return NotStarted(f"{self.name}{error}{'' if names_first else self._advice_for_first}")
 
-    def _hint_at_mistake(self, args: tuple[object, ...], named: Mapping[str, object]) -> str:
+    def _hint_at_mistake(self, args: Sequence[object], named: Mapping[str, object]) -> str:
         """Return a hint if the caller passed an option, or a value for the context's parameter."""
         option_names = SubmitOptions.__annotations__.keys() - self.reading.names
         if options := [name for name in named if name in option_names]:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from copy import copy
+from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta
+from functools import partial
 
 import msgpack
 import pytest
@@ -11,6 +13,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from quorate import Submission, task
+from quorate.client.submissions import submission_of
 
 KEYS = st.sampled_from(["$bytes", "$$bytes", "bytes", "a"])
 VALUES = st.recursive(
@@ -75,3 +78,43 @@ def test_a_copy_has_each_attribute_of_the_submission():
     other = copy(submission)
 
     assert all(getattr(other, name) is getattr(submission, name) for name in Submission.__slots__)
+
+
+@dataclass
+class Cart:
+    items: list
+
+
+@task("record")
+def record(value: Cart | list | dict) -> None: ...
+
+
+@pytest.mark.parametrize("make", [record.submission, partial(Submission, "record")])
+@pytest.mark.parametrize("wrap", [lambda items: items, lambda items: {"a": [1, [items]]}, Cart])
+def test_a_submission_keeps_the_data_with_which_it_was_made(make, wrap):
+    items = [1, 2]
+    submission = make(wrap(items))
+
+    items.clear()
+
+    assert submission.to_json() == make(wrap([1, 2])).to_json()
+
+
+def test_a_submission_keeps_the_options_with_which_it_was_made():
+    meta = {"row": "1"}
+    submissions = [record.using(meta=meta).submission([]), Submission("record", meta=meta)]
+
+    meta["row"] = "2"
+
+    assert [submission.options["meta"] for submission in submissions] == [{"row": "1"}] * 2
+
+
+@task("add")
+def add(numbers: list[int]) -> None: ...
+
+
+@pytest.mark.parametrize("type_", [add, "add"])
+def test_a_task_that_is_sent_at_once_needs_no_copy(type_):
+    items = [1, 2]
+
+    assert submission_of(type_, [items], {}).data is items
