@@ -78,9 +78,13 @@ class Part(Step[Any]):
 
     def result(self) -> Any:
         """Block until the step has ended."""
+        if self.workflow.prepared:
+            self.workflow.check_prepared(self)
         return self.workflow.shell.block(self)
 
     def __await__(self) -> Generator[Any, None, Any]:
+        if self.workflow.prepared:
+            self.workflow.check_prepared(self)
         return self.workflow.wait(self)
 
     @property

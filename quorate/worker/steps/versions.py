@@ -43,6 +43,7 @@ class Rules:
         self.ends_cancelled = fourth  # If it has compensated for a failure, and was cancelled too.
         self.reports_reads = fourth  # Of signals, when a run suspends or completes.
         self.marks_steps = fourth  # A step that is renamed, or has other values, stops the replay.
+        self.binds_variables = fourth  # A function sees them as they were when its step was made.
         self.awaits_threads = fourth  # A compensation waits for those of losers and of cancels.
         self.stops_at_effects = fourth  # At a submission or the like between steps.
         self.extends_timeout = fourth  # Only then is the cluster sure to take `untimed` alone.

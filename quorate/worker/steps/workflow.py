@@ -51,7 +51,7 @@ from quorate.worker.steps.kinds import All, First, Part, Patch, Signal, Single
 from quorate.worker.steps.matching import inputs
 from quorate.worker.steps.matching.branches import Branches
 from quorate.worker.steps.matching.hash_order import mistake_in
-from quorate.worker.steps.running import arguments
+from quorate.worker.steps.running import arguments, binding
 from quorate.worker.steps.running.functions import (
     StepContext,
     calling_step,
@@ -144,6 +144,7 @@ class Workflow:
         # By id: a step, and a value that it has changed and returned. Only its result has that
         # change in a replay, so no later step may get the value itself.
         self.outdated: dict[int, tuple[str, Any]] = {}
+        self.prepared: dict[Single, Any] = {}  # What `binding.check` compares at the first wait.
         if engine is not None:
             context.__class__ = StepContext
         if context._effect is not None:
@@ -173,6 +174,10 @@ class Workflow:
                 self.replay.fail(mistake)
         self.reject(mistake)
 
+    def check_prepared(self, step: Part) -> None:
+        """Fail the task if the inputs of *step* have changed since it was made."""
+        binding.check(step)
+
     def step(self, name: str, work: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Part:
         """Create the step of a function or a child."""
         name = self.scoped(name)
@@ -189,6 +194,8 @@ class Workflow:
         elif callable(work):
             step = Single(self, self._number(name), "function", results.of_function(work))
             step.call = (work, args, kwargs)
+            if self.replay.rules.binds_variables:
+                binding.bind(step)
             self._add(step)
         else:
             self._number(name)  # This raises if the name was left out, the likelier mistake.
@@ -406,7 +413,9 @@ class Workflow:
         if step.name not in self.replay.saved or self.replay.phases.steps == "loading":
             tolerance = tolerates_changes.set(not self.replay.rules.refuses_changes)
             try:
-                submission = work.submission(*args, **kwargs) if isinstance(work, Handler) else work
+                submission = (
+                    work._submission_now(args, kwargs) if isinstance(work, Handler) else work
+                )
                 self._check_forwarding(step.name, submission)
                 is_secret = self.replay.secrets.has_values and self.replay.rules.encrypts_untyped
                 fields = _child_fields(step.name, submission, is_secret=is_secret)

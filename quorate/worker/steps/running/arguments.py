@@ -10,9 +10,10 @@ import sys
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Iterator, Set
 from itertools import islice
-from types import CellType, NoneType
+from types import CellType
 from typing import Any
 
+from quorate.conversion.copies import SCALARS
 from quorate.conversion.sorted_sets import SortedSet
 from quorate.worker.context import GiveUp
 from quorate.worker.steps.core.journal import base_of
@@ -24,7 +25,7 @@ from quorate.worker.steps.matching.inputs import VALUES_MAX
 _DICTS = frozenset({dict, defaultdict, OrderedDict, Counter})
 _SETS = frozenset({set, SortedSet})
 _CONTAINERS = _DICTS | _SETS | {list, deque}
-_SCALARS = frozenset({str, int, float, bool, bytes, NoneType})
+_FIRST_COPIES_MAX = 16  # Thousands of steps may have them at the same time.
 # The references to a member that nothing else has: its container's, a copy's, and the counter's.
 _OWN_REFERENCES = 3
 
@@ -50,7 +51,7 @@ class Snapshot:
 
     def changed(self) -> tuple[list[Any], list[Any]]:
         """The changed values that the function has not returned, and those that it has."""
-        changed = [(part, outer) for part, outer, before in self._copies if _differs(part, before)]
+        changed = [(part, outer) for part, outer, before in self._copies if differs(part, before)]
         if not changed:
             return [], []
         in_result = {id(part) for part, _, _ in _walk([(self.result, None)], set())}
@@ -68,8 +69,13 @@ class Snapshot:
 def watch(step: Single, watched: list[Any]) -> None:
     """Give *step* a snapshot, because its function is about to start."""
     if not step.is_of_agent and (turns := _count_turns(step)) is not None:
-        resources = set(map(id, list(step.workflow.context.resources.values())))
-        step.snapshot = Snapshot(watched, resources, turns)
+        step.snapshot = Snapshot(watched, _resources_of(step), turns)
+
+
+def first_copies(step: Single, values: list[Any]) -> list[tuple[Any, Any, Any]]:
+    """What `_walk` yields first for the *values* of a new step. `binding.py` compares them."""
+    parts = [(value, None) for value in values if type(value) not in SCALARS]
+    return list(islice(_walk(parts, _resources_of(step)), _FIRST_COPIES_MAX))
 
 
 def check(step: Single, snapshot: Snapshot, *, has_completed: bool) -> None:
@@ -94,6 +100,10 @@ def check_outdated(step: Single, watched: list[Any]) -> None:
     for value in map(_held, watched):
         if id(value) in outdated and not step.compensates:
             step.workflow.replay.fail(_mistake_of(*outdated[id(value)]))
+
+
+def _resources_of(step: Single) -> set[int]:
+    return set(map(id, list(step.workflow.context.resources.values())))
 
 
 def _count_turns(step: Single) -> int | None:
@@ -127,7 +137,7 @@ def _walk(parts: list[tuple[Any, Any]], left_out: Set[int]) -> Iterator[tuple[An
         if len(parts) < VALUES_MAX:
             members = content[-1]
             for at, count in enumerate(list(map(sys.getrefcount, members))):
-                if type(member := members[at]) not in _SCALARS:
+                if type(member := members[at]) not in SCALARS:
                     is_outer = outer is None and count > _OWN_REFERENCES
                     parts.append((member, member if is_outer else outer))
 
@@ -138,7 +148,8 @@ def _held(value: Any) -> Any:
     return value if content is None else content[-1][0]
 
 
-def _differs(part: Any, before: Any) -> bool:
+def differs(part: Any, before: Any) -> bool:
+    """Whether *part* no longer has the content *before*."""
     try:
         now = _content(part)  # Members that are still the same objects are equal at once.
         return now is not None and bool(now != before)
