@@ -6,9 +6,9 @@ Use it on the caller's thread: an iterable may belong to that thread, as a datab
 from __future__ import annotations
 
 import asyncio
+import itertools
 from collections.abc import AsyncIterable, AsyncIterator, Iterable, Sequence
 from contextlib import suppress
-from itertools import repeat
 from operator import length_hint
 from typing import Any
 
@@ -27,6 +27,13 @@ BATCH_SECONDS = 0.1  # A batch also ends after this time, so a slow generator's 
 # An async iterable that has not ended its batch after this time has *paused*.
 PAUSE_SECONDS = 2 * BATCH_SECONDS
 _INDEX = "This is the item at index {:,}."
+_SHARED = frozenset({"id", "idempotency_key", "unique_key"})  # They would make all items one task.
+_FILLERS = (
+    itertools.repeat,
+    itertools.count,
+    itertools.cycle,
+)  # These may be longer than the other iterables.
+_END = object()  # Stands for the item of an iterable that has ended.
 
 AnyIterable = Iterable[Any] | AsyncIterable[Any]
 
@@ -45,8 +52,14 @@ class Items:
                     f" {short_repr(iterable)}. To give every task the same value, pass"
                     " itertools.repeat(value)"
                 )
-        if shared := getattr(task, "options", {}).keys() & {"id", "idempotency_key"}:
-            raise TypeError(f"{self.name}: many tasks cannot share the option {min(shared)}")
+        if shared := getattr(task, "options", {}).keys() & _SHARED:
+            raise TypeError(
+                f"{self.name}: many tasks cannot share the option {min(shared)}. Give each"
+                " submission its own, and pass them to submit_many"
+            )
+        lengths = {len(iterable) for iterable in iterables if isinstance(iterable, Sequence)}
+        if len(lengths) > 1:
+            raise self._unequal(min(lengths))
         self._task, self._iterables = task, iterables
         self._zipped: Any = None  # The zipped iterables, from the first `take` on.
         self._batch: list[Submission[Any]] = []  # The batch that was taken last.
@@ -67,11 +80,12 @@ class Items:
 
     def take(self, count: int = BATCH_TASKS_MAX) -> list[Submission[Any]]:
         """Return the next batch. It is empty only at the end."""
-        self._zipped = self._zipped or zip(*self._iterables, strict=False)
+        self._zipped = self._zipped or itertools.zip_longest(*self._iterables, fillvalue=_END)
         self._begin(count)
         while not self.has_ended:
             try:
                 arguments = next(self._zipped)
+                self._check_lengths(arguments)
             except Exception as error:  # noqa: BLE001 - See `check_end`.
                 self._end(error)
             else:
@@ -95,9 +109,24 @@ class Items:
                     error.add_note(_INDEX.format(index))
                     return
 
+    def _check_lengths(self, arguments: Sequence[Any]) -> None:
+        """Raise `StopIteration` if the iterables have ended, and `ValueError` if only some have."""
+        if id(_END) not in map(id, arguments):  # `==` may not work for an item, such as an array.
+            return
+        for argument, iterable in zip(arguments, self._iterables, strict=True):
+            if argument is not _END and not isinstance(iterable, _FILLERS):
+                raise self._unequal(self.taken + len(self._next))
+        raise StopIteration
+
+    def _unequal(self, length: int) -> ValueError:
+        return ValueError(
+            f"{self.name}: one iterable ends at index {length:,}, but another has more items. To"
+            " leave those out, cut it with itertools.islice"
+        )
+
     def _end(self, error: Exception) -> None:
         self.has_ended = True
-        if not isinstance(error, StopIteration | StopAsyncIteration):
+        if not isinstance(error, StopIteration):
             self._error = error
 
     def _begin(self, count: int) -> None:
@@ -184,7 +213,8 @@ class AsyncItems(Items):
     async def _fill(self, iterators: list[AsyncIterator[Any]]) -> None:
         while not self.has_ended:
             try:
-                arguments = [await anext(iterator) for iterator in iterators]
+                arguments = [await anext(iterator, _END) for iterator in iterators]
+                self._check_lengths(arguments)
             except Exception as error:  # noqa: BLE001 - See `check_end`.
                 self._end(error)
             else:
@@ -197,7 +227,7 @@ def _is_iterable(value: object) -> bool:
 
 
 def _is_endless(iterable: object) -> bool:
-    return isinstance(iterable, repeat) and length_hint(iterable, -1) < 0
+    return isinstance(iterable, itertools.repeat) and length_hint(iterable, -1) < 0
 
 
 async def _async_iterator(iterable: AnyIterable) -> AsyncIterator[Any]:

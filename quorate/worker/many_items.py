@@ -40,7 +40,7 @@ class ManyItems(Generic[R]):
         After a failed item, a timeout or Ctrl-C, it submits no more, and cancels its waiting tasks.
 
         Args:
-            *iterables: one for each parameter, as with Python's `map`.
+            *iterables: one for each parameter, of equal lengths.
             return_exceptions: yield a `TaskFailed`, `TaskCancelled` or `TaskExpired` in the place
                 of its result, and go on.
             **options: `ordered=False` yields the results as their tasks end. `timeout` limits the
@@ -97,7 +97,7 @@ class ManyItems(Generic[R]):
         Unlike `submit_many`, it is not atomic. An error says how many tasks were submitted before.
 
         Args:
-            *iterables: one for each parameter, as with Python's `map`.
+            *iterables: one for each parameter, of equal lengths.
         """
         handles: list[BlockingHandle[R]] = _clients().blocking_client.submit_each(self, *iterables)
         return handles

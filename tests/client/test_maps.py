@@ -324,8 +324,29 @@ def test_a_map_is_refused_only_if_a_step_follows(quorate_cluster):
         (lambda: divide.map([1], b=2), "no option 'b'"),
         (lambda: divide.map([1], in_flight=0), "from 1 up, not 0"),
         (lambda: divide.using(idempotency_key="a").map([1]), "cannot share the option"),
+        (lambda: divide.using(unique="unfinished", unique_key="k").map([1]), "option unique_key"),
+        (lambda: divide.using(debounce=1, unique_key="k").submit_each([1]), "option unique_key"),
+        (lambda: divide.submit_each([1, 2, 3], [1, 2]), "ends at index 2, but another has more"),
     ],
 )
 def test_a_mistake_is_explained_at_once(call, message):
     with pytest.raises((TypeError, ValueError), match=message):
         call()
+
+
+@pytest.mark.usefixtures("cluster")
+@pytest.mark.parametrize("form", [iter, listed])
+@pytest.mark.parametrize(("first", "second"), [([4, 6, 8], [2, 2]), ([4, 6], [2, 2, 2])])
+async def test_a_longer_iterator_raises_after_the_complete_items(form, first, second):
+    results = divide.amap(form(first), second)
+
+    assert [await anext(results), await anext(results)] == [2, 3]
+    with pytest.raises(ValueError, match="ends at index 2, but another has more"):
+        await anext(results)
+
+
+@pytest.mark.usefixtures("cluster")
+def test_the_endless_iterators_of_itertools_may_be_longer():
+    endless = itertools.repeat(2), itertools.count(2), itertools.cycle([2])
+
+    assert [list(divide.map([6, 6], each)) for each in endless] == [[3, 3], [3, 2], [3, 3]]
