@@ -13,6 +13,8 @@ from quorate.conversion.encryption.envelopes import ARGUMENT, decrypt, encrypt, 
 
 Report = Literal["output", "progress", "checkpoint"]
 
+_UNTYPED = Annotation(Any, owner="a checkpoint")
+
 
 class ReportTypes:
     """The types that one handler declares. A report without a type is any plain value."""
@@ -39,6 +41,18 @@ class ReportTypes:
     def is_untyped(self, kind: Report) -> bool:
         """Whether the handler declares no type for *kind*."""
         return kind not in self.annotations or self.annotations[kind].is_untyped
+
+    def check_untyped(self, checkpoint: Any) -> None:
+        """Raise `TypeError` if *checkpoint* has no declared type, and would come back changed."""
+        if not self.is_untyped("checkpoint"):
+            return
+        try:
+            _UNTYPED.write(checkpoint)
+        except TypeError as error:
+            raise TypeError(
+                f"the checkpoint cannot be sent: {error}. Declare the checkpoint's type in"
+                " @task(checkpoint=…)"
+            ) from None
 
     def write(self, kind: Report, value: Any) -> Any:
         """The form in which the cluster stores *value*. None removes progress or a checkpoint.

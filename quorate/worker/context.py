@@ -301,8 +301,10 @@ class Context:
                 gets it as `last_checkpoint`.
 
         Raises:
-            TypeError, ValueError, OverflowError: the value cannot be serialized, or exceeds 1 MiB.
+            TypeError, ValueError, OverflowError: the value cannot arrive intact, or exceeds 1 MiB.
         """
+        if self._secrets is not None:  # In a test, the declared type may be unknown.
+            self._reports.check_untyped(value)
         self.on_checkpoint(self._prepare_report("checkpoint", value))
 
     def _prepare_report(self, kind: Report, value: Any) -> Any:
@@ -512,7 +514,10 @@ class Context:
         Args:
             checkpoint: what the workflow needs to continue, as in `checkpoint`.
         """
-        self._open_workflow().shell.restart(self._prepare_report("checkpoint", checkpoint))
+        workflow = self._open_workflow()
+        if workflow.replay.rules.refuses_changes:
+            self._reports.check_untyped(checkpoint)
+        workflow.shell.restart(self._prepare_report("checkpoint", checkpoint))
 
     @property
     def step_key(self) -> str:

@@ -115,7 +115,7 @@ def test_a_worker_that_cannot_read_the_checkpoint_uses_no_attempt(
 def test_a_checkpoint_from_before_the_declaration_is_converted(quorate_cluster):
     async def flow(context: Context) -> str:
         if context.last_checkpoint is None:
-            context.restart(STATE.model_dump())
+            context.restart(STATE.model_dump(mode="json"))
         await context.signal("go")
         return repr(context.last_checkpoint.day)
 
