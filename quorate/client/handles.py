@@ -64,9 +64,8 @@ class Handle(Generic[R]):
     """A submitted task. `await handle` waits for its result, as `result` does.
 
     The result is converted to the return type that the handler is annotated with. It stays a JSON
-    value or bytes if it is not valid for that type, or if the task was submitted by its type's
-    name. The same holds for the types that `@task` declares for output, progress and the
-    checkpoint.
+    value or bytes if the task was submitted by its type's name. So do output, progress and the
+    checkpoint, also if they are not valid for the types that `@task` declares.
 
     Attributes:
         id: the task's id.
@@ -121,6 +120,7 @@ class Handle(Generic[R]):
         Raises:
             TaskFailed, TaskCancelled, TaskExpired: the task ended without a result.
             RequestRefused: a script has completed, but its output could not be stored.
+            TypeError: the task has completed, but its result does not fit the return type.
             EncryptionError: the result is encrypted, and cannot be decrypted.
             TimeoutError: the task has not ended yet, or no node could be reached.
             TaskUnknown: there is no task with this id, or it is no longer kept.
@@ -145,17 +145,19 @@ class Handle(Generic[R]):
         return cast("R", self._typed(result))
 
     def _typed(self, result: Any) -> Any:
-        """Convert *result* to the annotated type, or return it unchanged if it does not fit."""
+        """Convert *result* to the annotated type. Raises `TypeError` if it does not fit."""
         readable(result)
         if self._returns is None:
             return result
         if type(result) is dict and not self._returns.is_encrypted:
             result = opened(result)  # A run with a secret encrypts a result without a type.
         try:
-            return self._returns.read(result)
+            return self._returns.read_result(result)
         except Misfit as error:
-            log.warning("the result of task %s was not converted: it %s", self.id, error)
-            return self._returns.decrypted(result)
+            raise TypeError(
+                f"task {self.id} has completed, but the result {error}. `client.result(id)` returns"
+                " its JSON form"
+            ) from None
 
     def _with_types(self, task: types.Task) -> types.Task:
         """Convert `last_progress` and `checkpoint`. The field `progress` stays as it is stored."""

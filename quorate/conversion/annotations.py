@@ -14,7 +14,7 @@ import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from contextvars import ContextVar
-from functools import cached_property
+from functools import cached_property, partial
 from types import NoneType, UnionType
 from typing import TYPE_CHECKING, Annotated, Any, Union, get_args, get_origin
 
@@ -46,8 +46,9 @@ _ANYTHING = (Any, object, inspect.Parameter.empty)
 _OPEN = (*_ANYTHING, dict, dict[str, Any], Mapping[str, Any])
 _SCALARS = (bool, int, float, str)
 _JSON = (*_OPEN, *_SCALARS, NoneType, list)
-# Pydantic's reasons that quote nothing. Others may, and so may the path to a value.
-_SAFE_REASON = re.compile(r"(\w+: Field required|Input should be a valid [a-z ,]+)$")
+_DRIFTS = "make the validator or `__post_init__` leave its own output unchanged"
+# The reasons that quote nothing. Pydantic's others may, and so may the path to a value.
+_SAFE_REASON = re.compile(rf"(\w+: Field required|Input should be a valid [a-z ,]+|{_DRIFTS})$")
 _UNRESOLVED = "a name that cannot be resolved: define or import it at the top level of the module"
 _LOOKS_ENCODED = (
     "the value looks as if it were encoded already, so it arrives decoded. Send the decoded value,"
@@ -136,6 +137,38 @@ class Annotation:
         if type(value) in self.exact_types:
             return value
         return self.read_clear(value)
+
+    def read_result(self, value: Any) -> Any:
+        """Like `read`, with `as_returned`."""
+        if not self.may_change:
+            return self.read(value)
+        read = partial(self.as_returned, self.read_clear)
+        return self.privately(read, self.decrypted(value)) if self.is_encrypted else read(value)
+
+    def as_returned(self, read: Callable[[Any], Any], form: Any) -> Any:
+        """Convert the clear *form* of a result with *read*, for a type that `may_change` it.
+
+        The reader checks this, because the stored form is right, and the work must not fail.
+
+        Raises:
+            Misfit: it does not fit, or its class has changed it.
+        """
+        value, conversion = read(form), self._conversion
+        assert conversion is not None
+        try:
+            conversion.completed(form, value)
+        except ValueError as error:
+            raise Misfit(f"must be {self!r}, not {short_repr(form)}: {error}") from None
+        if changed := conversion.drift(form, value):
+            where = f" in {place_of(changed.path)}" if changed.path else ""
+            raise Misfit(f"changes{where} whenever it is read as {self!r}: {_DRIFTS}")
+        return value
+
+    @cached_property
+    def may_change(self) -> bool:
+        """Whether `read` alone may give another result than was returned."""
+        conversion = None if self._is_of_json else self._conversion
+        return conversion is not None and conversion.may_change
 
     def mute_reading(self) -> None:
         """Stop `read` from warning about a clear value, which the caller is about to encrypt."""
@@ -229,7 +262,7 @@ class Annotation:
             number += 1
         with suppress(Exception):  # Storing or reading the result reports the same error.
             form = plain(value)
-            arrived = self.read_clear(form)
+            arrived = conversion.completed(form, self.read_clear(form))
             if are_equal(value, arrived):
                 return
             if (changed := conversion.change(value, arrived)) is None:

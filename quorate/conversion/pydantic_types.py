@@ -137,6 +137,15 @@ def _adapter_of_class(kind: type) -> TypeAdapter[Any]:
 
 def has_serializers(schema: Any) -> bool:
     """Whether a core schema customizes what pydantic dumps, apart from a model's aliases."""
+    return _has_node(schema, _changes_dump)
+
+
+def has_validators(schema: Any) -> bool:
+    """Whether a core schema calls Python code that could change what pydantic reads."""
+    return _has_node(schema, _calls_code)
+
+
+def _has_node(schema: Any, matches: Callable[[dict[str, Any]], bool]) -> bool:
     queue = [schema]
     for node in queue:  # The list grows.
         if type(node) is list or type(node) is tuple:
@@ -144,10 +153,15 @@ def has_serializers(schema: Any) -> bool:
         elif type(node) is dict and type(node.get("type")) is not str:  # Such as fields by name.
             queue += node.values()
         elif type(node) is dict:
-            if _changes_dump(node):
+            if matches(node):
                 return True
             queue += [part for key, part in node.items() if key not in ("default", "metadata")]
     return type(schema) is not dict  # It is a placeholder until the class is fully defined.
+
+
+def _calls_code(schema: dict[str, Any]) -> bool:
+    has_hook = schema.get("post_init") or schema.get("custom_init")
+    return bool(has_hook or schema["type"].startswith("function-"))
 
 
 def _changes_dump(schema: dict[str, Any]) -> bool:

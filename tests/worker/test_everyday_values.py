@@ -184,13 +184,12 @@ def test_a_numpy_scalar_comes_back_as_one(client: BlockingClient) -> None:
     assert type(client.submit(scalar).result(timeout=30)) is np.float32
 
 
-def test_a_result_that_is_not_as_annotated_is_returned_as_it_is(
-    client: BlockingClient, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_a_result_that_is_not_as_annotated_raises(client: BlockingClient) -> None:
     handle = client.submit(wrong)
 
-    assert handle.result(timeout=30) == "no date"
-    assert f"{handle.id} was not converted: it must be datetime.date, not 'no date'" in caplog.text
+    with pytest.raises(TypeError, match=r"completed, but the result must be datetime\.date, not"):
+        handle.result(timeout=30)
+    assert client.result(handle.id) == "no date"
 
 
 def test_a_result_without_a_form_in_json_fails_and_names_its_type(client: BlockingClient) -> None:

@@ -14,9 +14,17 @@ from typing import Any
 
 import msgspec
 
-from quorate.conversion.pydantic_types import adapter_of, converter, has_serializers, json_form
+from quorate.conversion.pydantic_types import (
+    adapter_of,
+    converter,
+    has_serializers,
+    has_validators,
+    json_form,
+)
+from quorate.conversion.refusals import UNSENDABLE
 from quorate.conversion.shapes.base import Changed, Shape, Simple
 from quorate.conversion.shapes.containers import Entries, Items
+from quorate.conversion.shapes.late_fields import late_fields, restore
 from quorate.conversion.shapes.making import classes_in, shape_of
 from quorate.conversion.shapes.one_pass_writers import Writer, equality_suffices, writer_of
 from quorate.conversion.shapes.records import Record
@@ -44,6 +52,7 @@ class Conversion:
         # Whether the annotation, and not only a value's class, affects how the value is written.
         self.has_serializers = has_serializers(self._adapter.core_schema)
         self._has_rivals = has_rivals(self.shape)
+        self._has_late_fields = is_result and any(map(late_fields, self.shape.walk()))
         self.has_sets = any(issubclass(kind, Set) for kind in classes_in(self.shape))
 
     def read(self, data: Any) -> Any:
@@ -76,6 +85,37 @@ class Conversion:
                 with suppress(ValueError):
                     return self._convert(data)
             raise
+
+    @cached_property
+    def may_change(self) -> bool:
+        """Whether `read` alone may give another result than was returned."""
+        return self._has_late_fields or has_validators(self._adapter.core_schema)
+
+    def completed(self, data: Any, value: Any) -> Any:
+        """*value*, which `read` has made of *data*, with the fields that `read` leaves out.
+
+        Raises:
+            ValueError: such a field does not fit.
+        """
+        if self._has_late_fields:
+            restore(self.shape, data, value)
+        return value
+
+    def drift(self, data: Any, value: Any) -> Changed | None:
+        """A part of *value*, which was read from *data*, that changes whenever it is read.
+
+        A validator that only normalizes has no such part: it leaves its own output unchanged.
+        """
+        try:
+            if (form := plain(value)) == data:
+                return None
+            again = self.completed(form, self.read(form))
+            if plain(again) == form:
+                return None
+        except UNSENDABLE:  # Its plain form is not the one that the type reads.
+            return None
+        changed = self.change(value, again)
+        return None if changed and self.has_serializers and self.json_forms_of(value) else changed
 
     def kind_of(self, value: Any) -> object:
         """A cheap key that groups similar values: their class, or the classes of their items."""

@@ -79,10 +79,14 @@ class Record(Composite):
     def refusal_of(self, data: Any) -> str | None:
         """Why pydantic does not read *data* as this class, if it does not."""
         try:
-            self._shape_of.converter(self)(self.prepared(data))
+            self.read_part(self, data)
         except ValueError as error:
             return str(error)
         return None
+
+    def read_part(self, shape: Shape, data: Any) -> Any:
+        """Convert *data* to the type of *shape* alone. Raises `ValueError` if it does not fit."""
+        return self._shape_of.converter(shape)(shape.prepared(data))
 
     def holds(self, value: Any) -> bool:
         if not self.is_dict:

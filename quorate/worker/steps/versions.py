@@ -39,7 +39,8 @@ class Rules:
         self.shows_late_results = fourth  # Of steps that complete in spite of a cancel.
         self.encrypts_untyped = fourth  # Results and children's data, if the run has a secret.
         self.keeps_types = fourth  # Of a function's result, where its annotation names none.
-        self.refuses_changes = fourth  # Otherwise a child's argument may arrive as another type.
+        self.refuses_changes = fourth  # Of a child's argument, and of a restart's checkpoint.
+        self.checks_results = fourth  # Otherwise a result's class may change it when it is read.
         self.ends_cancelled = fourth  # If it has compensated for a failure, and was cancelled too.
         self.reports_reads = fourth  # Of signals, when a run suspends or completes.
         self.marks_steps = fourth  # A step that is renamed, or has other values, stops the replay.

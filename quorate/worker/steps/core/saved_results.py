@@ -16,13 +16,16 @@ from quorate.worker.steps.versions import Rules
 
 def converted(saved: Saved, returns: ResultType, rules: Rules, secrets: RunSecrets) -> Any:
     """The result of a completed step as the handler gets it. Raises `Misfit` if it does not fit."""
-    result, annotation, read = saved.result(), returns.annotation, returns.read
+    result, annotation = saved.result(), returns.annotation
+    read = returns.read_clear if annotation.is_encrypted else returns.read
+    if annotation.may_change and rules.checks_results and saved.kind != "signal":
+        read = partial(annotation.as_returned, read)
     if annotation.is_encrypted:  # The caller may lack the run's context variables.
         result = secrets.run(annotation.decrypted, result)
-        read = partial(annotation.privately, returns.read_clear)
+        read = partial(annotation.privately, read)
     elif type(result) is dict and is_envelope(result) and _opens(saved.kind, returns, rules):
         result = secrets.run(opened, result)
-        read = partial(annotation.privately, returns.read)
+        read = partial(annotation.privately, read)
     keeps_types = rules.keeps_types and saved.kind == "function"
     value = step_results.restored(result, returns, read) if keeps_types else read(result)
     return with_sorted_sets(value) if returns.has_sets and rules.sorts_sets else value
