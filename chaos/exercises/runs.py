@@ -110,7 +110,7 @@ LONG_OLD_LOG = _scripted(
     (3.0, "cut_power", "node2"),
     submitters=24,
     pause_seconds=1.0,
-    seed=8,
+    seed=2,
 )
 TWO_CANDIDATES = _scripted(
     "two candidates ask for votes in the same term",
@@ -193,5 +193,5 @@ FIGURE_8 = _scripted(
     (2.71, "isolate", "node2"),
     batch_entries=1,
     submitters=6,
-    seed=2,
+    seed=3,
 )

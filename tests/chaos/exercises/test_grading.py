@@ -4,6 +4,7 @@ import pytest
 
 from quorate.chaos.exercises import runs
 from quorate.chaos.exercises.grading import EXERCISES, Trial, load
+from quorate.chaos.exercises.starters.commit import is_committed
 from quorate.chaos.simulation.replay.recording import Detail
 from quorate.chaos.simulation.runner import simulate
 from tests.chaos.exercises.answers import RIGHT, WRONG, source
@@ -50,6 +51,12 @@ def test_with_rafts_rule_a_run_is_that_of_the_product(name, tmp_path):
     report = Trial(EXERCISES[name], load(EXERCISES[name], file), runs.FIGURE_8).run()
 
     assert report == simulate(runs.FIGURE_8.plan)
+
+
+def test_the_starter_for_commits_loses_an_entry_in_figure_8():
+    report = Trial(EXERCISES["commit"], is_committed, runs.FIGURE_8).run()
+
+    assert [each.rule for each in report.violations] == ["committed entries are never lost"]
 
 
 def test_a_refused_pre_vote_keeps_every_node_from_raising_its_term():
