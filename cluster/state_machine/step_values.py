@@ -140,6 +140,7 @@ class StepPage(NamedTuple):
     # The name and the digest of each discarded step whose child waits. Only on the first page.
     resumable: tuple[tuple[str, str], ...] = ()
     unread: tuple[int, ...] = ()  # The `added` of the signals that are known to be unread.
+    read: tuple[tuple[str, int], ...] = ()  # How many signals of each name are known to be read.
 
 
 def newest_replay(rules: int) -> int:

@@ -59,6 +59,8 @@ def serialize_page(page: StepPage) -> types.StepPage:
         response["resumable"] = dict(page.resumable)
     if page.unread:
         response["unread"] = list(page.unread)
+    if page.read:
+        response["read"] = dict(page.read)
     if page.has_lost_worker:
         response["worker_lost"] = True
     return response
@@ -69,6 +71,7 @@ def page_bytes_max(page: StepPage) -> int:
     size = stored_bytes(page.progress) + sum(text_bytes_max(name) for name, _ in page.discarded)
     size += sum(map(text_bytes_max, page.warnings)) + 8 * len(page.unread)
     size += sum(text_bytes_max(name) + text_bytes_max(inputs) for name, inputs in page.resumable)
+    size += sum(text_bytes_max(name) + 8 for name, _ in page.read)
     for step in page.steps:
         texts = f"{step.name}{step.error or ''}{step.code_version or ''}{step.inputs or ''}"
         texts += str(step.limits or "")

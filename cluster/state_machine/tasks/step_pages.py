@@ -65,6 +65,7 @@ def page_after(state: State, task: Task, after: StepCursor | None, limit: int) -
         run.losses > 0,  # has_lost_worker
         _resumable(steps) if after is None and steps.resumable else (),
         _unread(task, steps) if steps.signal_counts else (),
+        steps.read or (),
     )
     return _new(StepPage, values)
 

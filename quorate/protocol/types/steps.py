@@ -66,6 +66,7 @@ class StepPage(TypedDict):
             "while the handler runs, and after it has failed.",
         ]
     ]
+    read: NotRequired[Annotated[dict[str, Count], "The signals that were read, by name."]]
     resumable: NotRequired[
         Annotated[
             dict[str, str],
