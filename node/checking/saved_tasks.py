@@ -91,7 +91,7 @@ class SavedTask(NamedTuple):
         seen = max((step["position"] or 0 for step in earlier), default=0)
         replay = self.lease()["replay"]
         task = {**self.task, "replay": replay, "status": "pending", "blocked_on": []}
-        return SavedTask(task, {**self.page, "steps": steps, "seen": seen})
+        return SavedTask(task, {**self.page, "steps": steps, "seen": seen, "read": {}})
 
 
 def may_be_workflow(task: Object) -> bool:

@@ -156,6 +156,7 @@ class Single(Part):
     remedy = ""  # An adapter's advice for the error about a changed order. Empty for the default.
     inputs: str | None = None
     marked: Marked | None = None
+    has_other_marks = False  # Whether it was saved with another function, or for another object.
     snapshot: Snapshot | None = None  # From its first attempt in this run, until its last one.
     sent_inputs: str | None = None  # `inputs` and the marks, as they are saved.
     key_id: str | None = None  # Of the key for its digests, if its inputs may be secret.
@@ -277,6 +278,7 @@ class Signal(Part):
         self._read(replay)  # First, because a signal that cannot be decrypted stays unread.
         self.is_settled = True
         replay.read[self.signal] = replay.read.get(self.signal, 0) + 1 + self._skipped
+        replay.signal_position = max(replay.signal_position, self.position or 0)
         if self._timeout is not None:
             replay.cancel(self._timeout)
 

@@ -51,6 +51,7 @@ from quorate.worker.steps.kinds import All, First, Part, Patch, Signal, Single
 from quorate.worker.steps.matching import inputs
 from quorate.worker.steps.matching.branches import Branches
 from quorate.worker.steps.matching.hash_order import mistake_in
+from quorate.worker.steps.matching.places import Places
 from quorate.worker.steps.running import arguments, binding
 from quorate.worker.steps.running.functions import (
     StepContext,
@@ -223,6 +224,11 @@ class Workflow:
         sleep = None if timeout is None else self._sleep(timeout_name, timeout)
         step = Signal(self, name, results.of_hint(annotation), sleep)
         step.compensates, step.is_protected = self.compensation_for(step), self.shields(step)
+        replay = self.replay
+        with self.lock:
+            was_read = replay.read.get(name, 0) < replay.journal.reads.get(name, 0)
+            if was_read and replay.matching.checks_places:
+                self._places.add_signal(name)
         self.replay.unawaited[step] = None
         return step
 
@@ -300,6 +306,10 @@ class Workflow:
             watch(key)
         return key
 
+    @cached_property
+    def _places(self) -> Places:
+        return Places(self.replay, self._branches)
+
     def _number(self, name: str, prefix: str = "") -> str:
         """Count a use of *name*, and return the step's full name, such as `charge#1`.
 
@@ -335,6 +345,10 @@ class Workflow:
             except EncryptionError as error:
                 self.replay.refuse(step, error)
             self.replay.matching.add(step)
+            saved = self.replay.saved.get(step.name)
+            is_older = saved and saved.position and saved.position < self.replay.shown_position
+            if saved and is_older and self.replay.matching.checks_places:
+                self._places.add_step(step, saved)
             if self.outdated and step.marked is not None:
                 arguments.check_outdated(step, step.marked.watched)
         shared = None if self.engine is None else self.engine.shared

@@ -15,6 +15,7 @@ from quorate.cluster.state_machine.step_values import (
     BEGUN_PREFIX,
     CANCEL,
     CLEANUP,
+    NOTE_PREFIX,
     PATCH_PREFIX,
     SIGNAL_PREFIX,
     TIMER_PREFIX,
@@ -28,6 +29,7 @@ _STEP_BYTES = 400  # A step without its outcome.
 KEY_SEPARATOR = "~"  # Follows the id of the key in a keyed digest.
 MARKS_SEPARATOR = " "  # Between the digest of a step's inputs and its marks.
 SKIPPED_PREFIX = "skipped:"  # Such a step says that no run needs to wait for the earlier ones.
+LATE_PREFIX = f"{NOTE_PREFIX}late:"  # New code has added a step before some of the earlier ones.
 
 
 def is_handler_step(name: str) -> bool:
@@ -106,6 +108,8 @@ class Journal:
     has_compensations = False
     has_patches = False
     has_messages = False
+    has_skipped = False
+    late = 0  # When the last note with `LATE_PREFIX` was added.
     key_ids: frozenset[str] = frozenset()  # The encryption keys that the steps' digests use.
     is_by_inputs = False  # Whether steps are named after their inputs.
 
@@ -113,6 +117,7 @@ class Journal:
         self.steps: dict[str, Saved] = {}
         self.cursor: str | None = None
         self.restarts = 0
+        self.reads: dict[str, int] = {}  # How many signals of each name the last run has read.
         self.discarded: Object = {}  # How often retries have discarded each step, by its name.
         self.resumable: dict[str, str] = {}  # The inputs of children whose steps were discarded.
         self.marks: dict[str, str] = {}  # The marks of those children.
@@ -128,7 +133,7 @@ class Journal:
         """Add a page that continues `cursor`, or that starts from the beginning."""
         if page["after"] is None:
             self.steps.clear()
-            self.size, self.newest = 0, None
+            self.size, self.newest, self.late = 0, None, 0
             self.warnings.update(page.get("warnings", ()))
             self.discarded = page.get("discarded") or {}
             self.resumable, self.marks = {}, {}
@@ -145,6 +150,7 @@ class Journal:
         self.cursor = page["next"]
         self.restarts = page["restarts"]
         self.seen = page.get("seen")
+        self.reads = page.get("read") or {}
 
     def _note(self, name: str, saved: Saved) -> None:
         self.has_compensations |= saved.compensates not in (None, CLEANUP)
@@ -153,8 +159,11 @@ class Journal:
         if is_handler_step(name):
             if self.newest is None or saved.added > self.steps[self.newest].added:
                 self.newest = name
+        elif name.startswith(LATE_PREFIX):
+            self.late = max(self.late, saved.added)
         else:
             self.has_patches |= name.startswith(PATCH_PREFIX)
+            self.has_skipped |= name.startswith(SKIPPED_PREFIX)
 
     def _note_inputs(self, name: str, inputs: str) -> None:
         number = name.rpartition("#")[2]  # A plain number, or `digest-count` if named by inputs.
@@ -162,6 +171,11 @@ class Journal:
             if KEY_SEPARATOR in digest:
                 self.key_ids |= {digest.partition(KEY_SEPARATOR)[0]}
         self.is_by_inputs |= "-" in number and is_handler_step(name)
+
+    def knows(self, name: str) -> bool:
+        """Whether a step of this name is saved, or a retry has discarded one."""
+        is_saved = name in self.steps or BEGUN_PREFIX + name in self.steps
+        return is_saved or name in self.discarded or name in self.resumable
 
     def after(self, position: int) -> list[str]:
         """The steps that had not ended at *position*."""

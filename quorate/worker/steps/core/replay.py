@@ -34,6 +34,7 @@ from quorate.worker.steps.kinds import (
     Wait,
 )
 from quorate.worker.steps.matching.matching import Matching
+from quorate.worker.steps.matching.places import note_if_late
 from quorate.worker.steps.step import Step
 from quorate.worker.steps.versions import rules_of
 
@@ -52,6 +53,8 @@ class Replay:
     has_shown_failure = False  # Whether the handler's further steps may be a reaction to one.
     has_changes = False  # Whether any wait may have ended since all waits were last checked.
     shown_position = 0  # The highest position whose outcome the handler has got.
+    shown_name = ""  # The name of the step with that outcome.
+    signal_position = 0  # The highest position of a signal that it has read.
     latest = ""  # The name of the step whose outcome it got last.
     # These three describe the latest call of `find_end`.
     _limit: float = math.inf
@@ -173,7 +176,7 @@ class Replay:
         if type(step) not in (Patch, Loading):
             self.latest = step.name
         if position > self.shown_position:
-            self.shown_position = position
+            self.shown_position, self.shown_name = position, step.name
         return step.is_settled
 
     def result_of(self, name: str, returns: ResultType) -> Any:
@@ -234,7 +237,8 @@ class Replay:
             self.fail(excess)
             return
         wait.is_started = True
-        self.phases.take("start")
+        if self.phases.take("start") and self.saved and self.matching.checks_places:
+            note_if_late(self, wait)
         if not wait.continues:  # An earlier run may have saved a part of these steps.
             singles = wait.step.singles()
             unstarted = (part for part in singles if not (part.is_settled or part.is_started))

@@ -28,11 +28,12 @@ from quorate.worker.context import Context
 from quorate.worker.handler import Handler
 from quorate.worker.steps.core.journal import KEY_SEPARATOR, base_of
 from quorate.worker.steps.kinds import Call, Single
-from quorate.worker.steps.matching import inputs
+from quorate.worker.steps.matching import callers, inputs
+from quorate.worker.steps.matching.objects import Identity, Objects
 
 _DIGEST_BYTES = 3
-_CODES_MAX = 1_024
 _CONTAINERS = (list, dict, set, tuple, deque)
+_NO_ITEMS = (Context, *inputs.CHANGING)
 _NAMED = (FunctionType, BuiltinFunctionType, MethodDescriptorType)
 
 
@@ -43,6 +44,7 @@ class Marks(NamedTuple):
     fixed: str  # Of the values that nothing can change.
     changeable: str  # Of the lists, dicts, sets and records.
     code: str  # Of the function. It serves only to find a step under another name.
+    owner: str  # Of what may tell the object of a method from others: see `objects.py`.
 
     @classmethod
     def parse(cls, text: str) -> Marks | None:
@@ -64,17 +66,19 @@ class Marked:
 
     __slots__ = ("changeable", "is_identified", "marks", "watched")
 
-    def __init__(self, salt: str, step: Single) -> None:
+    def __init__(self, salt: str, step: Single, objects: Objects) -> None:
         work, resources = step.call[0], step.workflow.context.resources
         # For `arguments.py`: the values that may hold something changeable, and such variables.
         self.watched: list[Any] = []
         values, outer = _values_of(step.call, self.watched)
         opened = {id(each) for each in list(resources.values())} if resources else ()
-        fixed, changeable, code, number = [], [], [*_names(work)], len(values)
-        if step.kind == "function":  # Also a callable object, such as one of `sync_to_async`.
-            code.append(str(getattr(work, "__name__", type(work).__name__)))
-        self.changeable: list[Any] = []
         serializer = _Serializer(is_exact=False)
+        fixed, changeable, code, number = [], [], _code_of(step, outer, serializer), len(values)
+        self.changeable: list[Any] = []
+        opaque: dict[int, Identity] = {}
+        of_owner: tuple[Any, ...] = ()
+        if (owner := _owner_of(work)) is not None and id(owner) not in opened:
+            of_owner = opaque.setdefault(id(owner), objects.identity_of(owner)).fields
         for value in values:
             kind = type(value)
             if value is None or kind is bool or (kind is int and value.bit_length() < 64):
@@ -91,30 +95,47 @@ class Marked:
                 self.changeable.append(value)
             else:
                 fixed.append(serializer.text(value))
+                if fixed[-1] == inputs.LEFT_OUT and not issubclass(kind, _NO_ITEMS):
+                    opaque[id(value)] = objects.identity_of(value)
             if has_fields := is_record(value):
                 number += len(inputs.fields_of(value) or ())
             if has_fields or issubclass(kind, _CONTAINERS):
                 self.watched.append(value)
             code += _names(value)
-        for value in outer:
-            code += _names(value)
-            if can_change(value):
-                serializer.has_left_out = True
-            else:
-                code.append(serializer.text(value))
+        for identity in opaque.values():
+            fixed += map(serializer.text, identity.of_item)
+            number += identity.size
         self.marks = Marks(
-            str(number), _hashed(salt, fixed), _hashed(salt, changeable), _hashed(salt, code)
+            str(number),
+            _hashed(salt, fixed),
+            _hashed(salt, changeable),
+            _hashed(salt, code),
+            _hashed(salt, list(map(serializer.text, of_owner))) if of_owner else "",
         )
         # A name such as f"bill {customer.name}" may be all that tells two opaque objects apart.
-        self.is_identified = not serializer.has_left_out or _is_literal(base_of(step.name))
+        self.is_identified = not serializer.has_left_out or callers.is_literal(base_of(step.name))
 
 
-def _is_literal(name: str) -> bool:
-    """Whether the code that calls `context.step` has *name* as a constant."""
-    caller = sys._getframe(1)
-    while caller.f_back and str(caller.f_globals.get("__name__")).startswith("quorate.worker."):
-        caller = caller.f_back
-    return name in caller.f_code.co_consts
+def _code_of(step: Single, outer: list[Any], serializer: _Serializer) -> list[str]:
+    """What tells the function from others, with its *outer* values."""
+    work = step.call[0]
+    code = [*_names(work)]
+    if step.kind == "function":  # Also a callable object, such as one of `sync_to_async`.
+        code.append(str(getattr(work, "__name__", type(work).__name__)))
+    for value in outer:
+        code += _names(value)
+        if can_change(value):
+            serializer.has_left_out = True
+        else:
+            code.append(serializer.text(value))
+    return code
+
+
+def _owner_of(work: Any) -> Any:
+    """The object of a method, or else None."""
+    if type(work) is partial:
+        return _owner_of(work.func)
+    return work.__self__ if type(work) is MethodType else None
 
 
 def _values_of(call: Call, cells: list[CellType]) -> tuple[list[Any], list[Any]]:
@@ -168,7 +189,7 @@ def _variables_of(function: FunctionType, cells: list[CellType]) -> tuple[list[A
     return own, outer
 
 
-@lru_cache(maxsize=_CODES_MAX)
+@lru_cache(maxsize=callers.CODES_MAX)
 def _assigned_in(code: CodeType) -> Sequence[str]:
     """The variables that a function shares with another one, and to which it assigns."""
     return [each.argval for each in dis.get_instructions(code) if each.opname == "STORE_DEREF"]
@@ -188,7 +209,7 @@ def _names(value: Any) -> Sequence[str]:
     return ()
 
 
-@lru_cache(maxsize=_CODES_MAX)
+@lru_cache(maxsize=callers.CODES_MAX)
 def _names_in(code: CodeType) -> Sequence[str]:
     texts = (constant for constant in code.co_consts if type(constant) is str)
     return (code.co_name, *code.co_names, *code.co_freevars, *texts)

@@ -7,7 +7,6 @@ only keeps new steps from starting, and ends the run if nothing else can.
 from __future__ import annotations
 
 import hashlib
-import re
 from collections import defaultdict
 from collections.abc import Callable, Mapping
 from copy import copy
@@ -33,8 +32,9 @@ from quorate.worker.steps.core.journal import (
 )
 from quorate.worker.steps.kinds import Call, Single, StepsChanged
 from quorate.worker.steps.matching import inputs, marks
-from quorate.worker.steps.matching.changes import Changes
+from quorate.worker.steps.matching.changes import Changes, family_of
 from quorate.worker.steps.matching.inputs import keyed
+from quorate.worker.steps.matching.objects import Objects
 from quorate.worker.steps.patches import PatchAnswers
 from quorate.worker.steps.versions import Rules
 
@@ -54,7 +54,6 @@ _OF_ALERT = (
     "A retry keeps a completed step in compensating(False), so it does not run again if another"
     " item fails. In a loop, give each item a step name of its own"
 )
-_DIGITS = re.compile(r"\d+")
 
 
 class Matching:
@@ -77,6 +76,7 @@ class Matching:
         self._has_marks = rules.marks_steps
         self._checks_marks = self.mode != "number"  # Also if `load` changes the mode.
         self._changes = Changes(journal, self.made_steps)
+        self._objects = Objects()
         self._saved = journal.steps
         self._salt = lease["id"]
         self._warn = warn
@@ -111,7 +111,7 @@ class Matching:
         if step.kind != "sleep" and (self.mode != "number" or self._journal.is_by_inputs):
             step.inputs = inputs.digest(self._salt, step.call)
             if self._has_marks:
-                step.marked = marks.Marked(self._salt, step)
+                step.marked = marks.Marked(self._salt, step, self._objects)
         if self._has_loaded:
             self._match(step)
         else:
@@ -141,7 +141,7 @@ class Matching:
             for objection in self.objections:
                 if reason := objection():
                     return StepsChanged(*reason)
-            return self._changes.changed or self._changes.repetition()
+            return self._changes.changed or self._changes.repetition() or self._changes.mix_up()
         first, last = next(iter(self._unreached)), next(reversed(self._unreached))
         saved = self._saved.get(last)
         how = "completed" if saved is not None and saved.status == "completed" else "not completed"
@@ -152,6 +152,11 @@ class Matching:
             f" was undone. If nothing was undone, name {first!r} there, and make that step inside"
             " `with context.compensating(False):`"
         )
+
+    @property
+    def checks_places(self) -> bool:
+        """Whether `places.py` applies. Either option of `match_steps` allows another order."""
+        return self._has_marks and self.mode is None
 
     @property
     def unreached(self) -> str | None:
@@ -182,7 +187,7 @@ class Matching:
         """
         while self._has_differences and self._mismatches:
             step, is_saved = self._mismatches[-1]
-            for name in self._by_family.get((_family_of(step.name), step.inputs), ()):
+            for name in self._by_family.get((family_of(step.name), step.inputs), ()):
                 if self._has_taken(step, name, is_saved=is_saved):
                     how = f"has the inputs with which {name!r} was saved, so the order has changed"
                     remedy = step.remedy or f"{REMEDIES}. {_IN_FLIGHT}"
@@ -237,6 +242,7 @@ class Matching:
         """Forget the steps of the run, which has ended."""
         self.made_steps.clear()
         self._mismatches.clear()
+        self._objects = Objects()
 
     def _match(self, step: Single) -> None:
         """Give *step* the digest and the name under which it is saved, and note any mismatch."""
@@ -283,7 +289,7 @@ class Matching:
             # The text of an exception that is not saved may differ, and so may that of a retry.
             has_error = step.is_alert or step.compensates == AFTER_EXCEPTION
             may_differ = has_error or has_former_fields or step.follows_agent
-            self._changes.add(step, marked, may_differ=may_differ)
+            self._changes.add(step, marked, text, may_differ=may_differ)
 
     def _former_names(self, name: str) -> list[str]:
         base, _, number = name.rpartition("#")
@@ -390,7 +396,7 @@ class Matching:
         # If several steps of the loop have the inputs of *other*, they identify no item.
         alike = (made for made in self.made_steps.values() if made.inputs == other.inputs)
         return not any(
-            twin is not other and _family_of(twin.name) == _family_of(name) for twin in alike
+            twin is not other and family_of(twin.name) == family_of(name) for twin in alike
         )
 
     def _has_changed(self, step: Single) -> bool:
@@ -453,7 +459,7 @@ class Matching:
     def _by_family(self) -> dict[tuple[str, str | None], list[str]]:
         by_family = defaultdict(list)
         for name, saved in self._saved.items():
-            by_family[_family_of(name), saved.inputs].append(name)
+            by_family[family_of(name), saved.inputs].append(name)
         return by_family
 
     def _compensations(self) -> dict[str, None]:
@@ -473,8 +479,3 @@ class Matching:
             if step.compensates not in (None, CLEANUP) and step.kind != "sleep"
             if step.compensates == AFTER_EXCEPTION or step.added > went_on
         }
-
-
-def _family_of(name: str) -> str:
-    """What the names of one loop have in common, even if they count its turns."""
-    return _DIGITS.sub("", base_of(name))
