@@ -11,6 +11,7 @@ import logging
 from collections.abc import Callable, Collection, Coroutine, Iterable, Sequence
 from dataclasses import asdict
 from functools import cached_property, partial
+from operator import is_
 from types import CoroutineType, NoneType, UnionType
 from typing import (
     TYPE_CHECKING,
@@ -141,19 +142,25 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
         """Call the function, and pass its results to *finish*. If it is async, so is this."""
         if self.returns.is_encrypted:
             self._prepare_encryption()
-        count = len(values)
+        given = tuple(values)
         context_args = (context,) if self.has_context else ()
         args, kwargs = self.reading.as_call({self.parameters[0].name: values})
         # If no row was valid, the function is not called, and there is nothing to await.
-        returned: Any = self.function(*context_args, *args, **kwargs) if count else []
+        returned: Any = self.function(*context_args, *args, **kwargs) if given else []
 
         async def finish_async() -> Any:
-            return finish(self._checked_results(await returned if count else returned, count))
+            return finish(self._checked_results(await returned if given else [], given, values))
 
         is_async = self.is_async or isinstance(returned, CoroutineType)
-        return finish_async() if is_async else finish(self._checked_results(returned, count))
+        return (
+            finish_async() if is_async else finish(self._checked_results(returned, given, values))
+        )
 
-    def _checked_results(self, returned: object, count: int) -> Sequence[Any]:
+    def _checked_results(
+        self, returned: object, given: Sequence[Any], left: list[Any]
+    ) -> Sequence[Any]:
+        """One result for each *given* item. *left* is the function's list after the call."""
+        count = len(given)
         if returned is None and self._has_no_results:
             return [None] * count
         rule = f"{self.name} must return a list with one result or exception for each item"
@@ -161,7 +168,16 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
             raise GiveUp(f"{rule}, not {type(returned).__name__}")
         if len(returned) != count:
             raise GiveUp(f"{rule}: it got {count}, and returned {len(returned)}")
-        return returned
+        moved = _moved_positions(given, left)
+        if len({id(returned[position]) for position in moved}) <= 1:  # No order could matter.
+            return returned
+        # This is returned, because raising it would split the batch and repeat its effects.
+        mistake = GiveUp(
+            f"{self.name} has reordered its list, so this item's result may be that of another."
+            " The item was processed. Change only a copy, such as sorted(…), and return the results"
+            " in the order in which the items came"
+        )
+        return [mistake if at in moved else result for at, result in enumerate(returned)]
 
     def _single_result(self, results: Sequence[Any]) -> Any:
         if isinstance(results[0], BaseException):
@@ -219,6 +235,13 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
                 f" list[str] or list[Encrypted[str]], not as {inspect.formatannotation(hint)}"
             )
         return next(iter(get_args(hint)), Any)
+
+
+def _moved_positions(before: Sequence[Any], after: Sequence[Any]) -> set[int]:
+    """The positions at which the lists differ, if they hold the same objects in another order."""
+    if all(map(is_, before, after)) or sorted(map(id, before)) != sorted(map(id, after)):
+        return set()
+    return {position for position, item in enumerate(before) if item is not after[position]}
 
 
 def _without_exceptions(hint: Any) -> Any:

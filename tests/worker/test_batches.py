@@ -82,6 +82,47 @@ def test_a_wrong_list_of_results_gives_no_item_a_result(quorate_cluster, returne
     assert outcomes(quorate_cluster, short, [1, 2]) == [error, error]
 
 
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize(("reorder", "kept"), [(list.sort, []), (list.reverse, ["of 1"])])
+def test_items_that_were_moved_in_the_list_fail_at_once(quorate_cluster, reorder, kept, is_async):
+    calls = []
+
+    def plain(numbers: list[int]) -> list[str]:
+        calls.append(list(numbers))
+        reorder(numbers)
+        return [f"of {each}" for each in numbers]
+
+    async def awaited(numbers: list[int]) -> list[str]:
+        return plain(numbers)
+
+    handler = batch_task("moves", size=3, wait=600)(awaited if is_async else plain)
+
+    found = outcomes(quorate_cluster, handler, [3, 1, 2])
+
+    assert [each for each in found if not each.startswith("moves has reordered")] == kept
+    assert calls == [[3, 1, 2]]
+
+
+def double_in_place(numbers):
+    numbers[:] = [2 * each for each in numbers]
+    return numbers
+
+
+@pytest.mark.parametrize(
+    ("function", "results"),
+    [
+        (lambda numbers: numbers.sort(), [None] * 3),
+        (lambda numbers: numbers.sort() or [True] * 3, [True] * 3),
+        (lambda numbers: [2 * numbers.pop(0) for _ in range(3)], [6, 2, 4]),
+        (double_in_place, [6, 2, 4]),
+    ],
+)
+def test_a_handler_may_change_its_list_in_harmless_ways(quorate_cluster, function, results):
+    handler = batch_task("changes", size=3, wait=600)(function)
+
+    assert outcomes(quorate_cluster, handler, [3, 1, 2]) == results
+
+
 def test_a_forgotten_list_of_exceptions_completes_no_item(quorate_cluster):
     @batch_task("forgets")
     def forgets(_items: list[int]) -> list[Exception | None]: ...
