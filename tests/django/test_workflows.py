@@ -141,9 +141,14 @@ def test_an_async_step_sees_the_state_of_its_task_without_a_worker():
         assert current_context().step("language", language).result() == "de"
 
 
-def test_a_step_cannot_be_the_method_that_enqueues():
-    with pytest.raises(TypeError, match=r"pass the task itself, without `\.enqueue`"):
-        current_context().step("pack", tasks.pack.enqueue, "tea")
+@pytest.mark.slow
+def test_a_step_that_is_the_method_enqueue_fails_its_task_at_once(work, finish):
+    work(processes=False)
+
+    result = finish(tasks.pack_later.enqueue("tea"))
+
+    assert result.attempts == 1
+    assert "pass the task itself, without `.enqueue`" in result.errors[0].traceback
 
 
 @pytest.mark.parametrize(

@@ -191,7 +191,7 @@ class Workflow:
         ):
             step = self._child(name, work, args, kwargs)
         elif _enqueues(work):  # Its result could not be saved, after it has had its effect.
-            raise TypeError(f"step {name!r}: pass the task itself, without `.{work.__name__}`")
+            self.reject(GiveUp(f"step {name!r}: pass the task itself, without `.{work.__name__}`"))
         elif callable(work):
             step = Single(self, self._number(name), "function", results.of_function(work))
             step.call = (work, args, kwargs)

@@ -167,6 +167,11 @@ async def fulfil_async(item):
 
 
 @task
+def pack_later(item):
+    current_context().step("pack", pack.enqueue, item).result()
+
+
+@task
 def remind(days):
     context = current_context()
     context.sleep("wait", days * 86_400).result()
