@@ -19,6 +19,7 @@ from quorate.client.blocking import BlockingClient
 from quorate.client.current_run import around_handler
 from quorate.client.errors import Forbidden
 from quorate.cluster.errors import QuorateError
+from quorate.conversion.shapes.losses import Loss
 from quorate.django import results
 from quorate.django.backend import QuorateBackend, check_arguments
 from quorate.django.failure_logs import as_warning
@@ -28,10 +29,10 @@ from quorate.django.interface import (
     TaskError,
     TaskResult,
     TaskResultStatus,
-    normalize_json,
     task_finished,
     task_started,
 )
+from quorate.django.json_values import as_json
 from quorate.django.open_transactions import check_committed
 from quorate.django.threads import DatabaseThread
 from quorate.runtime import once
@@ -149,7 +150,9 @@ class DjangoTaskRun:
 
     def _complete(self, value: Any) -> Any:
         try:
-            normalized = kept(normalize_json(value))
+            normalized = kept(as_json(value))
+        except Loss as loss:
+            raise ResultNotJson(TypeError(loss.described(is_secret=False))) from None
         except (TypeError, ValueError, OverflowError) as error:
             raise ResultNotJson(error) from error
         if self._has_lost_task:

@@ -30,9 +30,11 @@ from quorate.cluster.state_machine.records.argument_search import PARAMETERS_ENT
 from quorate.conversion.annotations import Annotation
 from quorate.conversion.encryption.envelopes import ARGUMENT
 from quorate.conversion.reports import UNDECLARED, Report, ReportTypes
+from quorate.conversion.shapes.losses import Loss
 from quorate.conversion.values import from_text, to_text
 from quorate.django.encryption import of_arguments, of_result, typed_fields
-from quorate.django.interface import InvalidTask, Task, normalize_json
+from quorate.django.interface import InvalidTask, Task
+from quorate.django.json_values import as_json
 from quorate.protocol.validation.fields import Shape
 from quorate.protocol.validation.task_options import OF_TYPE, OF_USERS
 from quorate.protocol.wire.timestamps import Duration, PointInTime
@@ -173,8 +175,11 @@ def as_stored(owner: str, arguments: Mapping[str, Any]) -> Any:
         TypeError, ValueError: they are not JSON, or the cluster cannot store them.
     """
     try:
-        normalized = normalize_json(arguments)
+        normalized = as_json(arguments)
         stored = from_text(to_text(normalized))
+    except Loss as loss:
+        reason = loss.described(is_secret=False)
+        raise TypeError(f"{owner}: the arguments cannot be sent: {reason}") from None
     except TypeError as error:
         raise TypeError(
             f"{owner}: the arguments cannot be sent: {error}. Django's tasks take only JSON's"

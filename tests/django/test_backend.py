@@ -15,6 +15,7 @@ import pytest
 from django.conf import settings
 from django.core.management import call_command
 from django.core.management.base import SystemCheckError
+from django.http import QueryDict
 from django.test import override_settings
 from django.utils import timezone
 from shop import tasks
@@ -62,6 +63,17 @@ def test_keys_that_are_not_strings_arrive_as_from_a_database(shop, work, has_out
         shop.run_until_idle()
 
     assert result.args == [tasks.packed.pop()] == [json.loads(json.dumps(basket))]
+
+
+def test_a_form_is_refused_if_it_would_lose_values():
+    with pytest.raises(TypeError, match=r"pack: .* QueryDict .* only one value .* it\.getlist"):
+        tasks.pack.submission(item=[{"form": QueryDict("item=tea&item=milk")}])
+
+
+def test_other_values_are_converted_as_by_django():
+    sent = tasks.pack.submission([QueryDict("item=tea"), range(2), b"tea"])
+
+    assert sent.data["args"] == [[{"item": "tea"}, [0, 1], "tea"]]
 
 
 def test_keys_that_become_strings_cause_one_warning_for_each_task():

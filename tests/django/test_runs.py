@@ -78,7 +78,9 @@ def test_tasks_do_not_share_the_connection_of_a_cache(task, work, finish):
 
 
 @pytest.mark.parametrize(
-    ("task", "raised"), [(tasks.when, "TypeError"), (tasks.weigh, "ValueError")], ids=["set", "NaN"]
+    ("task", "raised"),
+    [(tasks.when, "TypeError"), (tasks.weigh, "ValueError"), (tasks.fill_in, "TypeError")],
+    ids=["set", "NaN", "form"],
 )
 def test_a_result_that_is_not_json_fails_with_its_own_exception(
     task, raised, work, finish, finished

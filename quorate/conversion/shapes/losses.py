@@ -199,6 +199,18 @@ class Losses:
             _check_row(record, fields)
 
 
+def check_repeated_keys(entries: Mapping[Any, Any]) -> None:
+    """Raise `LostBehaviour` if a key has several values, as it may in a form or a query string."""
+    kind = type(entries)
+    with suppress(LookupError, AttributeError):  # Its methods may mean something else.
+        getter = next((name for name in _GETTERS_OF_ALL if hasattr(kind, name)), None)
+        if getter and any(len(getattr(entries, getter)(key)) > 1 for key in entries):
+            raise LostBehaviour(
+                f"{_name(kind)} arrives as dict, with only one value for each key",
+                advice=f"Send {{key: it.{getter}(key) for key in it}} as a dict[str, list[str]]",
+            )
+
+
 def _is_open(shape: Shape) -> bool:
     """Whether the type converts nothing, like `Any`."""
     return type(shape) is Shape or shape.hint is Hashable
@@ -242,20 +254,14 @@ def _check_defaults(entries: Mapping[Any, Any]) -> None:
 
 def _check_lookup(entries: Mapping[Any, Any]) -> None:
     """Try the mapping out, because most classes with their own `__getitem__` act like a dict."""
-    kind = type(entries)
+    check_repeated_keys(entries)
     with suppress(LookupError, AttributeError):  # Its methods may mean something else.
-        getter = next((name for name in _GETTERS_OF_ALL if hasattr(kind, name)), None)
-        if getter and any(len(getattr(entries, getter)(key)) > 1 for key in entries):
-            raise LostBehaviour(
-                f"{_name(kind)} arrives as dict, with only one value for each key",
-                advice=f"Send {{key: it.{getter}(key) for key in it}} as a dict[str, list[str]]",
-            )
         # A case-insensitive mapping finds a key in another case, although it does not list that.
         swapped = (key.swapcase() for key in entries if isinstance(key, str))
         other = next((key for key in swapped if key != key.swapcase()), None)
         if other and other in entries and other not in list(entries):
             raise LostBehaviour(
-                f"{_name(kind)} arrives as dict, whose keys are case-sensitive",
+                f"{_name(type(entries))} arrives as dict, whose keys are case-sensitive",
                 advice="Send {key.lower(): it[key] for key in it}, and look keys up in lower case",
             )
 

@@ -412,10 +412,13 @@ class Workflow:
         if isinstance(work, Handler):
             returns = work.result_type
         elif not isinstance(work, Submission):  # Another `Submittable`: start over with its task.
+            tolerance = tolerates_changes.set(not self.replay.rules.refuses_changes)
             try:
                 return self._child(name, work.submission(*args, **kwargs), (), {})
             except EncryptionError as error:
                 self.reject(NotStarted(f"step {name!r}: {error}"))
+            finally:
+                tolerates_changes.reset(tolerance)
         elif args or kwargs:
             raise TypeError(f"step {name!r} has a Submission, which takes no further arguments")
         else:

@@ -13,6 +13,7 @@ from types import SimpleNamespace
 
 from django.core.cache import cache, caches
 from django.db import connections
+from django.http import QueryDict
 
 from quorate import Context, Encrypted, GiveUp, Limit, Retry, middleware
 from quorate.django import current_context, options, schedule
@@ -85,6 +86,12 @@ def when():
 def weigh():
     """Return a number that JSON does not have."""
     return float("nan")
+
+
+@task
+def fill_in():
+    """Return a form that has two values for one key."""
+    return QueryDict("item=tea&item=milk")
 
 
 @task
