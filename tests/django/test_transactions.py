@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+from asgiref.sync import async_to_sync
 from django.conf import settings
 from django.db import OperationalError, connection, connections, transaction
 from django.test import TestCase, override_settings
@@ -61,6 +62,7 @@ def test_what_follows_a_commit_finds_its_tasks_in_their_order(client):
     seen = []
     with transaction.atomic():
         tasks.pack.enqueue("rolled back")
+        async_to_sync(tasks.pack.aenqueue)("rolled back too")
         transaction.set_rollback(True)
     with transaction.atomic():
         for item in ("tea", "jam", "oil"):
