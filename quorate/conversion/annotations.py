@@ -23,6 +23,7 @@ import msgpack
 from quorate.conversion import non_finite
 from quorate.conversion.dropped_fields import unknown_keys
 from quorate.conversion.encryption.envelopes import decrypt, encrypt, is_envelope
+from quorate.conversion.encryption.masking import mask
 from quorate.conversion.encryption.places import Places, has_encrypted, named_in, without_mark
 from quorate.conversion.hints import evaluated, module_of
 from quorate.conversion.refusals import UNSENDABLE, explained, place_of, placed_plain
@@ -365,12 +366,18 @@ class Annotation:
     def privately(self, convert: Callable[[Any], Any], value: Any) -> Any:
         """Convert the clear form of an encrypted value. A `Misfit` does not quote it."""
         if type(value) is self.hint and self._is_of_json and self._scalars:
+            mask(value, self._places)
             return value
         token = will_encrypt.set(True)
         try:
-            return convert(value)
+            converted = convert(value)
         except Misfit as error:
             reason = _SAFE_REASON.search(str(error))
+        else:
+            mask(value, self._places)  # Not earlier: `str` would evaluate a lazy object.
+            if converted is not value:
+                mask(converted, self._places)
+            return converted
         finally:
             will_encrypt.reset(token)
         text = f"must be {self!r}, not this {type(value).__name__} (encrypted, so it is not shown)"

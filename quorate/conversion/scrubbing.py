@@ -24,6 +24,8 @@ PART_CHARACTERS = 12  # A part of a value is masked from this length.
 _PARTS_MAX = 100_000
 _END_CHARACTERS = 8_000  # Parts are taken from this much of each end of a value.
 _DEPTH_MAX = 100
+# A shorter text, or a single word, may be in the name of a step by chance.
+_DISTINCT = re.compile(r"(?![A-Za-z_-]+$).{8,200}")
 _SEARCHED_FORMS_MAX = 256  # Up to here, searching for each form is quicker than the index.
 # A *form* is a way to quote a secret, and its *heads* are its prefixes of these lengths. The index
 # leads from each head to the next longer ones, and from the last head to the form.
@@ -52,6 +54,8 @@ class RunSecrets:
     # Defaults of the class, because few runs change them.
     scrubbers: tuple[Callable[[str], str], ...] = ()
     key_id: str | None = None  # Of the first value that the run has decrypted.
+    arguments: object = None  # Of a handler with a context, before they are decrypted.
+    declared: dict[int, set[str]] | None = None  # See `declare`. The keys are the texts' lengths.
     _known: _SecretTexts | None = None
     _reported: tuple[RunSecrets, ...] = ()  # At most two generations of reports, the newest last.
 
@@ -66,6 +70,17 @@ class RunSecrets:
         texts = (value,) if type(value) is str else _texts_in(value)
         for text in texts:
             known.add(text)
+
+    def declare(self, text: str) -> None:
+        """Note that an annotation makes *text* secret, and not only the lack of a type."""
+        if _DISTINCT.fullmatch(text):
+            vars(self).setdefault("declared", {}).setdefault(len(text), set()).add(text)
+
+    def declared_in(self, name: str) -> Iterator[str]:
+        """The declared texts that *name* contains."""
+        for length, texts in list((self.declared or {}).items()):
+            parts = (name[at : at + length] for at in range(len(name) - length + 1))
+            yield from filter(texts.__contains__, parts)
 
     def reporting(self) -> RunSecrets:
         """Return where to add encrypted output, progress and checkpoints.

@@ -490,6 +490,8 @@ class Handler(ManyItems[R], Generic[P, R]):
         context_args: tuple[Context, ...] = ()
         if reading.has_context:
             context_args = (context,)
+            if context._secrets is not None:
+                context._secrets.arguments = arguments
             if self._has_sets and (context._source is None or context._source.sorts_sets):
                 with_sorted_sets(converted)
         if reading.is_called_by_name:

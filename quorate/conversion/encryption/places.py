@@ -84,6 +84,28 @@ class Places:
             for key, item in entries_of(value):
                 self._at(key)._check(item)
 
+    def parts(self, value: Any) -> Iterator[Any]:
+        """The single values in the encrypted places of a *value*, converted or not."""
+        queue: list[tuple[Places, Any]] = [(self, value)]
+        seen: set[tuple[int, int]] = set()  # A field that is not sent may lead back to its owner.
+        for places, part in queue:
+            if places.is_clear or (key := (id(places), id(part))) in seen:
+                continue
+            seen.add(key)
+            if type(part) in _SCALARS:
+                yield part
+            elif isinstance(part, list | tuple | Set | deque):
+                inner = _WHOLE if places.is_whole else (places._of_items or _WHOLE)
+                queue += ((inner, item) for item in part)
+            elif not (entries := entries_of(part)):
+                yield part
+            elif places.is_whole:
+                queue += ((_WHOLE, item) for _, item in entries)
+                keys = (name for name, _ in entries if not str(name).isidentifier())
+                queue += ((_WHOLE, name) for name in keys)  # They are data, not names of fields.
+            else:
+                queue += ((places._at(name), item) for name, item in entries)
+
     def clear_places(self, name: str, around: tuple[list[Any], ...] = ()) -> Iterator[str]:
         """Name the places that stay clear. `[]` stands for each item, and `*` for each key.
 

@@ -38,6 +38,7 @@ class Rules:
         self.saves_large_results = third  # Only then is the cluster sure to take the upload.
         self.shows_late_results = fourth  # Of steps that complete in spite of a cancel.
         self.encrypts_untyped = fourth  # Results and children's data, if the run has a secret.
+        self.refuses_secret_names = fourth  # Of steps and signals, with an `Encrypted` value.
         self.keeps_types = fourth  # Of a function's result, where its annotation names none.
         self.refuses_changes = fourth  # Of a child's argument, and of a restart's checkpoint.
         self.checks_results = fourth  # Otherwise a result's class may change it when it is read.

@@ -43,7 +43,7 @@ from quorate.worker.kept_values import kept_with_size
 from quorate.worker.renames import check_step_name
 from quorate.worker.retry import SECONDS_MAX
 from quorate.worker.session.actions import Object
-from quorate.worker.steps import conditions, effects
+from quorate.worker.steps import conditions, effects, secret_names
 from quorate.worker.steps.core.replay import Replay
 from quorate.worker.steps.errors import is_saved
 from quorate.worker.steps.interpreter import compensation
@@ -320,6 +320,8 @@ class Workflow:
         with self.lock:
             if self.replay.unhandled and not prefix and not self.is_harmless():
                 self.replay.keep_failures()
+            if self.replay.secrets.declared:
+                self._check_secrecy(name)
             try:
                 numbered = self._branches.number(name, self._branches.current(), prefix)
             except GiveUp as mistake:
@@ -328,6 +330,12 @@ class Workflow:
                 advice = f"renamed_steps says that it is now {new!r}: give this step another name"
                 self.reject(GiveUp(f"the handler uses the step name {name!r}, but {advice}"))
             return numbered
+
+    def _check_secrecy(self, name: object) -> None:
+        if not isinstance(name, str) or f"{name}#1" in self.replay.saved:
+            return
+        if mistake := secret_names.mistake_in(name, self, self._branches.names):
+            self.reject(mistake)
 
     def _add(self, step: Single) -> None:
         """Note a new function, child or sleep."""

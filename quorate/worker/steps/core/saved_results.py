@@ -7,6 +7,7 @@ from typing import Any
 
 from quorate.conversion import step_results
 from quorate.conversion.encryption.envelopes import is_envelope, opened
+from quorate.conversion.encryption.masking import mask
 from quorate.conversion.results import ANYTHING, ResultType
 from quorate.conversion.scrubbing import RunSecrets
 from quorate.conversion.sorted_sets import with_sorted_sets
@@ -20,14 +21,17 @@ def converted(saved: Saved, returns: ResultType, rules: Rules, secrets: RunSecre
     read = returns.read_clear if annotation.is_encrypted else returns.read
     if annotation.may_change and rules.checks_results and saved.kind != "signal":
         read = partial(annotation.as_returned, read)
+    is_opened = False
     if annotation.is_encrypted:  # The caller may lack the run's context variables.
         result = secrets.run(annotation.decrypted, result)
-        read = partial(annotation.privately, read)
+        read = partial(secrets.run, partial(annotation.privately, read))
     elif type(result) is dict and is_envelope(result) and _opens(saved.kind, returns, rules):
-        result = secrets.run(opened, result)
+        result, is_opened = secrets.run(opened, result), True
         read = partial(annotation.privately, read)
     keeps_types = rules.keeps_types and saved.kind == "function"
     value = step_results.restored(result, returns, read) if keeps_types else read(result)
+    if is_opened:
+        secrets.run(mask, value)
     return with_sorted_sets(value) if returns.has_sets and rules.sorts_sets else value
 
 

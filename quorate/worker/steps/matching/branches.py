@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
+from collections.abc import Iterable
 from contextvars import ContextVar
 from typing import Any
 
@@ -96,6 +97,11 @@ class Branches:
         self.uses += 1
         self._names[key] = (count, branch, self.uses)
         return f"{key}#{count}"
+
+    @property
+    def names(self) -> Iterable[str]:
+        """The names that the run has used."""
+        return self._names.keys()
 
     def alive(self) -> set[Owner]:
         """Forget the branches that have ended. Returns the owners of the rest, and the root."""

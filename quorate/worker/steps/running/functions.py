@@ -15,7 +15,9 @@ from typing import Any, Protocol
 
 from quorate.cluster.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
 from quorate.conversion import step_results
+from quorate.conversion.encryption.callees import calls_encrypted
 from quorate.conversion.encryption.envelopes import is_envelope
+from quorate.conversion.encryption.places import is_in_use
 from quorate.worker.cancellation import Cancellation, StopReason
 from quorate.worker.context import Context, GiveUp
 from quorate.worker.kept_values import kept_encrypted, kept_result, kept_with_size
@@ -280,8 +282,10 @@ def _must_encrypt(step: Single, result: Any) -> bool:
     """A result that is an envelope itself gets a second one, because a replay opens the outer."""
     replay = step.workflow.replay
     is_untyped = step.returns.annotation.is_untyped and step.kind == "function"
+    if result is None or not (is_untyped and replay.rules.encrypts_untyped):
+        return False
     is_secret = replay.secrets.has_values or is_envelope(result)
-    return is_untyped and is_secret and replay.rules.encrypts_untyped
+    return is_secret or (is_in_use() and calls_encrypted(*step.call))
 
 
 def _owner(step: Single) -> str:
