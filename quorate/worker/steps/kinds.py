@@ -10,7 +10,7 @@ import itertools
 from abc import abstractmethod
 from collections.abc import Callable, Generator, Iterator, Sequence
 from operator import itemgetter
-from types import MappingProxyType
+from types import CellType, MappingProxyType
 from typing import TYPE_CHECKING, Any
 
 from quorate.cluster.frozen_texts import REJECTED
@@ -157,6 +157,8 @@ class Single(Part):
     inputs: str | None = None
     marked: Marked | None = None
     has_other_marks = False  # Whether it was saved with another function, or for another object.
+    variables: Sequence[CellType] = ()  # Those of the handler that its function could change.
+    is_result_dropped = False  # Set only if its function gets plain data.
     snapshot: Snapshot | None = None  # From its first attempt in this run, until its last one.
     sent_inputs: str | None = None  # `inputs` and the marks, as they are saved.
     key_id: str | None = None  # Of the key for its digests, if its inputs may be secret.

@@ -198,6 +198,19 @@ def test_a_plain_handler_cannot_change_the_list_of_a_lambda(quorate_cluster):
     assert "give it a copy" in started(quorate_cluster, flow).task()["error"]
 
 
+def test_the_handler_may_add_results_to_the_dict_of_a_step(quorate_cluster):
+    async def collect(context):
+        found = {"user": "bob"}
+        steps = {key: context.step(key, lambda: key + found["user"]) for key in "ab"}
+        for key, step in steps.items():
+            found[key] = await step
+        return found
+
+    found = started(quorate_cluster, flow_of(collect)).result(timeout=30)
+
+    assert found == {"user": "bob", "a": "abob", "b": "bbob"}
+
+
 def test_copies_resources_and_what_outlives_the_run_may_change(quorate_cluster):
     calls = []
 

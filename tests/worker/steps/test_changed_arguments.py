@@ -34,6 +34,11 @@ class Client:
     requests: list = field(default_factory=list)
 
 
+@dataclass
+class Api:
+    token: str = field(default="", compare=False)
+
+
 def fill(items) -> None:
     items.append(1)
 
@@ -97,6 +102,35 @@ def in_branches(context, items):
     return asyncio.gather(context.step("change", fill, items), context.sleep("pause", 60))
 
 
+def in_generator(context):
+    items = []
+    return context.all(context.step("change", lambda: fill(items)) for _ in "ab")
+
+
+def in_helper(context):
+    items = []
+
+    def send():
+        fill(items)
+
+    return context.step("change", lambda: send() or 1)
+
+
+async def in_result(context):
+    items = await context.step("list", list)
+    await context.step("change", fill, items)
+
+
+async def without_result(context):
+    order = Order()
+    await context.step("change", discounted, order)
+
+
+async def without_results(context):
+    orders = [Order(), Order()]
+    await context.all(context.step("change", discounted, order) for order in orders)
+
+
 CHANGES = {
     "list": changing(fill, list),
     "dict": changing(lambda tags: tags.update(a=2), lambda: {"a": 1}),
@@ -114,6 +148,12 @@ CHANGES = {
     "partial": keeping(lambda context, items: context.step("change", partial(fill, items))),
     "lambda": in_lambda,
     "variable": in_variable,
+    "generator": in_generator,
+    "helper": in_helper,
+    "method": keeping(lambda context, items: context.step("change", items.append, 1)),
+    "result of a step": in_result,
+    "dropped result": without_result,
+    "dropped results": without_results,
     "cycle": changing(fill, cycle),
     "group": keeping(beside_another),
     "branches": keeping(in_branches),
@@ -133,7 +173,7 @@ def flow_of(make, **options):
 def test_a_change_fails_the_task_once_the_result_is_saved(quorate_cluster, form):
     handle = started(quorate_cluster, flow_of(CHANGES[form]))
 
-    assert "the step 'change' has changed a" in handle.task()["error"]
+    assert "the step 'change' has changed the handler's" in handle.task()["error"]
     assert (statuses(handle)["change#1"], "next#1" in statuses(handle)) == ("completed", False)
 
 
@@ -144,6 +184,7 @@ def test_a_resume_does_not_repeat_the_step(quorate_cluster, options):
     def charge(items):
         calls.append("charge")
         fill(items)
+        return items  # The handler drops it.
 
     @task("flow", **options)
     def flow(context):
@@ -164,16 +205,19 @@ def test_a_function_may_change_what_it_returns(quorate_cluster):
         order = Order()
         for _ in range(2):
             order = await context.step("discount", discounted, order)
-        return order.total, context.deliveries
+        [order] = await context.all(context.step("discount", discounted, each) for each in [order])
+        step = context.step("discount", discounted, order)
+        await step
+        return (await step).total, context.deliveries
 
-    assert started(quorate_cluster, flow).result(timeout=30) == [0.25, 1]
+    assert started(quorate_cluster, flow).result(timeout=30) == [0.0625, 1]
 
 
 def test_no_step_gets_the_changed_value_in_place_of_the_result(quorate_cluster):
     @task("flow")
     async def flow(context):
         order = Order()
-        await context.step("discount", discounted, order)
+        _result = await context.step("discount", discounted, order)
         await context.step("charge", repr, order)
 
     handle = started(quorate_cluster, flow)
@@ -191,6 +235,7 @@ def test_a_function_may_change_what_the_handler_cannot_reach(quorate_cluster):
         await context.step("keyword", fill, items=[])
         await context.step("record", lambda new: fill(new.items), Order())
         await context.step("model", discount, Invoice())
+        await context.step("result", fill, await context.step("list", list))
         return order
 
     assert started(quorate_cluster, flow).result(timeout=30) == {"items": []}
@@ -205,7 +250,10 @@ def test_clients_and_resources_may_change(quorate_cluster):
     async def flow(context):
         client, row, known = Client(), SimpleNamespace(total=1.0), context.get(cache)
         await context.step("ask", lambda: fill(client.requests))
+        api = Api()
+        await context.step("log in", lambda: setattr(api, "token", "new"))
         await context.step("save", discount, row)
+        await context.step("remember", known.append, 1)
         await context.step("remember", fill, known)
         await context.step("remember", lambda: fill(known))
         return context.deliveries

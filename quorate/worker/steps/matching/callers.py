@@ -6,12 +6,18 @@ import dis
 import sys
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
+from itertools import islice
 from types import CodeType, FrameType
 from typing import Any
 
 from quorate.client.signals import Signal
 
 CODES_MAX = 1_024
+# What an `await` or a call consists of in some versions of Python, besides its main instruction.
+_DETAILS = frozenset(
+    {"LOAD_CONST", "SEND", "RESUME", "JUMP_BACKWARD_NO_INTERRUPT", "END_SEND", "PRECALL"}
+)
+_DROPS = {("GET_AWAITABLE", "YIELD_VALUE", "POP_TOP"), ("result", "CALL", "POP_TOP")}
 
 
 def is_literal(name: str) -> bool:
@@ -38,6 +44,22 @@ def loop_values() -> list[Any]:
         for caller in _callers()
         for name in _loop_variables(caller.f_code)
     ]
+
+
+def drops_result() -> bool:
+    """Whether the caller's whole statement is `await context.step(…)`, or that with `.result()`.
+
+    The step may also be the item of a generator in `context.all`. False for any other form.
+    """
+    frame: FrameType | None = sys._getframe(1)
+    while frame is not None:
+        if not _is_in(frame, "quorate.worker."):
+            following = _following(frame.f_code, frame.f_lasti)
+            is_item = frame.f_code.co_name == "<genexpr>" and following[0] == "YIELD_VALUE"
+            if not (is_item and frame.f_back and _is_in(frame.f_back, "quorate.worker.")):
+                return following in _DROPS
+        frame = frame.f_back
+    return False
 
 
 def _callers() -> Iterator[FrameType]:
@@ -70,3 +92,14 @@ def _loop_variables(code: CodeType) -> Sequence[str]:
             names += stored
             unassigned -= len(stored)
     return names
+
+
+@lru_cache(maxsize=CODES_MAX)
+def _following(code: CodeType, offset: int) -> tuple[str, ...]:
+    """The three instructions after *offset*. One that loads an attribute is given as its name."""
+    names = (
+        each.argval if each.opname in ("LOAD_ATTR", "LOAD_METHOD") else each.opname
+        for each in dis.get_instructions(code)
+        if each.offset > offset and each.opname not in _DETAILS
+    )
+    return tuple(islice(names, 3))

@@ -6,14 +6,12 @@ of a correct handler. Marks must not: they cover only what may say which item a 
 
 from __future__ import annotations
 
-import dis
 import sys
 from collections import deque
 from collections.abc import Sequence
 from functools import lru_cache, partial
 from types import (
     BuiltinFunctionType,
-    CellType,
     CodeType,
     FrameType,
     FunctionType,
@@ -69,8 +67,8 @@ class Marked:
     def __init__(self, salt: str, step: Single, objects: Objects) -> None:
         work, resources = step.call[0], step.workflow.context.resources
         # For `arguments.py`: the values that may hold something changeable, and such variables.
-        self.watched: list[Any] = []
-        values, outer = _values_of(step.call, self.watched)
+        self.watched: list[Any] = [*step.variables]
+        values, outer = _values_of(step.call)
         opened = {id(each) for each in list(resources.values())} if resources else ()
         serializer = _Serializer(is_exact=False)
         fixed, changeable, code, number = [], [], _code_of(step, outer, serializer), len(values)
@@ -138,17 +136,14 @@ def _owner_of(work: Any) -> Any:
     return work.__self__ if type(work) is MethodType else None
 
 
-def _values_of(call: Call, cells: list[CellType]) -> tuple[list[Any], list[Any]]:
-    """The values that the run gives to a call, and those of its function that outlive the run.
-
-    The variables of the run that the function could change are added to *cells*.
-    """
+def _values_of(call: Call) -> tuple[list[Any], list[Any]]:
+    """The values that the run gives to a call, and those of its function that outlive the run."""
     work, args, kwargs = call
     values = [*args, *kwargs.values()]
     outer: list[Any] = []
     if type(work) is FunctionType:
         if "<" in work.__qualname__:  # `<lambda>` or `<locals>`.
-            own, outer = _variables_of(work, cells)
+            own, outer = _variables_of(work)
             values += own
         return values, outer
     if type(work) is Submission:
@@ -156,7 +151,7 @@ def _values_of(call: Call, cells: list[CellType]) -> tuple[list[Any], list[Any]]
     if type(work) is Submission or isinstance(work, Handler):
         values += (work.options.get("tenant"), work.options.get("key"))
     elif type(work) is partial:
-        inner, outer = _values_of((work.func, work.args, work.keywords), cells)
+        inner, outer = _values_of((work.func, work.args, work.keywords))
         values += inner
     else:
         for owner in inputs.captured(work):  # One that can change is a service, and not an item.
@@ -164,7 +159,7 @@ def _values_of(call: Call, cells: list[CellType]) -> tuple[list[Any], list[Any]]
     return values, outer
 
 
-def _variables_of(function: FunctionType, cells: list[CellType]) -> tuple[list[Any], list[Any]]:
+def _variables_of(function: FunctionType) -> tuple[list[Any], list[Any]]:
     """What an inner function takes from the running function that defines it, and the rest."""
     code = function.__code__
     defaults = [*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()]
@@ -174,25 +169,13 @@ def _variables_of(function: FunctionType, cells: list[CellType]) -> tuple[list[A
         definer = definer.f_back
     own, outer = (defaults, []) if definer else ([], defaults)
     own_names = definer.f_code.co_cellvars if definer else ()
-    assigned = () if code.co_name == "<lambda>" else _assigned_in(code)
     for name, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):
         try:
             value = cell.cell_contents
         except ValueError:  # The variable has no value yet.
             continue
-        if name not in own_names:
-            outer.append(value)
-            continue
-        own.append(value)
-        if name in assigned or issubclass(type(value), _CONTAINERS) or is_record(value):
-            cells.append(cell)
+        (own if name in own_names else outer).append(value)
     return own, outer
-
-
-@lru_cache(maxsize=callers.CODES_MAX)
-def _assigned_in(code: CodeType) -> Sequence[str]:
-    """The variables that a function shares with another one, and to which it assigns."""
-    return [each.argval for each in dis.get_instructions(code) if each.opname == "STORE_DEREF"]
 
 
 def _names(value: Any) -> Sequence[str]:
@@ -225,6 +208,11 @@ def can_change(value: Any) -> bool:
     if issubclass(type(value), (list, dict, set)):
         return True
     return is_record(value) and not inputs.is_unchangeable(value)
+
+
+def is_data(value: Any) -> bool:
+    """Whether it is a container or a record."""
+    return issubclass(type(value), _CONTAINERS) or is_record(value)
 
 
 def is_record(value: Any) -> bool:

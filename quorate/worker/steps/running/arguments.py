@@ -6,10 +6,11 @@ digests of inputs cannot tell, because they leave out floats and times.
 
 from __future__ import annotations
 
+import operator
 import sys
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Iterator, Set
-from itertools import islice
+from itertools import chain, islice
 from types import CellType
 from typing import Any
 
@@ -42,27 +43,36 @@ class Snapshot:
     def __init__(self, watched: list[Any], resources: Set[int], turns: int) -> None:
         """*watched* is that of `Marked`, and *resources* has the ids of values to leave out."""
         self.turns = turns  # See `Ordering.count_turns`.
+        self.shared_once: set[int] = set()  # The ids of the values with one other reference.
         parts = []
         for at, count in enumerate(list(map(sys.getrefcount, watched))):
             value = watched[at]
             own = _OWN_REFERENCES + marks.can_change(value)  # `Marked.changeable` has one too.
+            if count == own + 1:
+                self.shared_once.add(id(value))
             parts.append((value, value if type(value) is CellType or count > own else None))
         self._copies = [copy for copy in _walk(parts, resources) if copy[1] is not None]
 
-    def changed(self) -> tuple[list[Any], list[Any]]:
-        """The changed values that the function has not returned, and those that it has."""
+    def changed(self, step: Single) -> tuple[list[Any], list[Any]]:
+        """The changed values that the handler does not get back as the result, and the others."""
         changed = [(part, outer) for part, outer, before in self._copies if differs(part, before)]
         if not changed:
             return [], []
-        in_result = {id(part) for part, _, _ in _walk([(self.result, None)], set())}
+        # A result that goes straight into this step has a reference from its own step.
+        results = (id(made.value) for made in step.workflow.replay.matching.made_steps.values())
+        unnamed = self.shared_once.intersection(results)
+        result = None if step.is_result_dropped else self.result
+        in_result = {id(part) for part, _, _ in _walk([(result, None)], set())}
         lost, returned = [], []
         for part, outer in changed:
+            if id(outer) in unnamed:
+                continue
             if id(_held(outer)) in in_result:
                 returned.append(_held(outer))
             elif id(_held(part)) in in_result:
                 returned.append(_held(part))
             else:
-                lost.append(outer)
+                lost.append(part)
         return lost, returned
 
 
@@ -83,7 +93,7 @@ def check(step: Single, snapshot: Snapshot, *, has_completed: bool) -> None:
     step.snapshot, replay = None, step.workflow.replay
     if snapshot.turns != _count_turns(step):
         return  # A branch has run meanwhile, and any change may be its own.
-    lost, returned = snapshot.changed()
+    lost, returned = snapshot.changed(step)
     for value in returned:
         step.workflow.outdated[id(value)] = step.name, value
     if not lost:
@@ -112,11 +122,11 @@ def _count_turns(step: Single) -> int | None:
 
 
 def _text_of(name: str, value: Any) -> str:
-    what = "a variable" if type(value) is CellType else f"a {type(value).__name__}"
+    what = "variable" if type(value) is CellType else type(value).__name__
     return (
-        f"the step {base_of(name)!r} has changed {what} of the handler, which a replay would not:"
-        " return the new value and assign it, or give the function a copy. Make a client or a cache"
-        " a @resource"
+        f"the step {base_of(name)!r} has changed the handler's {what}, which a replay would not:"
+        " return the new value and assign it, or give the function a copy. If it is a client or a"
+        " cache, create it inside the function, or make it a @resource"
     )
 
 
@@ -155,6 +165,15 @@ def differs(part: Any, before: Any) -> bool:
         return now is not None and bool(now != before)
     except Exception:  # noqa: BLE001 - A member was replaced by one that cannot be compared.
         return True
+
+
+def has_only_new_keys(part: Any, before: Any) -> bool:
+    """Whether *part* is a dict that still begins with the entries *before*, and has more."""
+    length, keys, members = before
+    if type(part) not in _DICTS or len(part) <= length:
+        return False
+    now = islice(list(part.items()), len(keys))
+    return all(map(operator.is_, chain(*now), chain(*zip(keys, members, strict=False))))
 
 
 def _content(value: Any) -> tuple[int, Any, list[Any]] | None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import dis
 from functools import WRAPPER_ASSIGNMENTS, cached_property, lru_cache, partial
-from types import CellType, CodeType, FunctionType
+from types import BuiltinMethodType, CellType, CodeType, FrameType, FunctionType
 from typing import Any
 
 from quorate.conversion.copies import SCALARS
@@ -17,7 +17,7 @@ from quorate.worker.context import GiveUp
 from quorate.worker.steps.core.journal import base_of
 from quorate.worker.steps.interpreter import blocks
 from quorate.worker.steps.kinds import Call, Part, Single
-from quorate.worker.steps.matching import inputs
+from quorate.worker.steps.matching import callers, inputs, marks
 from quorate.worker.steps.running import arguments
 
 _CODES_MAX = 1_024
@@ -37,7 +37,9 @@ def bind(step: Single) -> None:
     binder = _Binder(None if workflow.engine is None else workflow.engine.branches.root)
     step.call = binder.call(step.call)
     if workflow.engine is not None:
+        step.variables = binder.cells + [cell for _, cell, _ in binder.shared]
         copies = arguments.first_copies(step, binder.values)
+        step.is_result_dropped = bool(copies) and callers.drops_result()
         if copies or binder.shared:
             workflow.prepared[step] = copies, binder.shared
 
@@ -50,7 +52,7 @@ def check(awaited: Part) -> None:
         changes = [
             f"a {type(part).__name__} of it has changed: give it a copy, or only its own item"
             for part, _, before in copies
-            if arguments.differs(part, before)
+            if arguments.differs(part, before) and not arguments.has_only_new_keys(part, before)
         ] + [
             f"its variable {name!r} has changed: bind that, as in `lambda {name}={name}: …`"
             for name, cell, value in shared
@@ -70,6 +72,7 @@ class _Binder:
         self._functions: dict[FunctionType, FunctionType] = {}
         self.values: list[Any] = []  # All else that the call gets from the run.
         self.shared: list[tuple[str, CellType, Any]] = []  # The variables that it cannot copy.
+        self.cells: list[CellType] = []  # The other ways in which it reaches the handler's data.
 
     def call(self, call: Call) -> Call:
         work, args, kwargs = call
@@ -86,6 +89,8 @@ class _Binder:
             return other
         if definers := self._definers(value):
             return self._functions.get(value) or self._copy(value, definers)
+        if type(value) is BuiltinMethodType and self._is_local_data(value.__self__):
+            self.cells.append(CellType(value.__self__))
         self.values.append(value)
         return value
 
@@ -105,6 +110,8 @@ class _Binder:
         for name, cell, value in variables:
             if name in own:
                 own[name].cell_contents = self._bound(value)
+                if type(value) not in SCALARS and marks.is_data(value):
+                    self.cells.append(own[name])
             else:
                 self.shared.append((name, cell, value))
                 self.values.append(value)
@@ -124,12 +131,24 @@ class _Binder:
             return []
         return [code for code in self._running if name.startswith(f"{code.co_qualname}.")]
 
+    def _is_local_data(self, value: Any) -> bool:
+        """Whether it is the data of a variable of the run. A parameter may have a global list."""
+        return marks.is_data(value) and any(
+            local is value and name not in _given_to(frame.f_code)
+            for frame in self._frames()
+            for name, local in frame.f_locals.items()
+        )
+
     @cached_property
     def _running(self) -> list[CodeType]:
+        # Kept frames would form a cycle, and raise the counts of references in `arguments.py`.
+        return [frame.f_code for frame in self._frames()]
+
+    def _frames(self) -> list[FrameType]:
         frames = blocks.of_caller()
         if isinstance(self._root, asyncio.Task):  # A branch may use the handler's variables.
             frames += blocks.of_task(self._root)
-        return [frame.f_code for frame in frames]
+        return frames
 
 
 def _variables(function: Any, definers: list[CodeType]) -> list[tuple[str, CellType, Any]]:
@@ -141,6 +160,11 @@ def _variables(function: Any, definers: list[CodeType]) -> list[tuple[str, CellT
         if (value := _value_of(cell)) is not _NO_VALUE
         if not all(name in code.co_freevars for code in definers)
     ]
+
+
+def _given_to(code: CodeType) -> tuple[str, ...]:
+    """The variables whose values come from other code."""
+    return code.co_freevars + code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]
 
 
 def _value_of(cell: CellType) -> Any:
