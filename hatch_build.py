@@ -69,6 +69,7 @@ CLUSTER = (
     "replication.admission", "replication.sequencer", "replication.proposals",
 )  # fmt: skip
 # Do not compare plain tuples with `is` in compiled modules: mypyc copies tuples of a fixed length.
+# Give no dataclass there a field that is a tuple of a fixed length: its setter leaks the items.
 # Do not add `bytes` with `+` there, but use `join`: this mypyc never frees the left operand.
 # `scripts/test-python` must run the tests of every compiled module on the optimized wheel.
 WORKER = ("session.prefetch", "session.held_leases", "session.lease_board")

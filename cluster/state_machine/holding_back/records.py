@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from operator import attrgetter
 from typing import Final
 
@@ -12,16 +11,20 @@ from quorate.cluster.state_machine.sorted_records import Ordered
 _by_probe: Final = attrgetter("probe_ms", "worker", "work")
 
 
-@dataclass(slots=True, eq=False)
 class Streak:
     """The runs of one `Work` that a worker has failed since its last success."""
 
-    work: Work
-    worker: int  # Its number.
-    failures: int = 0
-    held_ms: int | None = None  # The cluster time since which the worker is held back.
-    # The cluster time from which a worker that is held back may get a probe; None once it may.
-    probe_ms: int | None = None
+    __slots__ = ("failures", "held_ms", "probe_ms", "work", "worker")
+
+    def __init__(
+        self, work: Work, worker: int, failures: int = 0, held_ms: int | None = None
+    ) -> None:
+        self.work = work
+        self.worker = worker  # Its number.
+        self.failures = failures
+        self.held_ms = held_ms  # The cluster time since which the worker is held back.
+        # The cluster time from which a worker that is held back may get a probe; None once it may.
+        self.probe_ms: int | None = None
 
 
 class Standing:

@@ -74,6 +74,8 @@ def test_a_replay_leaves_no_bytes_behind(log):
         list(machine.become(StateMachine()))
         del machine
         gc.collect()
+        # Python's cache of attributes holds a bounded number of the names that `getattr` was given.
+        getattr(sys, "_clear_internal_caches", sys._clear_type_cache)()
         traces = tracemalloc.take_snapshot().traces
         sizes = [
             each.size for each in traces if each.traceback[0].filename.endswith("replaying.py")
@@ -86,7 +88,7 @@ def test_a_replay_leaves_no_bytes_behind(log):
     finally:
         tracemalloc.stop()
 
-    assert second - first < 10
+    assert second == first
 
 
 @pytest.mark.slow
