@@ -81,7 +81,7 @@ def test_a_page_asks_for_a_token_and_shows_what_it_allows(guarded: Guarded, tab:
 def test_events_arrive_with_a_token(guarded: Guarded, tab: Page) -> None:
     tab.goto(f"{guarded.url}/#/tasks")
     log_in(tab, guarded.tokens["read"])
-    expect(tab.get_by_role("heading", name="Tasks")).to_be_visible()
+    expect(tab.get_by_role("heading", name="Tasks", exact=True)).to_be_visible()
 
     kinds = tab.evaluate(
         """async () => {
