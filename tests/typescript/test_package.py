@@ -153,7 +153,7 @@ def test_released_programs_and_generated_files_work_with_this_package(
     upgraded.build(released.project.root, archive=project.archive)
     runtime = Runtime(upgraded, "node24", urls)
 
-    test_both_clients_give_what_the_scenarios_expect(runtime, client, tmp_path)
+    compare_clients(runtime, client, tmp_path, ["added limits"])  # The release lacks its task.
     test_a_released_worker_passes_generated_values_on(runtime, client, values)
 
 
@@ -564,7 +564,7 @@ def test_a_timeout_stops_a_handler_and_frees_its_slot(runtime, client):
         following = client.submit(node_handlers.wait.using(queue=queue), 0)
 
         assert following.result(timeout=30) == "waited"
-        assert worker.stdout.readline() == "the task's lease is lost\n"
+        assert worker.stdout.readline() == "the task has timed out\n"
 
 
 @pytest.mark.integration

@@ -4,6 +4,7 @@ import os
 import signal
 import subprocess
 from contextlib import ExitStack, suppress
+from functools import partial
 from uuid import uuid4
 
 import pytest
@@ -202,7 +203,9 @@ def test_a_task_that_was_cancelled_late_in_a_block_does_not_start(start, submit,
     with pipe.open("w"):
         await_heartbeats(proxy, 3)
         handle = submit(rules.export, str(gate), False)
-        until(lambda: handle.status() == "processing")
+        # A lease that is still on its way when the block ends may start, like any other.
+        polls = partial(proxy.requests, "lease")
+        until(lambda: any(len(poll.parameters["lease_tokens"]) == 2 for poll in polls()))
         handle.cancel()
 
     assert outcome(handle) == ("cancelled", 0)
