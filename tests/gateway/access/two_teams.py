@@ -218,4 +218,5 @@ class TwoTeams:
             await self.do("run_schedule", name=name, id=self.tasks[-1].id)
             if name == moved:
                 self.named.add(self.tasks[-1].id)
-        await self.do("put_schedule", name=moved, every=DECADE, task=self.our_task())
+        task = self.our_task()
+        await self.do("put_schedule", name=moved, every=DECADE, task=task, owners=["tasks"])
