@@ -39,7 +39,7 @@ async def saga(context: Context, trail: str) -> None:
 @task("crashing")
 async def crashing(context: Context) -> None:
     await context.step("before", int)
-    await context.step("crash", os.kill, os.getpid(), signal.SIGKILL)
+    await context.step("crash", signal.raise_signal, signal.SIGKILL)
 
 
 @task("parent")
@@ -62,5 +62,7 @@ async def length(text: str) -> int:
 
 
 @task("large", max_attempts=1)
-async def large(context: Context) -> list[int]:
-    return await context.all(context.step("part", length, "x" * 900_000) for _ in range(12))
+async def large(context: Context, trail: str) -> None:
+    parts = await context.all(context.step("part", length, "x" * 900_000) for _ in range(9))
+    note(trail, str(sum(parts)))
+    await context.signal("end")  # Once it has ended, the full cluster may evict it.

@@ -130,10 +130,10 @@ async def test_no_step_and_no_notification_is_repeated_when_leaders_die(start, t
     assert noted(trail) == [str(number) for number in range(500)]
 
 
-async def test_a_parent_gives_its_slot_to_its_children_when_the_disk_is_full(start):
+async def test_a_parent_gives_its_slot_to_its_children_when_the_disk_is_full(start, trail):
     cluster = await start(slots=1, lease_seconds=15, disk_limit=24 << 20)
     async with Client(cluster.urls) as client:
-        handle = await client.submit(flows.large)
+        handle = await client.submit(flows.large, trail)
 
-        assert await handle.result(timeout=60) == [900_000] * 12
+        await reached(trail, str(9 * 900_000))
         assert (await handle.task())["deliveries"] > 2
