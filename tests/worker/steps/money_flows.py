@@ -10,6 +10,7 @@ import asyncio
 import os
 from dataclasses import dataclass
 from pathlib import Path
+from typing import ClassVar
 
 from quorate import Context, GiveUp, task
 from tests.worker.steps.bank import Bank
@@ -40,6 +41,8 @@ class Order:
 
 @dataclass
 class Transfer:
+    __pydantic_config__: ClassVar = {"extra": "ignore"}  # See `LongerTransfer`.
+
     reference: str
     source: str
     target: str

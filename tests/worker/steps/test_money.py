@@ -84,6 +84,8 @@ class Users:
         if "refund#1" not in names:
             is_failed = task["status"] == "failed" and "cancel" not in names
             retries, must_complete = (None,), is_failed and (must_complete or "close#1" in names)
+            if {"cancel", "close#1"} <= names:  # A plain retry is refused, and advises this.
+                retries = ("cancel",)
         for from_step in retries:
             if task["status"] != "completed":
                 await self._retry(handle, selected, task["status"], from_step)
@@ -155,8 +157,9 @@ class Users:
             retry = self._client.retry_tasks
             await self._operate("retries by filter", retry, tenant=tenant, status=status)
         else:
-            kind = "retries from the first step" if from_step else "plain retries"
-            await self._request(kind, handle.retry, from_step=from_step, keep_keys=not from_step)
+            kind = f"retries from {from_step}" if from_step else "plain retries"
+            keeps = from_step != "open#1"
+            await self._request(kind, handle.retry, from_step=from_step, keep_keys=keeps)
 
     async def _operate(self, kind, action, **filters):
         operation_id = await self._request(kind, action, **filters)
