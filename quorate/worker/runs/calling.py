@@ -66,6 +66,7 @@ async def on_loop(enter: Enter, call: Callable[[], Awaitable[Any]], context: Con
                     result = await call()
                     while isinstance(result, CoroutineType):
                         result = await result
+                    _open_saved_steps(context)
                 except BaseException as error:
                     if context._workflow is None or isinstance(error, GeneratorExit):
                         raise
@@ -112,6 +113,8 @@ def with_steps(call: Callable[[], Any], context: Context) -> Any:
     result, raised = None, None
     try:
         result = call()
+        if not isinstance(result, CoroutineType):
+            _open_saved_steps(context)
     except BaseException as error:
         if context._workflow is None:
             raise
@@ -122,6 +125,12 @@ def with_steps(call: Callable[[], Any], context: Context) -> Any:
     if (finishing := engine.close(raised)) is not None:
         finishing.result()
     return engine.outcome(result, raised)
+
+
+def _open_saved_steps(context: Context) -> None:
+    """Let the saved steps judge a replay that has returned before its first step."""
+    if context._workflow is None and context.is_replaying:
+        context._open_workflow()
 
 
 def _forget_cancels() -> None:

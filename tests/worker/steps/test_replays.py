@@ -230,6 +230,48 @@ def test_a_test_of_replays_finds_names_that_change(quorate_cluster):
         quorate_cluster.run_until_idle()
 
 
+@pytest.mark.parametrize("is_async", [True, False])
+def test_a_test_of_replays_finds_a_query_that_skips_all_steps(quorate_cluster, is_async):
+    paid, shipped = [], []
+
+    async def on_loop(context):
+        if not paid:
+            await context.step("pay", lambda: paid.append(1))
+            await context.step("ship", lambda: shipped.append(1))
+
+    def on_thread(context):
+        if not paid:
+            context.step("pay", lambda: paid.append(1)).result()
+            context.step("ship", lambda: shipped.append(1)).result()
+
+    quorate_cluster.serve(flow := task("flow")(on_loop if is_async else on_thread), replay=True)
+    flow.submit()
+
+    with pytest.raises(GiveUp, match="did not reach the saved step 'pay#1'"):
+        quorate_cluster.run_until_idle()
+
+
+def test_a_replay_without_a_step_does_not_leave_a_compensation_half_done(quorate_cluster):
+    refunded = []
+
+    @task("flow")
+    async def flow(context):
+        if refunded:
+            return
+        try:
+            await context.step("ship", int, "no").using(max_attempts=1)
+        except StepFailed:
+            await context.step("refund", lambda: refunded.append(1))
+            await context.sleep("rest", 60)
+            await context.step("release", int)
+
+    handle = started(quorate_cluster, flow)
+    quorate_cluster.advance(61)
+
+    assert handle.status() == "failed"
+    assert "began to compensate with the step 'refund#1'" in handle.task()["error"]
+
+
 def test_middleware_sees_a_normal_end_or_the_exception_of_a_function(quorate_cluster):
     ends = []
 
