@@ -16,6 +16,9 @@ DIAGNOSTICS = {"error": "text", "exception": {}}
 INEXPRESSIBLE = {
     "POST /messages/{name}": "a dependency must exist",
     "GET /tasks/{id}/resume-preview": "discard needs from, and keep_keys: false",
+    # With this rule beside the one on filters, Schemathesis can no longer generate a body.
+    "POST /tasks/resume": "alone: needs children or parent",
+    "POST /tasks/retry": "alone: needs children or parent",
 }
 
 
