@@ -67,8 +67,8 @@ def test_the_replay_ends_at_the_step_with_a_classic_mistake(try_out, mistake, ru
         ("commits as far as the leader", runs.SLOW_CATCH_UP, COMMITS),
         ("commits all that it gets", runs.NO_FAULT, COMMITS),
         ("returns an empty log", runs.NO_FAULT, CONFIRMS),
-        ("never commits", runs.NO_FAULT, CATCHES_UP),
-        ("a heartbeat commits nothing", runs.LEADER_DIES, CONVERGES),
+        ("never commits", runs.LEADER_DIES, CATCHES_UP),
+        ("a heartbeat commits nothing", runs.SLOW_CATCH_UP, CONVERGES),
         ("only at the end", runs.SLOW_CATCH_UP, CATCHES_UP),
     ],
 )
