@@ -94,7 +94,7 @@ class WorkflowUser(Client):
             signal = Signal(task_id, name, self.body(label), signal_id=label)
             if self.has_version(NAMED_IDS_FROM):  # Each name then uses the same ids.
                 self._sent[task_id, name] += 1
-                signal = replace(signal, signal_id=f"{self.name}-{self._sent[task_id, name]}")
+                signal = replace(signal, signal_id=f"{self.name}#{self._sent[task_id, name]}")
             self._signals.append(signal)
             await self.propose(signal)
             kind = self.rng.choice((GetSteps, GetOutput))
