@@ -380,6 +380,17 @@ class Replica:
             missing_bodies=len(self._snapshots.collector.missing),
         )
 
+    def date_us(self) -> int:
+        """The calendar time on any node. It is never before that of the last applied entry."""
+        machine, stopwatch = self.machine, self._parts.clock.stopwatch
+        wall_us = machine.wall_time_ms * 1_000
+        if stopwatch.is_complete:
+            loop_us = round(asyncio.get_running_loop().time() * 1e6)
+            wall_us = max(wall_us, stopwatch.wall_us_at(loop_us))
+        else:
+            wall_us += (self.cluster_now_ms() - machine.cluster_time_ms) * 1_000
+        return wall_us + machine.calendar_offset_ms * 1_000
+
     def skip_wall_time(self, duration_ms: int) -> None:
         """For tests with one node: advance wall time after the host's clock was moved forward.
 

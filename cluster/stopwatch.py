@@ -28,6 +28,10 @@ class Stopwatch:
         """The wall time, without sleep that has not been counted yet."""
         return self._loop_origin_ms + self._loop_ms()
 
+    def wall_us_at(self, loop_us: int) -> int:
+        """Like `wall_ms`, for a more exact reading of the monotonic clock."""
+        return self._loop_origin_ms * 1_000 + loop_us
+
     @property
     def slept_ms(self) -> int:
         """How much sleep of the hosts has not been counted yet."""

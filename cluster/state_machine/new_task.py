@@ -265,7 +265,7 @@ class Debounce(NamedTuple):
     wait_ms: int
     max_ms: int | None = None  # The longest wait, from the submission that added the task.
     version: int | None = None
-    made_us: int | None = None  # The submitter's clock. None: the order of arrival counts.
+    made_us: int | None = None  # From the submitter. None: the order of arrival counts.
 
 
 class Extras(NamedTuple):

@@ -1,8 +1,8 @@
-"""`/cluster`, `/health`, `/access`, `/livez` and `/readyz`: the cluster and this node.
+"""`/cluster`, `/health`, `/time`, `/access`, `/livez` and `/readyz`: the cluster and this node.
 
-Reads show this node's own view and need no quorum. Any node accepts membership changes, leadership
-transfers and upgrades, and the leader carries them out. If a change has already been made, a
-repeated request for it succeeds.
+Reads show this node's own view and, except for `/time`, need no quorum. Any node accepts membership
+changes, leadership transfers and upgrades, and the leader carries them out. If a change has already
+been made, a repeated request for it succeeds.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from quorate.gateway.routing.resource import (
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.outcomes import succeeded
 from quorate.gateway.schema.problems import RETRY_LATER, Problem
-from quorate.gateway.schema.queries import IGNORED_QUERY, STALE, WAIT_SECONDS_MAX
+from quorate.gateway.schema.queries import FRESH, IGNORED_QUERY, STALE, WAIT_SECONDS_MAX
 from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server import recorded_reads
 from quorate.gateway.server.member_views import url_of
@@ -428,7 +428,15 @@ def _success_reply(call: Call) -> Reply[types.Success]:
     return succeeded(Committed(None, status.applied_index, status.term))
 
 
-# The caller's permissions, and the probes of this process.
+# The time, the caller's permissions, and the probes of this process.
+
+
+@resource.get("/time", roles=ALL, scope=OWN_QUEUES)
+async def get_time(call: Call) -> Reply[types.CurrentTime]:
+    """Get the cluster's time, for `debounce_at`."""
+    replica = call.service.replica
+    await replica.wait_readable(FRESH.consistency, FRESH.min_index, call.service.timeout_seconds)
+    return Reply({"unix_microseconds": replica.date_us()})
 
 
 @resource.get("/access", roles=ALL, scope=OWN_QUEUES)

@@ -15,11 +15,11 @@ from typing import Any
 
 from msgspec import Struct
 
-from quorate.client import large_values, read_only
+from quorate.client import change_times, large_values, read_only
 from quorate.client.blocking_submissions import DirectCall, submit_direct
 from quorate.client.connection import Connection, Reply, ReplyLost, Unreachable
 from quorate.client.credentials import Credentials
-from quorate.client.errors import may_blame_value, refusal
+from quorate.client.errors import RequestRefused, may_blame_value, refusal
 from quorate.client.leader_route import WRITES, LeaderRoute
 from quorate.client.long_fields import check_call_fields
 from quorate.client.pool import Connections
@@ -59,6 +59,8 @@ WAIT_SECONDS_MAX = 60.0
 # The pauses after each round through all URLs. The last value applies to all later rounds.
 _PAUSES_SECONDS = (0.05, 0.1, 0.2, 0.5, 1.0)
 _FULL = 429  # The status of a refusal for lack of capacity.
+_NOT_FOUND = 404
+_SUBMISSIONS = ("submit", "submit_batch")
 _OVERLOADED = "overloaded"
 # These errors are not retried, because the calling program must decide what to do.
 _LEFT_TO_CALLER = ("queue_full", "steps_full")
@@ -166,6 +168,8 @@ class Caller:
         is_patient = self.patience_seconds >= REPLY_SECONDS + PROPOSE_TIMEOUT_SECONDS
         if connection is None or read_only.checks or not is_patient or not task.get("id"):
             return None
+        if change_times.FIELD in task:  # `call` converts it.
+            return None
         return submit_direct(connection, self.credentials, task, extras)
 
     async def call(
@@ -196,6 +200,9 @@ class Caller:
             TypeError, ValueError, OverflowError: *body* cannot be serialized. Nothing was sent.
         """
         patience = self.patience_seconds if patience_seconds is None else patience_seconds
+        # After its uploads, a call comes here again without *may_upload*.
+        if change_times.changes and name in _SUBMISSIONS and may_upload and not read_only.is_on():
+            body, patience = await self._with_cluster_times(name, body, patience)
         began = now = self._loop.time()
         lane = self._free_lane() if wait else 0
         permits = self._waiting[lane] if wait else self._calling
@@ -228,6 +235,26 @@ class Caller:
         finally:
             permits.release()
         return await self._call_with_uploads(call, patience)
+
+    async def _with_cluster_times(
+        self, name: str, body: Mapping[str, object], patience: float
+    ) -> tuple[Mapping[str, object], float]:
+        """Convert the times of debounced submissions. Also return the patience that is left."""
+        until = self._loop.time() + patience
+
+        def left() -> float:
+            return max(until - self._loop.time(), min(patience, ATTEMPT_SECONDS_MIN))
+
+        async def read_time() -> int | None:
+            try:
+                reply = await self.call("time", patience_seconds=left())
+            except RequestRefused as error:
+                if error.status != _NOT_FOUND:
+                    raise
+                return None  # A node of 0.9.0, during a rolling upgrade.
+            return int(reply.value["unix_microseconds"])
+
+        return await change_times.converted(name, body, read_time), left()
 
     async def _call_with_uploads(self, call: _Call, patience: float) -> Reply:
         async with large_values.uploaded(self, call.name, call.body) as rest:

@@ -10,6 +10,7 @@ import logging
 from collections.abc import Callable, Iterable
 from weakref import WeakValueDictionary
 
+from quorate.client.change_times import forget_offset
 from quorate.client.urls import without_password
 from quorate.cluster.lineage import random_part, replaced_by, replaces
 
@@ -102,6 +103,7 @@ def known_cluster(urls: Iterable[str]) -> KnownCluster:
 
 def forget_clusters(url: str | None = None) -> None:
     """For tests, which use ports again: forget which cluster was at *url*, or at any address."""
+    forget_offset()
     for key in list(_left):
         if url is None or url in key:
             cluster = _in_use.get(key)

@@ -17,7 +17,7 @@ READS = frozenset({
     "resume_preview", "read_results",
     "task_chunk", "statistics", "type_statistics", "tenant_statistics", "queue_statistics",
     "symptoms", "error_groups", "work_problems", "waiting_tasks", "worker_work",
-    "encryption_rules", "issuer", "issuers",
+    "encryption_rules", "issuer", "issuers", "time",
 })  # fmt: skip
 _ALWAYS = READS | {
     "cancel", "complete", "continue_without", "drain", "fail", "heartbeat", "lease", "leave",

@@ -18,6 +18,7 @@ from typing import (
     cast,
 )
 
+from quorate.client.change_times import new_time
 from quorate.client.declarations import LimitUnits, Queue, name_of, units_by_name
 from quorate.client.errors import RequestRefused, may_blame_value
 from quorate.client.long_fields import check_options
@@ -30,8 +31,8 @@ from quorate.conversion.encryption.keys import check_comparable
 from quorate.conversion.refusals import explained
 from quorate.conversion.reports import UNDECLARED
 from quorate.conversion.values import from_text, to_text
-from quorate.protocol.wire.ids import new_id, new_moment_us
-from quorate.protocol.wire.timestamps import Duration, PointInTime, format_us, in_seconds, of_caller
+from quorate.protocol.wire.ids import new_id
+from quorate.protocol.wire.timestamps import Duration, PointInTime, in_seconds, of_caller
 from quorate.runtime.mistakes import suggestion, warn
 
 if TYPE_CHECKING:
@@ -357,7 +358,7 @@ class Submission(Generic[R_co]):
     def _add_time(self, body: dict[str, Any]) -> None:
         """Date a debounced submission, so that a late delivery does not replace newer data."""
         if "debounce_at" not in body:
-            body["debounce_at"] = format_us(new_moment_us())
+            body["debounce_at"] = new_time()
             if "id" in self.options:  # A repeated call with this id would have a later time.
                 body.setdefault("idempotency_key", f"debounce:{body['id']}")
 

@@ -15,6 +15,11 @@ from quorate.runtime.child_process import QUORATE
 LIBRARIES = sorted(Path("/usr/lib").glob("*/faketime/libfaketime.so.1"))
 
 
+def wrong_clock(error: str) -> dict[str, str]:
+    """The environment variables of a process whose wall clock is always wrong by *error*."""
+    return {"LD_PRELOAD": str(LIBRARIES[0]), "FAKETIME": error, "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
+
+
 def main() -> None:
     """Replace this process by the program, with the wrong wall clock."""
     directory, *arguments = sys.argv[1:]

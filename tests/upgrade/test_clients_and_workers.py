@@ -67,6 +67,17 @@ async def test_a_released_node_serves_a_new_worker_and_a_new_client(
             await failing.result(timeout=20)
 
 
+async def test_a_released_node_takes_debounced_submissions_without_telling_its_time(
+    start_cluster: StartCluster, released_root: Path
+) -> None:
+    cluster = await start_cluster(nodes=1, workers=0, node_program=program(released_root))
+    debounced = echo.using(debounce=600, unique_key="page")
+    async with Client(cluster.urls) as client:
+        handles = [await client.submit(debounced, text) for text in "ab"]
+
+        assert [await client.data(handle.id) for handle in handles] == ["b", "b"]
+
+
 @task("hand_on", max_attempts=1)
 async def hand_on() -> list[str]:
     async with Client() as client:

@@ -1,6 +1,7 @@
 // The client: submits tasks, and makes their handles.
 // It chooses each task's id before the first attempt, so that a repeated request stores it once.
 
+import { Change, convertTimes } from "./change-times.js";
 import {
 	type AnyTasks,
 	type Declarations,
@@ -12,7 +13,7 @@ import { Keys, type Method } from "./encryption.js";
 import { InvalidValue, OutcomeUnknown, RequestRefused } from "./errors.js";
 import { Caller } from "./failover.js";
 import { type Abortable, Handle } from "./handle.js";
-import { newId, newMoment } from "./ids.js";
+import { newId } from "./ids.js";
 import type { Members } from "./msgpack.js";
 import { only, type Settings, withDefaults } from "./settings.js";
 import { checkOptions } from "./sizes.js";
@@ -45,6 +46,8 @@ type Handles<T extends TasksOf<T>, List> = {
 };
 
 type Given = SubmitOptions & { type: string; data?: unknown };
+
+const changes = new WeakMap<Members, Change>(); // By the body of a debounced submission.
 
 const BATCH_TASKS_MAX = 1000;
 const PATIENCE_SECONDS = 30; // Longer than an election, a restart and a slow disk together.
@@ -119,19 +122,25 @@ export class Client<T extends TasksOf<T> = AnyTasks> {
 		const options = plain({ ...given, depends_on: ids }, "options") as Members;
 		const body: Members = { ...type.options, ...options, id: options.id ?? newId(), type: name };
 		if (options.limits != null) body.limits = withLimits(type.options.limits, options.limits);
+		let change: Change | undefined;
 		// The time keeps a late delivery from replacing newer data.
 		if (given.debounce != null && given.debounce_at == null) {
-			body.debounce_at = newMoment();
+			change = new Change();
 			if (given.id) body.idempotency_key ??= `debounce:${given.id}`;
 		}
 		if (options.id != null || body.idempotency_key != null) {
 			body.implicit = implicitNames(type.options, options);
 		}
-		return { ...body, ...(await type.submitted(data, methodFor(given))) };
+		Object.assign(body, await type.submitted(data, methodFor(given)));
+		if (change !== undefined) changes.set(body, change);
+		return body;
 	}
 
 	async #send<Receipt>(body: Members, tasks: Members[], signal?: AbortSignal): Promise<Receipt> {
 		const name = body === tasks[0] ? "submit" : "submit_batch";
+		const dated = tasks.filter((task) => changes.has(task));
+		if (dated.length > 0) await convertTimes(this.#caller, signal);
+		for (const task of dated) task.debounce_at = String(changes.get(task));
 		try {
 			return await this.#caller.call({ name, parameters: body, signal });
 		} catch (error) {

@@ -12,14 +12,7 @@ export function newId(): string {
 	return `${time.slice(0, 8)}-${time.slice(8)}-${fraction}${crypto.randomUUID().slice(18)}`;
 }
 
-/** The time in the format of RFC 3339, with microseconds. */
-export function newMoment(): string {
-	const now = newMicroseconds();
-	const rest = String(now % 1000).padStart(3, "0");
-	return new Date(Math.floor(now / 1000)).toISOString().replace("Z", `${rest}Z`);
-}
-
-function newMicroseconds(): number {
+export function newMicroseconds(): number {
 	const now = Date.now() * 1000;
 	const wasSetBack = now < lastMicroseconds - 1_000_000;
 	lastMicroseconds = wasSetBack ? now : Math.max(now, lastMicroseconds + 1);

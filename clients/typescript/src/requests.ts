@@ -6,6 +6,7 @@ import type { Members } from "./msgpack.js";
 export const ROUTES = {
 	submit: "POST /tasks",
 	submit_batch: "POST /tasks/batch",
+	time: "GET /time",
 	task: "GET /tasks/{id}",
 	task_value: "GET /tasks/{id}/{of}", // Only over HTTP.
 	task_output: "GET /tasks/{id}/output",

@@ -89,8 +89,8 @@ export interface SubmitOptions {
 	 */
 	debounce_version?: number | bigint;
 	/**
-	 * For `debounce`, when the change was made. Without versions, the later change wins. Quorate's
-	 * clients send their time; otherwise the order of arrival counts.
+	 * For `debounce`, when the change was made. Quorate's clients set it; otherwise the order of
+	 * arrival counts.
 	 */
 	debounce_at?: Date | string;
 	/**

@@ -108,10 +108,9 @@ def new_row(submission: Submission[Any], client: Client) -> tuple[str, Row]:
         except Oversized as error:
             raise TooLarge(*error.args) from None
         try:
-            if "debounce" not in body:  # Otherwise its time identifies a repetition.
-                body.setdefault("idempotency_key", key_of(row_id))
-            elif "id" not in submission.options:
+            if "debounce" in body and "id" not in submission.options:
                 row_id = body["id"] = _alias_of(plain(body))
+            body.setdefault("idempotency_key", key_of(row_id))
             text = to_text(body)
         except Exception as error:
             check_options(body)

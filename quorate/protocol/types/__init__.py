@@ -15,6 +15,7 @@ from quorate.protocol.types.audit import AuditPage, AuditRecord
 from quorate.protocol.types.cluster import (
     Access,
     Cluster,
+    CurrentTime,
     Grant,
     Health,
     History,
@@ -235,6 +236,7 @@ __all__ = [
     "ClusterTime",
     "Completions",
     "Count",
+    "CurrentTime",
     "Cursor",
     "DeadLetterPage",
     "Deleted",

@@ -204,6 +204,10 @@ class Life(TypedDict):
     status: Literal["alive"]
 
 
+class CurrentTime(TypedDict):
+    unix_microseconds: int
+
+
 class Readiness(TypedDict):
     status: Literal["ready", "not ready"]
     reason: NotRequired[str]

@@ -355,8 +355,8 @@ _TABLE: tuple[Option[Any], ...] = (
         description="For `debounce`, a number that grows with each change. Only a higher version "
         "replaces data that has a version."),
     Option("debounce_at", field_types.instant_us, None, needs="debounce",
-        description="For `debounce`, when the change was made. Without versions, the later change "
-        "wins. Quorate's clients send their time; otherwise the order of arrival counts."),
+        description="For `debounce`, when the change was made. Quorate's clients set it; "
+        "otherwise the order of arrival counts."),
     Option("origin", field_types.uuid, "extras.origin",
         description="Id of the task whose handler submits this task. A repeated submission may "
         "have another origin; the task keeps the first."),

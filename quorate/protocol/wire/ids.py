@@ -29,6 +29,11 @@ def wall_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
+def wall_us() -> int:
+    """Like `wall_ms`, in microseconds."""
+    return time.time_ns() // 1_000
+
+
 def random_bits(count: int) -> int:
     """*count* unpredictable bits."""
     return secrets.randbits(count)
@@ -40,15 +45,10 @@ def new_id() -> str:
     return _sequence.next(time.time_ns() // 1_000_000)
 
 
-def new_moment_us() -> int:
-    """This host's time in Unix microseconds. It increases unless the clock is set far back."""
-    forks.notice()
-    return _sequence.next_moment(time.time_ns() // 1_000)
-
-
 def new_alias(key: str) -> str:
     """A new UUIDv7 with microseconds (§6.2, method 3), which ends like the debounced *key*."""
-    unix_ms, micros = divmod(new_moment_us(), 1_000)
+    forks.notice()
+    unix_ms, micros = divmod(_sequence.next_moment(wall_us()), 1_000)
     fraction = (micros << 12) // 1_000
     return uuid7(unix_ms, fraction << 62 | random_bits(62))[:-DEBOUNCE_TAIL] + key[-DEBOUNCE_TAIL:]
 

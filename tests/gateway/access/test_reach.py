@@ -224,7 +224,7 @@ REQUESTS = {
     "heartbeat": heartbeats,
     "offer": each_worker(epoch=1 << 40, slots=1),
     **same(once(), "queues limits operations schedules buckets workers symptoms work_problems"),
-    **same(once(), "health cluster nodes access livez readyz issuers"),
+    **same(once(), "health cluster nodes access time livez readyz issuers"),
     "issuer": once(name="none"),
     "log_in": once(name="none", code="a", code_verifier="a" * 43, redirect_uri="/", nonce="a"),
     "renew_login": once(name="none", refresh_token=new_id()),
