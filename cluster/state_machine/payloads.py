@@ -23,6 +23,7 @@ DIGEST_BYTES: Final = 16
 
 JSON = "application/json"
 MSGPACK = "application/msgpack"
+_UNSET: Final = "; unset="
 _PART_OF_A_NUMBER = re.compile(r"[-+.eE]*\d[-+.eE\d]*", re.ASCII)
 # Before a search, each JSON escape sequence is replaced by a control byte that cannot occur in a
 # JSON string. Otherwise a search for `n` would match `\n`.
@@ -195,6 +196,26 @@ def is_same(kept: Payload | None, content: bytes) -> bool:
         if not is_same(part, content[begin:end]):
             return False
     return end == len(content)
+
+
+def with_unset(content_type: str, unset: bytes | None) -> str:
+    """The content type of a result, with the worker's text about its unset fields, if any.
+
+    As a parameter of the content type, the text goes wherever the result is copied or stored.
+    """
+    return f"{content_type}{_UNSET}{unset.decode('latin-1')}" if unset else content_type
+
+
+def format_of(content_type: str | None) -> str | None:
+    """The content type of a result, without what `with_unset` has added."""
+    return content_type and content_type.partition(_UNSET)[0]
+
+
+def unset_of(content_type: str | None) -> str:
+    """The text that `with_unset` has added; empty if there is none."""
+    if content_type is None or _UNSET not in content_type:
+        return ""
+    return content_type.partition(_UNSET)[2]
 
 
 def of_fields(fields: dict[str, Any]) -> tuple[bytes, str]:

@@ -341,3 +341,5 @@ NAMED_IDS_FROM: Final = 11
 NEXT_RUNS_FROM: Final = 11
 # Only its owners give a schedule another type of task (`schedules/changes.py`).
 OWNED_TYPES_FROM: Final = 11
+# A result can have a text that names its unset fields (`payloads.with_unset`).
+UNSET_FIELDS_FROM: Final = 11

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable
+from dataclasses import replace
 from functools import partial
 from itertools import accumulate
 
@@ -12,6 +14,7 @@ from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.records.durations import BOUNDS_MS
+from quorate.cluster.state_machine.rule_versions import UNSET_FIELDS_FROM
 from quorate.cluster.state_machine.step_values import STEPS_MAX
 from quorate.cluster.state_machine.tasks.commands import (
     Accepted,
@@ -69,8 +72,30 @@ SIGNALS_READ = Field(
     "completion, a next task gets those of them that are messages.",
     default={},
 )
+_UNSET_PATTERN = "[!-~]+"
+
+
+def _read_unset(value: object) -> bytes:
+    if (
+        type(value) is str
+        and len(value) <= PAYLOAD_BYTES_MAX
+        and re.fullmatch(_UNSET_PATTERN, value)
+    ):
+        return value.encode()
+    raise field_types.refused("must be printable ASCII without spaces, and 1 MiB at most")
+
+
+UNSET = Field(
+    "unset",
+    field_types.Check(
+        _read_unset,
+        {"type": "string", "pattern": f"^{_UNSET_PATTERN}$", "maxLength": PAYLOAD_BYTES_MAX},
+    ),
+    "Only for Python's worker: which fields of the result's pydantic models are unset. Readers get "
+    "it as `result_unset`.",
+)
 COMPLETION = Shape(
-    "Completion", LEASE_TOKEN, RESULT, UPLOAD, SIGNALS_READ, rule=replacing(RESULT.name)
+    "Completion", LEASE_TOKEN, RESULT, UPLOAD, SIGNALS_READ, UNSET, rule=replacing(RESULT.name)
 )
 STARTED = Field(
     "started",
@@ -153,32 +178,35 @@ RELEASE = Shape("HandBack", LEASE_TOKEN)
 REPORT = Shape("Report", LEASE_TOKEN, PROGRESS)
 
 
-def _read_results(value: object) -> tuple[tuple[str, int, bytes], ...]:
+def _read_results(value: object) -> CompleteBatch:
     """Validate a batch of task completions, and encode each result as msgpack."""
     if type(value) is not list or not 1 <= len(value) <= SLOTS_MAX:
         actual = f"{len(value)} items" if type(value) is list else field_types.format_value(value)
         raise field_types.refused(f"must be a list of 1 to {SLOTS_MAX} items, not {actual}")
     read_id, read_token = field_types.uuid.read, check_token.read
     items: list[tuple[str, int, bytes]] = []
+    unset: list[tuple[int, bytes]] = []
     for item in value:
-        if type(item) is not list or len(item) != 3:
+        if type(item) is not list or len(item) not in (3, 4):
             actual = field_types.format_value(item)
             message = f"must be a list of task id, lease token and result, not {actual}"
             raise field_types.Invalid((f"[{len(items)}]", message))
         try:
+            if len(item) == 4:
+                unset.append((len(items), UNSET.check.read(item[3])))
             items.append((read_id(item[0]), read_token(item[1]), pack(item[2])))
         except field_types.Invalid as error:
             raise field_types.Invalid((f"[{len(items)}]", error.errors[0][1])) from None
-    size = sum([len(result) for _, _, result in items])
+    size = sum([len(result) for _, _, result in items] + [len(text) for _, text in unset])
     if size > PAYLOAD_BYTES_MAX:
         raise field_types.refused(f"have {size:,} bytes, the limit is {PAYLOAD_BYTES_MAX:,}")
-    return tuple(items)
+    return CompleteBatch(tuple(items), unset=tuple(unset) or None)
 
 
 RESULTS = Field(
     "results",
     field_types.Check(_read_results, {"type": "array"}),
-    "One `[task id, lease token, result]` list for each task.",
+    "One `[task id, lease token, result]` list for each task, perhaps with `unset` last.",
     is_required=True,
 )
 COMPLETIONS = Shape("Completions", RESULTS)
@@ -192,18 +220,20 @@ _Value = tuple[int, bytes, str]
 _Failure = Callable[[str], Fail]
 
 
-# A result, whether it is the ticket of an upload, and how many signals of each name were read.
-_Completion = tuple[_Value, bool, tuple[tuple[str, int], ...] | None]
+# A result, whether it is the ticket of an upload, how many signals of each name were read, and the
+# text about its unset fields.
+_Completion = tuple[_Value, bool, tuple[tuple[str, int], ...] | None, bytes | None]
 
 
 def _result_of(body: Body) -> _Completion:
     fields = problems.parse(COMPLETION, body.value)
     read = tuple(fields.values.get(SIGNALS_READ.name, {}).items()) or None
+    unset = fields.get(UNSET, None)
     if fields.has(UPLOAD):
         check_null(RESULT.name, fields.get(RESULT, None))
-        return (fields[LEASE_TOKEN], fields[UPLOAD], str(body.format)), True, read
+        return (fields[LEASE_TOKEN], fields[UPLOAD], str(body.format)), True, read, unset
     payload = bounded(encode(fields.get(RESULT, None), body.format), "result")
-    return (fields[LEASE_TOKEN], payload, str(body.format)), False, read
+    return (fields[LEASE_TOKEN], payload, str(body.format)), False, read, unset
 
 
 def _progress_of(body: Body) -> _Value:
@@ -237,7 +267,8 @@ def _failure_of(body: Body) -> _Failure:
 
 
 def _batch_of(body: Body) -> CompleteBatch:
-    return CompleteBatch(problems.parse(COMPLETIONS, body.value)[RESULTS], body.format.value)
+    command = problems.parse(COMPLETIONS, body.value)[RESULTS]
+    return replace(command, content_type=body.format.value)
 
 
 @resource.route(
@@ -252,8 +283,11 @@ def _batch_of(body: Body) -> CompleteBatch:
 )
 async def complete(call: Call, task_id: str, completion: _Completion) -> Reply[types.Settled]:
     """Complete a task with its result."""
-    result, is_uploaded, read = completion
-    command = Complete(task_id, *result, uploaded_by=owner() if is_uploaded else None, read=read)
+    result, is_uploaded, read, unset = completion
+    if unset and call.service.rules < UNSET_FIELDS_FROM:  # Work that is done must not fail for it.
+        unset = None
+    uploaded_by = owner() if is_uploaded else None
+    command = Complete(task_id, *result, uploaded_by=uploaded_by, read=read, unset=unset)
     committed = await call.service.propose(command, may_linger=_may_linger(call, [task_id]))
     reply = settled_reply(committed)
     if committed.reply.is_duplicate:  # The first result stays, so tell the worker what that is.
@@ -275,6 +309,8 @@ async def complete(call: Call, task_id: str, completion: _Completion) -> Reply[t
 )
 async def complete_batch(call: Call, command: CompleteBatch) -> Reply[types.Completions]:
     """Store the results of several tasks."""
+    if command.unset and call.service.rules < UNSET_FIELDS_FROM:
+        command = replace(command, unset=None)
     task_ids = (task_id for task_id, _, _ in command.results)
     committed = await call.service.propose(command, may_linger=_may_linger(call, task_ids))
     return Reply({"refused": list(committed.reply.refused)}, headers=write_headers(committed))

@@ -26,6 +26,7 @@ from quorate.cluster.state_machine.new_task import (
     UniqueAmong,
     spec_as_submitted,
 )
+from quorate.cluster.state_machine.payloads import format_of, unset_of
 from quorate.cluster.state_machine.resubmitting.commands import (
     DiscardedStep,
     Resubmit,
@@ -34,7 +35,7 @@ from quorate.cluster.state_machine.resubmitting.commands import (
 )
 from quorate.cluster.state_machine.resubmitting.exporting import RECORDS_MAX
 from quorate.cluster.state_machine.resubmitting.keys import CopyKeys, SavedKey
-from quorate.cluster.state_machine.rule_versions import SCOPED_KEYS_FROM
+from quorate.cluster.state_machine.rule_versions import SCOPED_KEYS_FROM, UNSET_FIELDS_FROM
 from quorate.cluster.state_machine.step_values import (
     CANCEL,
     DEPENDENCY_PREFIX,
@@ -177,7 +178,7 @@ def _check_value(content: bytes | None, content_type: str | None, *, is_large: b
     _require((content is None) == (content_type is None), "value")
     _require(content or not is_large, "value")
     if content is not None and not is_large:
-        decode_stored(content, content_type or "")  # It raises if the value is malformed.
+        decode_stored(content, format_of(content_type) or "")  # It raises if that is malformed.
 
 
 ID = Field("id", field_types.uuid, "The workflow's id.", is_required=True)
@@ -204,6 +205,10 @@ def _command_of(body: Body) -> Resubmit:
 async def resubmit(call: Call, command: Resubmit) -> Reply[types.Success]:
     """Store a part of a workflow from a backup."""
     await check_replay(call, max([0, *(task.spec.replay for task in command.tasks)]))
+    content_types = [run.content_type for run in command.runs]
+    content_types += [step.content_type for step in command.steps]
+    if any(map(unset_of, content_types)):
+        await call.service.check_rules(UNSET_FIELDS_FROM, "a result with unset fields")
     return succeeded(await call.service.propose(replace(command, uploaded_by=owner())))
 
 

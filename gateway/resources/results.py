@@ -8,12 +8,13 @@ from __future__ import annotations
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.results import Consistency
 from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.payloads import unset_of
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.gateway.access.roles import READ, SUBMIT
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import OWN_QUEUES, Resource, fields_of
 from quorate.gateway.schema.queries import FRESH, Reading
-from quorate.gateway.schema.responses import Reply, stored
+from quorate.gateway.schema.responses import Reply, add_unset, stored
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.fields import Field, FieldValues, Shape
@@ -58,7 +59,8 @@ async def read_results(call: Call, body: FieldValues) -> Reply[types.TaskResults
         if view.result_bytes:
             response["left_out"].append(task_id)
         else:
-            bytes_left -= len(view.result or b"")
+            bytes_left -= len(view.result or b"") + len(unset_of(view.result_content_type))
             value = stored(view.result, view.result_content_type)
             response["results"].append({"id": task_id, "result": value})
+            add_unset(response["results"][-1], view.result_content_type)
     return Reply(response)

@@ -114,6 +114,8 @@ async def task_chunk(call: Call, task_id: str, query: FieldValues) -> Reply[type
         "digest": chunk.digest.hex(),
         "content_type": chunk.content_type,
     }
+    if chunk.unset and not get_chunk.number:
+        response["result_unset"] = chunk.unset
     return Reply(response, headers=read_headers(result))
 
 

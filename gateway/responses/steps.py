@@ -8,7 +8,7 @@ from typing import cast
 from quorate.cluster.state_machine.step_values import StepCursor, StepPage, StepView
 from quorate.gateway.responses.tasks import described_exception
 from quorate.gateway.schema.response_sizes import stored_bytes, text_bytes_max
-from quorate.gateway.schema.responses import leave_out, stored
+from quorate.gateway.schema.responses import add_unset, leave_out, stored
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import Check
@@ -76,7 +76,7 @@ def page_bytes_max(page: StepPage) -> int:
         texts = f"{step.name}{step.error or ''}{step.code_version or ''}{step.inputs or ''}"
         texts += str(step.limits or "")
         size += _AROUND_STEP_BYTES + text_bytes_max(texts)
-        size += len(step.result or step.exception or b"")
+        size += len(step.result or step.exception or b"") + len(step.content_type or "")
     return size
 
 
@@ -100,6 +100,7 @@ def _serialize_step(step: StepView) -> types.Step:
         "finished_at": timestamps.format_ms(step.finished_at_ms),
         "code_version": step.code_version,
     }
+    add_unset(response, step.content_type)
     if step.result_bytes:
         leave_out(response, "result", step.result_bytes)
     if step.inputs:

@@ -15,7 +15,7 @@ from quorate.cluster.state_machine.searches.queries import TaskView
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.responses.options import returned_options
 from quorate.gateway.schema.response_sizes import OVERHEAD_BYTES_MAX, fitting_count, stored_bytes
-from quorate.gateway.schema.responses import leave_out, stored
+from quorate.gateway.schema.responses import add_unset, leave_out, stored
 from quorate.protocol import types
 from quorate.protocol.wire import timestamps, trace_context
 from quorate.protocol.wire.encoding import Format, Stored, decode_stored, pack
@@ -77,6 +77,7 @@ def serialize_task(view: TaskView) -> types.Task:
         "warnings": list(view.warnings),
         **_optional_fields(view),
     }
+    add_unset(task, view.result_content_type)
     if view.payload_bytes:
         leave_out(task, "data", view.payload_bytes)
     if view.result_bytes:
@@ -173,4 +174,5 @@ def _task_bytes_max(task: TaskView) -> int:
         + len(pack((task.spec, task.extras, task.error, task.waiting_detail, task.blocked_on)))
         + (len(pack(task.warnings)) if task.warnings else 0)
         + sum(map(stored_bytes, stored))
+        + len(task.result_content_type or "")
     )

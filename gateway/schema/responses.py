@@ -24,6 +24,7 @@ from typing import (
 
 from msgspec import Struct
 
+from quorate.cluster.state_machine import payloads
 from quorate.protocol.types.values import Keywords, MaybeLarge, Named
 from quorate.protocol.validation.field_types import Schema
 from quorate.protocol.wire.encoding import Stored
@@ -41,7 +42,15 @@ class Reply(Struct, Generic[T_co], frozen=True):
 
 def stored(payload: bytes | None, content_type: str | None) -> Stored | None:
     """A result or a progress report, if the task has one."""
-    return None if payload is None or content_type is None else Stored(payload, content_type)
+    if payload is None or (format_ := payloads.format_of(content_type)) is None:
+        return None
+    return Stored(payload, format_)
+
+
+def add_unset(response: Any, content_type: str | None) -> None:
+    """Add what the content type of a result says about its unset fields."""
+    if unset := payloads.unset_of(content_type):
+        response["result_unset"] = unset
 
 
 def leave_out(response: Any, name: str, size: int) -> None:

@@ -21,6 +21,7 @@ from quorate.cluster.errors import StorageDamaged
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.archive.blocks import finished_ms
 from quorate.cluster.state_machine.model import COMPLETED, FAILED, FINAL
+from quorate.cluster.state_machine.payloads import format_of
 from quorate.cluster.state_machine.records.steps import Step, StepOutcome, Steps
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.state import State
@@ -245,6 +246,7 @@ async def list_further_along(client: Client, state: State, twins: Twins, tasks: 
 def _signal_command(state: State, task_id: str, steps: Steps, step: Step) -> str | None:
     """The command that sends the signal of *step* again, if its data is short, and is JSON."""
     body, content_type, _, _ = step.outcome or StepOutcome()
+    content_type = format_of(content_type)
     try:
         stored = state.answer(State.read, body or b"", {})
         value = decode_stored(stored, content_type) if stored and content_type else None

@@ -31,6 +31,7 @@ from quorate.cluster.state_machine.archive.search import Search
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import COMPLETED, FAILED
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
+from quorate.cluster.state_machine.payloads import format_of
 from quorate.cluster.state_machine.queries import EXAMINED_MAX
 from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.cluster.state_machine.records.steps import StepOutcome, Steps, children_of
@@ -558,6 +559,7 @@ async def _send_signals(client: Client, machine: StateMachine, task: Task) -> No
     for step in steps.by_name.values():
         if step.kind is StepKind.SIGNAL:
             body, content_type, _, _ = step.outcome or StepOutcome()
+            content_type = format_of(content_type)
             stored = machine.state.answer(State.read, body or b"", {})
             value: Any = decode_stored(stored, content_type) if stored and content_type else None
             name = step.name.removeprefix(SIGNAL_PREFIX).partition("#")[0]

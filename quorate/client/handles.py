@@ -142,9 +142,13 @@ class Handle(Generic[R]):
         # The task comes without a result that is large or hidden, which takes another request.
         is_left_out = "result_bytes" in task or "content_hidden" in task
         result = await self._client.result(self.id) if is_left_out else task["result"]
-        return cast("R", self._typed(result))
+        unset = task.get("result_unset")
+        if unset is not None and "content_hidden" in task:
+            first = {"id": self.id, "of": "result", "number": 0}
+            unset = (await self._client.call("task_chunk", first)).get("result_unset")
+        return cast("R", self._typed(result, unset))
 
-    def _typed(self, result: Any) -> Any:
+    def _typed(self, result: Any, unset: str | None) -> Any:
         """Convert *result* to the annotated type. Raises `TypeError` if it does not fit."""
         readable(result)
         if self._returns is None:
@@ -152,7 +156,7 @@ class Handle(Generic[R]):
         if type(result) is dict and not self._returns.is_encrypted:
             result = opened(result)  # A run with a secret encrypts a result without a type.
         try:
-            return self._returns.read_result(result)
+            return self._returns.read_result(result, unset)
         except Misfit as error:
             raise TypeError(
                 f"task {self.id} has completed, but the result {error}. `client.result(id)` returns"

@@ -157,7 +157,7 @@ class Window:
         for handle in handles:
             if handle.id in results:
                 with suppress(Exception):  # `_follow` meets the error again, and reports it.
-                    self._ended[handle] = Outcome(handle._typed(results[handle.id]))
+                    self._ended[handle] = Outcome(handle._typed(*results[handle.id]))
                     continue
             self.open[handle] = asyncio.create_task(self._follow(handle))
         self._changed.set()
@@ -170,7 +170,7 @@ class Window:
             reply = await self.client.call("read_results", {"ids": ids})
         except Exception:  # noqa: BLE001 - `_follow` meets the error again, and reports it.
             return {}
-        return {item["id"]: item["result"] for item in reply["results"]}
+        return {item["id"]: (item["result"], item.get("result_unset")) for item in reply["results"]}
 
     async def _follow(self, handle: Handle[Any]) -> None:
         try:

@@ -20,7 +20,8 @@ from typing import TYPE_CHECKING, Annotated, Any, Union, get_args, get_origin
 
 import msgpack
 
-from quorate.conversion import non_finite
+from quorate.cluster.constants import PAYLOAD_BYTES_MAX
+from quorate.conversion import non_finite, unset_fields
 from quorate.conversion.dropped_fields import unknown_keys
 from quorate.conversion.encryption.envelopes import decrypt, encrypt, is_envelope
 from quorate.conversion.encryption.masking import mask
@@ -139,12 +140,45 @@ class Annotation:
             return value
         return self.read_clear(value)
 
-    def read_result(self, value: Any) -> Any:
-        """Like `read`, with `as_returned`."""
+    def read_result(self, value: Any, unset: str | None = None) -> Any:
+        """Like `read`, with `as_returned` and `with_unset`."""
         if not self.may_change:
-            return self.read(value)
+            return self.with_unset(self.read(value), unset)
         read = partial(self.as_returned, self.read_clear)
-        return self.privately(read, self.decrypted(value)) if self.is_encrypted else read(value)
+        result = self.privately(read, self.decrypted(value)) if self.is_encrypted else read(value)
+        return self.with_unset(result, unset)
+
+    def unset_marks(self, result: Any) -> Any:
+        """The marks of the unset fields in *result*, or None. See `unset_fields.py`."""
+        try:
+            return unset_fields.marks_of(result) if self.has_models else None
+        except RecursionError:  # A serializer leaves out the part that contains itself.
+            self._warn("it contains itself, so all its fields arrive as set")
+            return None
+
+    def unset_text(self, result: Any) -> str | None:
+        """What to store beside the *result* of a task, or None if no field is unset."""
+        if not (marks := self.unset_marks(result)):
+            return None
+        text = unset_fields.to_text(marks, is_secret=self.is_encrypted)
+        if len(text) > PAYLOAD_BYTES_MAX:
+            self._warn("it has too many unset fields, so they arrive as set. Return fewer models")
+            return None
+        return text
+
+    def with_unset(self, result: Any, unset: str | None) -> Any:
+        """Unset the fields of a converted *result* that `unset_text` has named, and return it."""
+        if unset is not None and self.has_models:
+            try:
+                unset_fields.unset(result, unset_fields.from_text(unset))
+            except ValueError:
+                raise Misfit("has an invalid `result_unset`") from None
+        return result
+
+    @cached_property
+    def has_models(self) -> bool:
+        """Whether what `read` returns may contain a pydantic model."""
+        return self.shape is not None and self.shape.has_models
 
     def as_returned(self, read: Callable[[Any], Any], form: Any) -> Any:
         """Convert the clear *form* of a result with *read*, for a type that `may_change` it.

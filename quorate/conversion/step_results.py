@@ -73,8 +73,7 @@ def with_types(result: Any, returns: ResultType) -> dict[str, Any] | None:
 
 def with_unset(form: Any, result: Any, returns: ResultType) -> dict[str, Any] | None:
     """What to save in place of the plain *form* of *result*, or None if no field is unset."""
-    shape = returns.annotation.shape
-    if shape is None or not shape.has_models or not (marks := unset_fields.marks_of(result)):
+    if not (marks := returns.annotation.unset_marks(result)):
         return None
     is_secret = returns.annotation.is_encrypted
     return {_VALUE: form, _TYPES: {}, _UNSET: encrypt(marks) if is_secret else marks}

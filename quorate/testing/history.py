@@ -53,7 +53,8 @@ class SubmittedTask(Mapping[str, Any], Generic[R]):
         if self.status != "completed":
             return None
         returns, result = self._handler.returns, self["result"]
-        return cast("R", returns.read_result(result if returns.is_encrypted else opened(result)))
+        form = result if returns.is_encrypted else opened(result)
+        return cast("R", returns.read_result(form, self.get("result_unset")))
 
     def __getitem__(self, name: str) -> Any:
         return self._fields[name]

@@ -134,7 +134,7 @@ class BatchRun:
 
     async def _upload_result(self, lease: Object, completed: Completed) -> Outcome:
         try:
-            return await self._large.upload_result(lease["id"], completed.result)
+            return await self._large.upload_result(lease["id"], completed)
         except Exception as error:  # noqa: BLE001 - The other items go on.
             return failure(error)
 

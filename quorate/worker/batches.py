@@ -38,7 +38,7 @@ from quorate.worker.batch_item import BatchItem
 from quorate.worker.context import Context, GiveUp
 from quorate.worker.exceptions import log_failure
 from quorate.worker.handler import Handler
-from quorate.worker.kept_values import kept_encrypted, kept_result
+from quorate.worker.kept_values import kept_encrypted, kept_result, marked
 from quorate.worker.outcomes import UnreportableError, failure
 from quorate.worker.signatures import default_name, takes_context
 from quorate.worker.tasks import check_options
@@ -184,7 +184,7 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
             raise results[0]
         if self.returns.is_encrypted:
             return self._encrypted(results[0])
-        return self.returns.result_form(results[0])
+        return marked(self.returns.result_form(results[0]), self.returns.unset_text(results[0]))
 
     def _outcomes(
         self,
@@ -201,16 +201,16 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
         if isinstance(result, BaseException):
             return self._failed(item, attempts_max, result)
         try:
-            if self.returns.is_encrypted:
-                result = self.returns.encrypted(result)
-            result, size = kept_result(result, self.returns, LARGE_BYTES_MAX)
+            form = self.returns.encrypted(result) if self.returns.is_encrypted else result
+            form, size = kept_result(form, self.returns, LARGE_BYTES_MAX)
             if self.returns.is_untyped and (secrets := run_secrets.get()).has_values:
-                result, size = kept_encrypted(result, secrets, LARGE_BYTES_MAX)
+                form, size = kept_encrypted(form, secrets, LARGE_BYTES_MAX)
             if item.parent is not None:  # No replay could get past a result that does not fit.
-                self.result_type.read(result)
+                self.result_type.read(form)
+            unset = self.returns.unset_text(result)
         except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
             return self._failed(item, attempts_max, UnreportableError(error))
-        return [result, size]
+        return [form, size] if unset is None else [form, size, unset]
 
     def _failed(self, item: BatchItem, attempts_max: int, error: BaseException) -> PlainOutcome:
         """Log the failure of one item, and return its outcome."""

@@ -439,7 +439,7 @@ class HandlerRun:
             outcome = STOPPED if has_seen_stop and not gives_up else outcome
         if isinstance(outcome, Completed) and outcome.size > PAYLOAD_BYTES_MAX and self._large:
             self._is_uploading = True
-            self._work = self._large.upload_result(self.context.task_id, outcome.result)
+            self._work = self._large.upload_result(self.context.task_id, outcome)
             self._work.add_done_callback(self._on_uploaded)
         else:
             self._end_with(outcome)

@@ -57,6 +57,7 @@ from quorate.conversion.sorted_sets import with_sorted_sets
 from quorate.runtime.mistakes import suggestion
 from quorate.worker.context import Context, GiveUp, NotStarted, as_current
 from quorate.worker.inbox import Inbox
+from quorate.worker.kept_values import marked
 from quorate.worker.many_items import ManyItems
 from quorate.worker.other_verbs import explain_missing
 from quorate.worker.outcome_options import OutcomeOptions, RetryOn
@@ -525,7 +526,7 @@ class Handler(ManyItems[R], Generic[P, R]):
         if isinstance(result, CoroutineType):
             return self._encrypted_later(result)
         try:
-            return self.returns.encrypted(result)
+            return marked(self.returns.encrypted(result), self.returns.unset_text(result))
         except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
             raise GiveUp(f"the result cannot be reported: {str(error) or repr(error)}") from None
 

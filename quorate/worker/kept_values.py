@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Any
 
 import msgpack
@@ -14,6 +15,19 @@ from quorate.conversion.scrubbing import OWN, RunSecrets
 from quorate.conversion.sizes import Oversized, check_size
 from quorate.conversion.values import plain, simplified
 from quorate.protocol.wire.encoding import INTEGER_MAX, INTEGER_MIN, Format, Undecodable, decode
+
+
+@dataclass(frozen=True, slots=True)
+class Marked:
+    """A result that is converted already, and the text that names its unset fields."""
+
+    form: Any
+    unset: str
+
+
+def marked(form: Any, unset: str | None) -> Any:
+    """What to return in place of a result whose *form* no longer shows its unset fields."""
+    return form if unset is None else Marked(form, unset)
 
 
 def kept(value: Any) -> Any:

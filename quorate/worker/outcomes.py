@@ -46,6 +46,7 @@ class Completed:
     result: Any
     # The result's serialized size in bytes; 0 for None and for integers.
     size: int = field(default=0, compare=False)
+    unset: str | None = None  # Names the unset fields of its models: see `Annotation.unset_text`.
     upload: str | None = None  # Replaces a large result, once that is in the cluster.
     read: dict[str, int] | None = None  # If the task has messages: the signals read, by name.
 

@@ -30,8 +30,10 @@ from quorate.worker.session.session import STALL_SECONDS
 from quorate.worker.tasks import task
 from tests.conftest import StartCluster
 from tests.node.working import working
+from tests.upgrade.conftest import install
 from tests.upgrade.released import REPOSITORY, program
 from tests.waiting import wait_until
+from tests.worker.patch_handlers import Patch, rename
 from tests.worker.test_doubts import WRAPPED, plain
 
 
@@ -76,6 +78,23 @@ async def test_a_released_node_takes_debounced_submissions_without_telling_its_t
         handles = [await client.submit(debounced, text) for text in "ab"]
 
         assert [await client.data(handle.id) for handle in handles] == ["b", "b"]
+
+
+async def test_results_with_unset_fields_complete_during_a_rolling_upgrade(
+    start_cluster: StartCluster, released_root: Path
+) -> None:
+    cluster = await start_cluster(nodes=1, workers=0, node_program=program(released_root))
+
+    async def fields_that_arrive_set() -> list[set[str]]:
+        async with working(cluster.urls[0], rename), Client(cluster.urls) as client:
+            patches = [each async for each in client.map(rename, ["Ann"] * 40)]
+            assert {each.name for each in patches} == {"Ann"}
+            return [each.model_fields_set for each in patches]
+
+    assert await fields_that_arrive_set() == [set(Patch.model_fields)] * 40
+    await install(cluster, program(REPOSITORY), *cluster.places)
+    await cluster.wait_ready()  # It keeps the old rules, as if it still had an old node.
+    assert await fields_that_arrive_set() == [set(Patch.model_fields)] * 40
 
 
 @task("hand_on", max_attempts=1)

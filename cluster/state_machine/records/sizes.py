@@ -21,7 +21,7 @@ from quorate.cluster.state_machine.new_task import (
     TaskSpec,
     TypeOptions,
 )
-from quorate.cluster.state_machine.payloads import INLINE_BYTES_MAX, Joined, Payload
+from quorate.cluster.state_machine.payloads import INLINE_BYTES_MAX, Joined, Payload, unset_of
 from quorate.cluster.state_machine.records.steps import (
     Resumable,
     SharedOutcome,
@@ -180,7 +180,7 @@ def run_bytes(run: TaskRun) -> int:
     """Size of the data about a task's runs."""
     size = RUN_BYTES + timeline_bytes(run.timeline)
     if run.result is not None:
-        size += blob_bytes(run.result)
+        size += blob_bytes(run.result) + len(unset_of(run.result_content_type))
     if run.progress is not None:
         size += blob_bytes(run.progress)
     if run.unstarted_by:
@@ -249,7 +249,7 @@ def shared_bytes(shared: SharedOutcome) -> int:
 
 def outcome_bytes(outcome: StepOutcome) -> int:
     """Size of a step's result, error and exception."""
-    size = OUTCOME_BYTES + blob_bytes(outcome.result)
+    size = OUTCOME_BYTES + blob_bytes(outcome.result) + len(unset_of(outcome.content_type))
     return size + text_bytes(outcome.error) + blob_bytes(outcome.exception)
 
 

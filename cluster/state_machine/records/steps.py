@@ -109,9 +109,10 @@ def outcome_size(outcome: StepOutcome | None) -> int:
     """How much of `STEPS_BYTES_MAX` an outcome takes before version 5, and of a `StepPage`."""
     if outcome is None:
         return 0
-    size = payloads.size_of(outcome.result)
+    size, unset = payloads.size_of(outcome.result), len(payloads.unset_of(outcome.content_type))
     if payloads.is_large(outcome.result):
-        return size // LARGE_DIVISOR
+        return size // LARGE_DIVISOR + unset
+    size += unset
     if outcome.exception is not None:
         size += payloads.size_of(outcome.exception)
     return size if outcome.error is None else size + len(outcome.error)
@@ -120,7 +121,10 @@ def outcome_size(outcome: StepOutcome | None) -> int:
 def outcome_weight(outcome: StepOutcome) -> int:
     """How much of `STEPS_BYTES_MAX` an outcome takes since version 5."""
     result, exception = payloads.size_of(outcome.result), payloads.size_of(outcome.exception)
-    return body_weight(result) + body_weight(exception) + len(outcome.error or "")
+    unset = len(payloads.unset_of(outcome.content_type))
+    return (
+        body_weight(result) + body_weight(unset) + body_weight(exception) + len(outcome.error or "")
+    )
 
 
 def body_weight(size: int) -> int:

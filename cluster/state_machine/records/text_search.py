@@ -75,9 +75,9 @@ def search_payloads(task: Task, text: str, read: Read) -> tuple[bool, int, int]:
     if run is not None:
         size += payloads.read_size(run.result) + len(run.error or "")
     if run is not None and run.result is not None:
-        content = read(run.result)
-        is_found = is_found or payloads.contains(content, run.result_content_type, text)
-        unpacked += payloads.unpacked_bytes(content, run.result_content_type, text)
+        content, content_type = read(run.result), payloads.format_of(run.result_content_type)
+        is_found = is_found or payloads.contains(content, content_type, text)
+        unpacked += payloads.unpacked_bytes(content, content_type, text)
     return is_found, WORK_MIN + size // BYTES_PER_CHECK, unpacked // UNPACKED_BYTES_PER_CHECK
 
 

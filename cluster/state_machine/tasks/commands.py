@@ -82,6 +82,7 @@ class Complete(Command[Accepted | Refused]):
     uploaded_by: str | None = field(default=None, metadata={"since": 4})
     # As in `Restart`. Unread messages are handed over to a next task: see `messages/`.
     read: tuple[tuple[str, int], ...] | None = field(default=None, metadata={"since": 6})
+    unset: bytes | None = field(default=None, metadata={"since": 11})  # See `payloads.with_unset`.
 
 
 class BatchCompleted(NamedTuple):
@@ -98,6 +99,8 @@ class CompleteBatch(Command[BatchCompleted]):
     results: tuple[tuple[str, int, bytes], ...]  # Task id, lease token and result.
     content_type: str = UNKNOWN_CONTENT_TYPE
     namespace: str = DEFAULT_NAMESPACE
+    # As in `Complete`, by the place in `results`.
+    unset: tuple[tuple[int, bytes], ...] | None = field(default=None, metadata={"since": 11})
 
 
 @dataclass(frozen=True, slots=True)

@@ -269,7 +269,7 @@ def complete(state: State, command: Complete) -> Accepted | Refused:
         run.steps.note_read(dict(command.read))
     if run.steps is not None and run.steps.signal_counts:
         signal_reads.record(state, task, run.steps, command.read or ())
-    _accept(state, task, run, result, command.content_type)
+    _accept(state, task, run, result, payloads.with_unset(command.content_type, command.unset))
     return _new(Accepted, (task.id, COMPLETED, False))  # Not a duplicate.
 
 
@@ -289,16 +289,17 @@ def _of_results(command: CompleteBatch) -> Scope:
 def complete_batch(state: State, command: CompleteBatch) -> BatchCompleted:
     """Accept each result that `complete` would accept."""
     tasks = state.tables.tasks
-    content_type = command.content_type
+    unset = dict(command.unset or ())
     if state.of(Archive).tasks:
         absent = [id_ for id_, _token, _result in command.results if tasks.get(id_) is None]
         lookups.require(state, absent)
     refused = []
-    for task_id, token, result in command.results:
+    for place, (task_id, token, result) in enumerate(command.results):
         task = tasks.get(task_id) or lookups.known_task(state, task_id)
         if task is None or len(result) > PAYLOAD_BYTES_MAX:
             refused.append(token)
         elif (run := _open_run(task, token)) is not None:
+            content_type = payloads.with_unset(command.content_type, unset.get(place))
             _accept(state, task, run, state.store(result), content_type)
         elif task.status is not COMPLETED or not was_accepted(task, token):
             refused.append(token)
@@ -313,7 +314,7 @@ def _accept(state: State, task: Task, run: TaskRun, result: Payload, content_typ
     durations.add_run(state, task, run, has_failed=False)
     streaks.succeeded(state, task, worker_id)
     run.result = result
-    state.bytes_used += sizes.blob_bytes(run.result)
+    state.bytes_used += sizes.blob_bytes(result) + len(payloads.unset_of(content_type))
     if not isinstance(result, bytes):
         state.disk.bytes_used += payloads.stored_size(result)
     run.result_content_type = content_type

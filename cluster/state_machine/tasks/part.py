@@ -120,7 +120,7 @@ def _task_bytes(task: Task) -> int:
     run = task.run
     if run is not None:
         size += payloads.inline_size(run.result) + payloads.inline_size(run.progress)
-        size += len(run.error or "")
+        size += len(run.error or "") + len(payloads.unset_of(run.result_content_type))
         size += sizes.timeline_bytes(run.timeline) + sizes.exceptions_bytes(run.exceptions)
         size += sizes.stream_bytes(run.output) + sizes.stream_bytes(run.logs)
     return size

@@ -26,6 +26,7 @@ class Chunk(NamedTuple):
     digest: bytes  # It tells a reader whether the body was replaced between two chunks.
     content_type: str | None
     is_skipped: bool  # If true, the chunk exists, but `content` is empty: see `skips_large`.
+    unset: str = ""  # See `payloads.with_unset`.
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,8 +58,9 @@ def get_chunk(state: State, query: GetChunk) -> Chunk | None:
         chunks=len(chunks),
         size=payloads.size_of(body.result),
         digest=payloads.digest_of_chunks(chunks),
-        content_type=body.content_type,
+        content_type=payloads.format_of(body.content_type),
         is_skipped=is_skipped,
+        unset=payloads.unset_of(body.content_type),
     )
 
 

@@ -76,7 +76,7 @@ def _payload(state: State, fields: dict[str, Any], run: TaskRun) -> tuple[Payloa
         content, content_type = payloads.of_fields({**fields, "result_bytes": size})
         return state.store(content), content_type
     before, after, content_type = payloads.around(
-        fields, "result", run.result, run.result_content_type
+        fields, "result", run.result, payloads.format_of(run.result_content_type)
     )
     return payloads.joined(before, run.result, after, state.store), content_type
 

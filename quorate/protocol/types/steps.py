@@ -3,7 +3,15 @@
 from typing import Annotated, Any, Literal, NotRequired, TypedDict
 
 from quorate.protocol.types.tasks import DescribedException
-from quorate.protocol.types.values import Count, Id, LargeSize, MaybeLarge, TaskStatus, Time
+from quorate.protocol.types.values import (
+    Count,
+    Id,
+    LargeSize,
+    MaybeLarge,
+    TaskStatus,
+    Time,
+    UnsetFields,
+)
 
 StepKind = Literal["function", "task", "sleep", "signal", "cancel"]
 StepStatus = Literal["open", "completed", "failed", "cancelled"]
@@ -17,6 +25,7 @@ class Step(TypedDict):
     position: Annotated[Count | None, "The order in which the steps ended."]
     result: MaybeLarge
     result_bytes: NotRequired[LargeSize]
+    result_unset: NotRequired[UnsetFields]
     error: str | None
     exception: DescribedException | None
     task_id: Annotated[Id | None, "The child or the dependency."]

@@ -14,6 +14,7 @@ from quorate.protocol.types.values import (
     Seconds,
     TaskStatus,
     Time,
+    UnsetFields,
 )
 
 # The reasons why a pending or snoozed task does not run.
@@ -91,6 +92,7 @@ class OptionalTaskFields(TypedDict):
     next_task_id: NotRequired[Annotated[Id, "The task that has got its unread messages."]]
     data_bytes: NotRequired[LargeSize]
     result_bytes: NotRequired[LargeSize]
+    result_unset: NotRequired[UnsetFields]
     blocked_until: NotRequired[
         Annotated[Time, "When a sleep, a timeout or a backoff in `blocked_on` ends the wait."]
     ]
@@ -241,11 +243,13 @@ class Chunk(TypedDict):
     size: Count
     digest: str
     content_type: str | None
+    result_unset: NotRequired[UnsetFields]
 
 
 class ResultOfTask(TypedDict):
     id: Id
     result: Any
+    result_unset: NotRequired[UnsetFields]
 
 
 class TaskResults(TypedDict):

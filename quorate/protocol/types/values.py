@@ -26,6 +26,7 @@ Cursor = Annotated[str | None, "Cursor of the next page; null on the last page."
 LargeSize = Annotated[
     Count, "In place of a value over 1 MiB: see `/tasks/{id}/data` and `/result`."
 ]
+UnsetFields = Annotated[str, "For Python: which fields of the result's models are unset."]
 # It is not `NotRequired`, or type checkers would object to each `task["result"]`.
 MaybeLarge = Annotated[Any, "Missing if the response has only its size."]
 TaskStatus = Literal[

@@ -177,7 +177,7 @@ class _Reporter:
         elif outcome is CANCELLED:
             self.send("cancelled", None)
         elif isinstance(outcome, Completed):
-            self.send("completed", outcome.result)
+            self.send("completed", outcome.result, outcome.unset)
         else:
             kind = "failed" if outcome.started else "not_started"
             details = (outcome.retry, outcome.interrupted, outcome.exception, outcome.choice)

@@ -30,6 +30,7 @@ from quorate.tracing.active import carried
 from quorate.worker.context import Context, GiveUp, NotStarted
 from quorate.worker.exceptions import RaisedInProcess
 from quorate.worker.handler import Handler
+from quorate.worker.kept_values import marked
 from quorate.worker.outcomes import GivenBack, ProcessFailedError, Suspended, is_stopped
 from quorate.worker.retry import Retry
 from quorate.worker.runs.run_variables import adopt
@@ -417,7 +418,7 @@ class _Process:
 def _result(kind: str, values: list[Any], context: Context) -> Any:
     """Return or raise what the last message of a run says."""
     if kind == "completed":
-        return values[0]
+        return marked(*values)
     if kind == "suspended":
         return Suspended(*values)
     if kind == "cancelled":

@@ -16,7 +16,7 @@ from typing import Any, cast
 
 from quorate.cluster.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
 from quorate.worker.context import Context
-from quorate.worker.kept_values import kept_encrypted, kept_result, kept_with_size
+from quorate.worker.kept_values import Marked, kept_encrypted, kept_result, kept_with_size
 from quorate.worker.outcomes import (
     Completed,
     HandlerCancelledError,
@@ -146,6 +146,8 @@ def completed(result: Any, context: Context, bytes_max: int = LARGE_BYTES_MAX) -
         return result
     try:
         returns = context._returns
+        if type(result) is Marked:  # It is encrypted, or comes from a handler's process.
+            return Completed(*kept_with_size(result.form, bytes_max), result.unset)
         if result is None or returns is None:
             return Completed(*kept_with_size(result, bytes_max))
         if returns.is_untyped and (secrets := context._secrets) is not None and secrets.has_values:
@@ -154,6 +156,6 @@ def completed(result: Any, context: Context, bytes_max: int = LARGE_BYTES_MAX) -
         # A shortcut for results that need no conversion. A float does if it is not finite.
         if type(result) in returns.exact_types and type(result) is not float:
             return Completed(*kept_with_size(result, bytes_max))
-        return Completed(*kept_result(result, returns, bytes_max))
+        return Completed(*kept_result(result, returns, bytes_max), returns.unset_text(result))
     except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
         raise UnreportableError(error) from None

@@ -42,9 +42,9 @@ class LargeValues:
     def fetch_data(self, task_id: str) -> asyncio.Task[Any]:
         return self._start(download(self._caller, task_id, "data"))
 
-    def upload_result(self, task_id: str, result: Any) -> asyncio.Task[Completed]:
+    def upload_result(self, task_id: str, completed: Completed) -> asyncio.Task[Completed]:
         """Start to upload a validated result. The outcome refers to the upload, not the value."""
-        return self._start(self._upload_result(task_id, result))
+        return self._start(self._upload_result(task_id, completed))
 
     def call(self, name: str, body: Object, extras: Object, on_reply: OnReply) -> Pending:
         """Make a call about steps: upload large values first, and fetch large results."""
@@ -63,11 +63,12 @@ class LargeValues:
             exchange.pending = self._call(name, body, extras, on_page)
         return exchange
 
-    async def _upload_result(self, task_id: str, result: Any) -> Completed:
-        packed, uploads = await asyncio.to_thread(pack, result), Uploads(self._caller)
+    async def _upload_result(self, task_id: str, completed: Completed) -> Completed:
+        packed, uploads = await asyncio.to_thread(pack, completed.result), Uploads(self._caller)
         while True:
             try:
-                return Completed(None, len(packed), await uploads.send(packed, result_of=task_id))
+                upload = await uploads.send(packed, result_of=task_id)
+                return Completed(None, len(packed), completed.unset, upload)
             except (NotCommitted, OutcomeUnknown):
                 # Keep trying: the lease survives an outage, so the result is still needed.
                 await uploads.drop()

@@ -141,8 +141,9 @@ class HeldLeases:
         self._clock = clock
         self._prefetch = prefetch
         self._by_token: dict[int, HeldLease] = {}
-        self._results: list[tuple[str, int, Any]] = []  # Task id, token and result, unsent.
+        self._results: list[tuple[Any, ...]] = []  # Task id, token and result, unsent.
         self._results_bytes = 0
+        self._sends_unset = True  # Until this connection's node refuses it, as those of 0.9.0 do.
         self._arriving: HeldBatch | None = None  # The batch of which more leases are expected.
         self._batches = 0  # How many batches of results wait for their response.
         self._may_collect = True  # Whether the results may wait for more.
@@ -384,6 +385,7 @@ class HeldLeases:
         """Repeat the unanswered reports on a new connection."""
         self._results = []
         self._batches = self._results_bytes = 0
+        self._sends_unset = True
         for held in self._by_token.values():
             held.is_reporting = False
             self._report(held)
@@ -421,7 +423,7 @@ class HeldLeases:
         """
         self._batches -= 1
         refused = frozenset(value.get("refused", ()))
-        for _, token, _ in ask.body["results"]:
+        for _, token, *_ in ask.body["results"]:
             if status >= 400 or token in refused:
                 self._send(self._by_token[token])
             else:
@@ -434,6 +436,10 @@ class HeldLeases:
             return
         held.is_reporting = False
         held.failures = 0
+        if status >= 400 and any(error["field"] == "unset" for error in value.get("errors", ())):
+            self._sends_unset = False
+            self._report(held)
+            return
         if status >= 400 and ask.name != "release":
             detail = value.get("detail", f"HTTP {status}")
             code = value.get("code")
@@ -485,15 +491,17 @@ class HeldLeases:
         if (
             may_batch
             and isinstance(outcome, Completed)
-            and outcome.size <= bytes_max
+            and (size := outcome.size + len(outcome.unset or "")) <= bytes_max
             and not outcome.read  # A batch has no place for it.
         ):
-            if self._results_bytes + outcome.size > RESULTS_BYTES_MAX:
+            if self._results_bytes + size > RESULTS_BYTES_MAX:
                 self.send_batch()
-            self._results_bytes += outcome.size
+            self._results_bytes += size
             if held.batch is not None:  # The items of a batch handler are many already.
                 self._may_collect = False
-            self._results.append((held.task_id, held.token, outcome.result))
+            item = (held.task_id, held.token, outcome.result)
+            has_unset = outcome.unset is not None and self._sends_unset
+            self._results.append((*item, outcome.unset) if has_unset else item)
             if len(self._results) == BATCH_RESULTS_MAX:
                 self.send_batch()
         else:
@@ -508,6 +516,8 @@ class HeldLeases:
             name, body["progress"] = "progress", held.progress[0]
         elif isinstance(outcome, Completed):
             name, body["result"] = "complete", outcome.result
+            if outcome.unset is not None and self._sends_unset:
+                body["unset"] = outcome.unset
             if outcome.upload is not None:
                 body["upload"] = outcome.upload
             if outcome.read:

@@ -40,6 +40,7 @@ class Rules:
         self.encrypts_untyped = fourth  # Results and children's data, if the run has a secret.
         self.refuses_secret_names = fourth  # Of steps and signals, with an `Encrypted` value.
         self.keeps_types = fourth  # Of a function's result, where its annotation names none.
+        self.keeps_unset = fourth  # The fields of a child's result. They affect later inputs.
         self.refuses_changes = fourth  # Of a child's argument, and of a restart's checkpoint.
         self.checks_results = fourth  # Otherwise a result's class may change it when it is read.
         self.ends_cancelled = fourth  # If it has compensated for a failure, and was cancelled too.

@@ -4,6 +4,7 @@ import pytest
 
 from quorate.client.client import Client
 from quorate.client.errors import RequestRefused
+from tests.worker.patch_handlers import Patch, rename
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -30,3 +31,23 @@ async def test_results_are_hidden_from_other_queues_and_from_monitors(guarded):
             assert ([e["result"] for e in found["results"]], found["left_out"]) == (expected, [])
         with pytest.raises(RequestRefused, match="forbidden"):
             await monitor.call("read_results", body)
+
+
+async def test_the_unset_fields_of_a_result_are_hidden_like_the_result(guarded):
+    unset = rename.returns.unset_text(Patch(name="Ann"))
+    works = (["work"], ["patches"])
+    async with (
+        Client(guarded.url, token=guarded.issue("worker", ["submit", "work"])) as worker,
+        Client(guarded.url, token=guarded.issue("both", ["monitor"], grants=[works])) as both,
+    ):
+        handle = await worker.submit(rename.using(queue="patches"), "Ann")
+        worker_id = (await worker.call("register", {"queues": ["patches"]}))["worker_id"]
+        (lease,) = (await worker.call("lease", {"id": worker_id}))["tasks"]
+        outcome = {"result": {"name": "Ann", "plan": "free"}, "unset": unset}
+        await worker.call(
+            "complete", {"id": handle.id, "lease_token": lease["lease_token"], **outcome}
+        )
+
+        handle = both.handle(handle.id, rename)
+        assert (await handle.task())["result_unset"] == "(hidden)"
+        assert (await handle.result(timeout=20)).model_fields_set == {"name"}

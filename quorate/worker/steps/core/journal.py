@@ -61,7 +61,7 @@ class Saved:
     __slots__ = (
         "_is_packed", "_outcome", "added", "compensates", "failed_attempts", "inputs",
         "is_backing_off", "kind", "marks", "position", "size", "starts_in", "status", "unreadable",
-        "until",
+        "unset", "until",
     )  # fmt: skip
 
     def __init__(self, step: Object) -> None:
@@ -77,6 +77,7 @@ class Saved:
         self.until: str | None = step.get("until")
         self.is_backing_off = self.kind == "function" and self.until is not None
         self.starts_in: float | None = step.get("starts_in")
+        self.unset: str | None = step.get("result_unset")
         outcome: Any = step.get("result")
         self.unreadable = None if self.kind == "function" else why_unreadable(outcome)
         if self.status in ("failed", "cancelled"):
@@ -85,6 +86,7 @@ class Saved:
         self._is_packed = isinstance(outcome, list | dict)
         self._outcome = outcome = msgpack.packb(outcome) if self._is_packed else outcome
         self.size = _STEP_BYTES + (len(outcome) if isinstance(outcome, str | bytes) else 0)
+        self.size += len(self.unset or "")
 
     def result(self) -> Any:
         """A copy of the result of a completed step."""

@@ -30,6 +30,8 @@ def converted(saved: Saved, returns: ResultType, rules: Rules, secrets: RunSecre
         read = partial(annotation.privately, read)
     keeps_types = rules.keeps_types and saved.kind == "function"
     value = step_results.restored(result, returns, read) if keeps_types else read(result)
+    if saved.unset is not None and rules.keeps_unset:
+        secrets.run(partial(annotation.with_unset, unset=saved.unset), value)
     if is_opened:
         secrets.run(mask, value)
     return with_sorted_sets(value) if returns.has_sets and rules.sorts_sets else value

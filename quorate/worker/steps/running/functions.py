@@ -20,7 +20,7 @@ from quorate.conversion.encryption.envelopes import is_envelope
 from quorate.conversion.encryption.places import is_in_use
 from quorate.worker.cancellation import Cancellation, StopReason
 from quorate.worker.context import Context, GiveUp
-from quorate.worker.kept_values import kept_encrypted, kept_result, kept_with_size
+from quorate.worker.kept_values import Marked, kept_encrypted, kept_result, kept_with_size
 from quorate.worker.loading import flask_context
 from quorate.worker.outcomes import Completed, UnreportableError, exited, failure
 from quorate.worker.session.actions import Object
@@ -261,7 +261,12 @@ def _completed(step: Single, result: Any) -> Ended:
     may_be_large = step.kind == "task" or replay.rules.saves_large_results
     bytes_max = LARGE_BYTES_MAX if may_be_large else PAYLOAD_BYTES_MAX
     keeps_types = step.kind == "function" and replay.rules.keeps_types
+    unset = None
     try:
+        if step.kind == "task":  # A child that runs without a cluster.
+            is_marked = type(result) is Marked
+            unset = result.unset if is_marked else annotation.unset_text(result)
+            result = result.form if is_marked else result
         if typed := keeps_types and step_results.with_types(result, step.returns):
             copy, size = kept_with_size(typed, bytes_max)
         else:
@@ -275,7 +280,7 @@ def _completed(step: Single, result: Any) -> Ended:
             copy, size = kept_encrypted(copy, replay.secrets, bytes_max)
     except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
         return UnreportableError(error)
-    return Completed(copy, size)
+    return Completed(copy, size, unset)
 
 
 def _must_encrypt(step: Single, result: Any) -> bool:

@@ -124,7 +124,7 @@ class BareShell:
 
     def _save(self, name: str, kind: str, ended: Ended) -> None:
         if isinstance(ended, Completed):
-            outcome = {"status": "completed", "result": ended.result}
+            outcome = {"status": "completed", "result": ended.result, "result_unset": ended.unset}
         elif isinstance(ended, Exception):
             outcome = {"status": "failed", **failure_fields(ended)}
         else:
