@@ -6,7 +6,6 @@ A step's name includes the number of the agent's turn, so it does not depend on 
 from __future__ import annotations
 
 import asyncio
-import re
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, cast
@@ -15,7 +14,7 @@ from pydantic_ai import ModelResponse, ToolsetTool
 from pydantic_ai import durable_exec as durable
 from pydantic_ai.exceptions import ModelRequestTimeout
 
-from quorate.pydantic_ai import text
+from quorate.pydantic_ai import plain_tools, text
 from quorate.pydantic_ai.readings import readings_of
 from quorate.pydantic_ai.runs import DurableAgentRun, run_of
 from quorate.pydantic_ai.steps import Saved, run_step, running_context, valid_step_name
@@ -25,11 +24,9 @@ from quorate.worker.steps.step import StepOptions
 
 METADATA_KEY = "quorate"  # In a tool's metadata, for the options of its steps.
 RELAY_ID = "quorate relay"  # See `toolsets.Relay`.
-MAY_HAVE_EFFECT = " The call may still have its effect."  # For the model, after a timeout.
 
 Operation = durable.DurableOperation[Any, Any, Any]
 
-_TIMED_OUT = re.compile(r"Timed out after \S+ seconds\.")  # Pydantic AI gives no other sign.
 _GENERATING = (durable.ModelRequestId, durable.ModelCompactMessagesId)
 _NAMES = {
     durable.ModelRequestId: "model",
@@ -96,14 +93,21 @@ class _BoundOperation:
             run.begin_turn(params.run_context.run_step)
         if config is None:
             config = self.backend.options_of(operation)
+        options = cast("StepOptions", config)
+        function = (
+            partial(self._call, params) if run is None else partial(self._request, params, run)
+        )
+        if (timed := plain_tools.with_timeout(params, options) if is_tool else None) is not None:
+            options, function = timed, partial(plain_tools.call_untimed, self._call, params)
         saved = await run_step(
             _name_of(kind, params),
-            partial(self._call, params) if run is None else partial(self._request, params, run),
+            function,
             encrypt=self.backend.encrypt,
-            options=cast("StepOptions", config),
+            options=options,
             inputs=(None,) if run is None else _inputs_of(params, run),
             usage=params.ctx.usage if is_tool else None,
             may_have_steps=getattr(kind, "toolset_id", None) == RELAY_ID,
+            awaits_thread=timed is not None,
         )
         result = operation.result_codec.load(saved["value"])
         if run is not None:
@@ -113,19 +117,14 @@ class _BoundOperation:
         return result
 
     async def _call(self, params: Any) -> Saved:
-        """The step of any other operation than a turn's request. A synchronous tool is *plain*."""
-        is_tool = isinstance(self.operation.operation_id, durable.ToolsetCallToolId)
-        is_plain = is_tool and not getattr(params.tool, "is_async", True)
+        """The step of any other operation than a turn's request."""
         try:
-            saved = self._saved_form(await self.operation.handler(params))
+            return self._saved_form(await self.operation.handler(params))
         except asyncio.CancelledError:
-            if is_plain:
+            is_tool = isinstance(self.operation.operation_id, durable.ToolsetCallToolId)
+            if is_tool and plain_tools.is_plain(params):
                 _warn_of_thread(params.name)
             raise
-        if is_plain and _TIMED_OUT.fullmatch(str(saved["value"].get("message"))):
-            _warn_of_thread(params.name)
-            saved["value"]["message"] += MAY_HAVE_EFFECT
-        return saved
 
     async def _request(self, params: durable.ModelRequestParams, run: DurableAgentRun) -> Saved:
         """The step of a turn's request. It saves the response together with its `Facts`."""

@@ -104,18 +104,22 @@ async def run_step(
     inputs: tuple[object, ...] = (None,),
     usage: RunUsage | None = None,
     may_have_steps: bool = False,
+    awaits_thread: bool = False,
 ) -> Saved:
     """Return what *function* gives, or gave in an earlier run.
 
     A replay compares *inputs* with those of the saved step, and adds to *usage* what the function
     has added. If it *may_have_steps*, its first one raises `HasOwnSteps` here, in each replay.
+    If it *awaits_thread*, it is not cancelled, and the rules for plain functions apply to it.
     """
     context = running_context()
     call = _Call(function, encrypt=encrypt, is_trial=may_have_steps)
     step = context.step(name, call.encrypted if encrypt else call.clear, *inputs)
     call.name = step.name
     # New code must know of a tool that a crash has cut off. Otherwise it could use another key.
-    adapters.prepare(step, is_announced=usage is not None, remedy=_REMEDY)
+    adapters.prepare(
+        step, is_announced=usage is not None, awaits_thread=awaits_thread, remedy=_REMEDY
+    )
     if usage is not None:
         steps = steps_of(context)
         call.spending = Spending(steps, step.name, usage)

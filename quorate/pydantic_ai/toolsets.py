@@ -28,7 +28,7 @@ from pydantic_ai.exceptions import RunTimedOut
 from pydantic_core import SchemaValidator, core_schema
 
 from quorate.pydantic_ai import tools
-from quorate.pydantic_ai.backend import MAY_HAVE_EFFECT, RELAY_ID
+from quorate.pydantic_ai.backend import RELAY_ID
 from quorate.pydantic_ai.calls import Call, executing
 from quorate.pydantic_ai.clocks import SPARE_SECONDS
 from quorate.pydantic_ai.runs import DurableAgentRun, run_of
@@ -37,6 +37,7 @@ from quorate.pydantic_ai.steps import HasOwnError, HasOwnSteps
 Arguments = dict[str, Any]
 
 _ANYTHING = SchemaValidator(core_schema.any_schema())
+_MAY_HAVE_EFFECT = " The call may still have its effect."  # For the model, after a timeout.
 _RETRIES_MAX = 1_000_000  # A stand-in must allow all retries that the removed tool has had.
 
 
@@ -174,7 +175,7 @@ class _Whole(_Relaying):
         run.warn_of_timeout(name)
         # If the model has got a message for this already, `conclude_turn` puts that one back.
         message = f"Timed out after {seconds} seconds." if seconds else "Timed out."
-        raise ModelRetry(message if run.is_legacy(run.turn + 1) else message + MAY_HAVE_EFFECT)
+        raise ModelRetry(message if run.is_legacy(run.turn + 1) else message + _MAY_HAVE_EFFECT)
 
     async def _saved_outcome(self, call: Call, ctx: RunContext[Any], tool: ToolsetTool[Any]) -> Any:
         step = call.unreached[0]

@@ -10,9 +10,11 @@ from pydantic_ai import Agent, FunctionToolset, PromptedOutput, RunContext, Tool
 
 from quorate import Context, GiveUp, task
 from quorate.pydantic_ai import QuorateDurability, task_tool
+from quorate.worker.runs import hung_runs
 from tests.pydantic_ai.chats import Chat, findings_of, problems_of, results
 from tests.pydantic_ai.deployments.programs import OwnToolset
 from tests.pydantic_ai.scripted import Script
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.integration
 
@@ -248,20 +250,78 @@ def test_the_limit_of_an_inner_agent_says_that_a_retry_repeats_calls(start, capa
     assert error_of(handle).count("a retry repeats") == 1
 
 
-@pytest.mark.parametrize(
-    "options", [{"timeout": 0.5}, {"metadata": {"quorate": {"timeout": 0.5, "max_attempts": 1}}}]
-)
-def test_a_plain_tool_that_outlives_its_timeout_gets_a_warning(start, options):
-    def work() -> None:  # After the timeout of a step, Pydantic AI waits for the thread.
-        (released if "timeout" in options else Context.current().cancelled).wait(60)
+SETTERS = {
+    "tool": lambda work: {"tools": [Tool(work, timeout=0.2)]},
+    "step": lambda work: {"tools": [Tool(work, metadata={"quorate": {"timeout": 0.2}})]},
+    "agent": lambda work: {"tools": [work], "tool_timeout": 0.2},
+    "toolset": lambda work: {
+        "toolsets": [FunctionToolset([work], id="own", timeout=0.2).renamed({"work": "work"})]
+    },
+}
 
-    released, tool = threading.Event(), Tool(work, **options)
-    handle = start(Script([("work", {})], results).agent(tool), replay=False)
+
+def await_timeout():
+    """Wait for the step's timeout. With `wait`, the result would count as incomplete."""
+    cancelled = Context.current().cancelled
+    asyncio.run(wait_until(lambda: cancelled.reason is not None))
+
+
+@pytest.mark.parametrize("setter", SETTERS)
+def test_the_model_gets_the_result_of_a_plain_tool_that_outlives_its_timeout(start, setter):
+    def work() -> str:
+        keys.append(Context.current().step_key)
+        await_timeout()
+        return "paid"
+
+    handle = start(agent_with(Script([("work", {})], results), **SETTERS[setter](work)))
+
+    assert (handle.result(timeout=30), len(keys)) == ("paid", 1)
+    assert not handle.task().get("warnings")
+
+
+@pytest.mark.parametrize("setter", ["tool", "toolset"])
+@pytest.mark.parametrize("end", ["stops", "raises"])
+def test_a_plain_tool_that_ends_with_a_timeout_is_retried_with_its_key(
+    quorate_cluster, start, setter, end
+):
+    def work() -> str:
+        keys.append(Context.current().step_key)
+        if len(keys) > 1:
+            return "paid"
+        if end == "raises":
+            raise TimeoutError("the bank has not answered")
+        Context.current().cancelled.wait(60)
+        return "stopped"
+
+    handle = start(agent_with(Script([("work", {})], results), **SETTERS[setter](work)))
+    error = error_of(handle)
+    quorate_cluster.advance(10)
+
+    assert error.startswith("TimeoutError")
+    assert (handle.result(timeout=30), keys) == ("paid", keys[:1] * 2)
+
+
+def test_a_plain_tool_that_hangs_does_not_hold_its_task_for_ever(start, monkeypatch):
+    def work() -> None:
+        released.wait(60)
+
+    monkeypatch.setattr(hung_runs, "HUNG_SECONDS", 0)
+    released = threading.Event()
+    handle = start(Script([("work", {})], results).agent(Tool(work, timeout=0.2)), replay=False)
     error = error_of(handle)
     released.set()
 
-    assert "may still have its effect" in str(handle.task()["warnings"])
-    assert error or "may still have its effect" in handle.result()
+    assert "TimeoutError: the step took more than 0.2 s" in error
+
+
+def test_a_plain_tool_that_is_cancelled_gets_a_warning(quorate_cluster):
+    def work() -> None:
+        Context.current().cancelled.wait(60)
+
+    chat = Chat(quorate_cluster, Script([("work", {})], results).agent(work), timeout=1)
+    chat.end()
+
+    assert "cannot be stopped" in str(chat.handle.task()["warnings"])
 
 
 @pytest.mark.parametrize("cause", ["timeout", "toolset", "handler"])

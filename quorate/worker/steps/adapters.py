@@ -41,10 +41,10 @@ working_at_exit = blocks.working_at_exit
 Objection = conditions.Objection
 
 
-def prepare(step: Step[Any], *, is_announced: bool, remedy: str) -> None:
-    """Set `Single.is_announced` and `Single.remedy`. Call this before awaiting *step*."""
+def prepare(step: Step[Any], *, is_announced: bool, awaits_thread: bool, remedy: str) -> None:
+    """Set these attributes of `Single`. Call this before awaiting *step*."""
     assert isinstance(step, Single), "only groups and signals are of other classes"
-    step.is_announced, step.remedy = is_announced, remedy
+    step.is_announced, step.awaits_thread, step.remedy = is_announced, awaits_thread, remedy
 
 
 @contextmanager

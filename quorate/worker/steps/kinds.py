@@ -154,6 +154,7 @@ class Single(Part):
     is_of_agent = False  # Whether an adapter compares it with the saved steps.
     follows_agent = False  # Its inputs may then have the ids and times of that run's messages.
     remedy = ""  # An adapter's advice for the error about a changed order. Empty for the default.
+    awaits_thread = False  # Whether its async function only waits for a plain one.
     inputs: str | None = None
     marked: Marked | None = None
     has_other_marks = False  # Whether it was saved with another function, or for another object.

@@ -114,8 +114,8 @@ class FunctionRun:
 
     @property
     def is_on_thread(self) -> bool:
-        """Whether it is a plain function that has not returned something to await."""
-        return not self.is_async and self._task is None
+        """Whether it awaits a plain function, or is one and has not returned something to await."""
+        return self.step.awaits_thread or (not self.is_async and self._task is None)
 
     @property
     def occupies_thread(self) -> bool:
@@ -155,18 +155,19 @@ class FunctionRun:
         self.is_interrupted = True
         if not self.has_started:
             self._on_end(self, asyncio.CancelledError())
-        elif self._task is not None:
+        elif self._task is not None and not self.is_on_thread:
             call_on(self._loop, self._task.cancel)
 
     def _start_task(self, work: Awaitable[Any] | None) -> None:
         self._task = self._loop.create_task(await_in_task(self.step, work), context=self.variables)
         self._task.add_done_callback(self._on_done, context=contextvars.Context())
-        if self.is_interrupted:
+        if self.is_interrupted and not self.is_on_thread:
             # 1. A thread asks the loop to start this asyncio task.
             # 2. `interrupt` comes first, and finds no task to cancel.
             self._loop.call_soon(self._task.cancel)
 
     def _on_done(self, task: asyncio.Task[Ended]) -> None:
+        self.has_returned = True
         self._on_end(self, asyncio.CancelledError() if task.cancelled() else task.result())
 
 
