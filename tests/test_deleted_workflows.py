@@ -152,7 +152,9 @@ def test_a_charge_that_is_newer_than_the_backup_has_the_same_key(quorate_cluster
     handle.result(timeout=30)
     command_line.run("delete", handle.id, "--url", quorate_cluster.url)
 
-    command_line.run("resubmit", "b", "--workflows", "--url", quorate_cluster.url)
+    resubmit = ("resubmit", "b", "--workflows", "--url", quorate_cluster.url)
+    assert command_line.run(*resubmit).returncode == 1  # It has completed since the backup.
+    command_line.run(*resubmit, "--removed")
     handle.resume()
     quorate_cluster.run_until_idle()
 

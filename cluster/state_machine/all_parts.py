@@ -33,6 +33,7 @@ from quorate.cluster.state_machine.statistics.part import (
     STATISTICS,
 )
 from quorate.cluster.state_machine.store.part import STORE
+from quorate.cluster.state_machine.tasks.forgetting import FORGOTTEN
 from quorate.cluster.state_machine.tasks.part import EVICTION, TASKS
 from quorate.cluster.state_machine.tasks.required_encryption import REQUIRED_ENCRYPTION
 from quorate.cluster.state_machine.type_options.part import TYPE_OPTIONS
@@ -82,4 +83,5 @@ PARTS = Parts(
     DELETED_TASKS,
     PROTECTION,
     KNOWN_SIGNALS,
+    FORGOTTEN,
 )

@@ -54,6 +54,7 @@ import quorate.cluster.state_machine.store.queries
 import quorate.cluster.state_machine.store.writes
 import quorate.cluster.state_machine.submitting.submissions
 import quorate.cluster.state_machine.tasks.cancel_requests
+import quorate.cluster.state_machine.tasks.forgetting
 import quorate.cluster.state_machine.tasks.outcomes
 import quorate.cluster.state_machine.tasks.queries
 import quorate.cluster.state_machine.tasks.required_encryption

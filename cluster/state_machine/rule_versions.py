@@ -343,3 +343,5 @@ NEXT_RUNS_FROM: Final = 11
 OWNED_TYPES_FROM: Final = 11
 # A result can have a text that names its unset fields (`payloads.with_unset`).
 UNSET_FIELDS_FROM: Final = 11
+# The cluster records up to which time it has forgotten ended tasks (`tasks/forgetting.py`).
+FORGOTTEN_FROM: Final = 11

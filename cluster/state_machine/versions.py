@@ -13,6 +13,7 @@ from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.flow_control import changes, usage
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import (
+    FORGOTTEN_FROM,
     HALVING_FROM,
     MISSING_LIMITS_FROM,
     ONE_ORDER_FROM,
@@ -22,7 +23,7 @@ from quorate.cluster.state_machine.rule_versions import (
 from quorate.cluster.state_machine.scope import all_queues
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics import sampling
-from quorate.cluster.state_machine.tasks import suspects
+from quorate.cluster.state_machine.tasks import forgetting, suspects
 
 
 @handles(RaiseVersion, code=22, since=1, traffic=UPKEEP, scope=all_queues, describe=all_fields)
@@ -43,5 +44,7 @@ def raise_version(state: State, command: RaiseVersion) -> Noted:
         changes.hold_for_missing(state)
     if before < STATISTICS_FROM <= command.version:
         sampling.advance(state)
+    if before < FORGOTTEN_FROM <= command.version:
+        forgetting.begin(state)
     protection.begin(state)
     return Noted(is_news=True)

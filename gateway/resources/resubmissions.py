@@ -35,7 +35,11 @@ from quorate.cluster.state_machine.resubmitting.commands import (
 )
 from quorate.cluster.state_machine.resubmitting.exporting import RECORDS_MAX
 from quorate.cluster.state_machine.resubmitting.keys import CopyKeys, SavedKey
-from quorate.cluster.state_machine.rule_versions import SCOPED_KEYS_FROM, UNSET_FIELDS_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    FORGOTTEN_FROM,
+    SCOPED_KEYS_FROM,
+    UNSET_FIELDS_FROM,
+)
 from quorate.cluster.state_machine.step_values import (
     CANCEL,
     DEPENDENCY_PREFIX,
@@ -47,6 +51,7 @@ from quorate.cluster.state_machine.step_values import (
     StepStatus,
     signal_of,
 )
+from quorate.cluster.state_machine.tasks.forgetting import FindForgotten, MissingTask
 from quorate.gateway.access.roles import ADMIN, SUBMIT
 from quorate.gateway.resources.steps import check_replay
 from quorate.gateway.responses.tasks import described_exception
@@ -54,6 +59,7 @@ from quorate.gateway.routing.calls import Body, BodyParser, Call
 from quorate.gateway.routing.resource import ALL_QUEUES, CALL, OWN_QUEUES, Resource
 from quorate.gateway.schema import problems
 from quorate.gateway.schema.outcomes import succeeded, write_headers
+from quorate.gateway.schema.queries import FRESH
 from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.uploads import owner
 from quorate.protocol import types
@@ -271,3 +277,42 @@ async def copy_keys(call: Call, command: CopyKeys) -> Reply[types.TaskIds]:
     committed = await call.service.propose(command)
     ids = list(committed.reply)
     return Reply({"task_ids": ids, "count": len(ids)}, 200, write_headers(committed))
+
+
+def _read_missing(value: Any) -> tuple[MissingTask, ...]:
+    try:
+        tasks = msgspec.msgpack.decode(value, type=tuple[MissingTask, ...])
+        _require(len(tasks) <= RECORDS_MAX, "number of tasks")
+        _check_sizes(tasks)
+    except _MALFORMED as error:
+        raise field_types.refused(f"are no tasks of a backup: {error}") from None
+    return tasks
+
+
+MISSING = Field(
+    "tasks", field_types.Check(_read_missing, {}), "Their packed ids and times.", is_required=True
+)
+DATES = Field("dates", field_types.boolean, "Whether the times are dates.", is_required=True)
+_MISSING_BODY = Shape("MissingTasks", MISSING, DATES)
+
+
+def _search_of(body: Body) -> FindForgotten:
+    fields = problems.parse(_MISSING_BODY, body.value)
+    return FindForgotten(fields[MISSING], fields[DATES])
+
+
+@resource.route(
+    CALL,
+    "",
+    roles=SUBMIT,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    is_audited=False,
+    body=BodyParser(_MISSING_BODY, _search_of, is_slow=True),
+    problems=["upgrade_pending"],
+)
+async def find_forgotten(call: Call, query: FindForgotten) -> Reply[types.TaskIds]:
+    """Name the missing tasks of a backup that the cluster may have finished and removed."""
+    await call.service.check_rules(FORGOTTEN_FROM, "a search for forgotten tasks")
+    ids = list((await call.service.read(query, FRESH)).value)
+    return Reply({"task_ids": ids, "count": len(ids)})

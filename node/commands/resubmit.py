@@ -29,7 +29,7 @@ from quorate.cluster.snapshots.restore import Backup
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.archive.search import Search
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.model import COMPLETED, FAILED
+from quorate.cluster.state_machine.model import COMPLETED, FAILED, FINAL
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.payloads import format_of
 from quorate.cluster.state_machine.queries import EXAMINED_MAX
@@ -65,6 +65,7 @@ from quorate.node.commands.ended_elsewhere import (
     print_commands,
 )
 from quorate.node.commands.events import INDEX_MAX
+from quorate.node.commands.forgotten import find_forgotten
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json
 from quorate.node.commands.repeats import Filter
@@ -91,12 +92,17 @@ _REMOVED = (
     "whose keys the cluster remembers, so it has probably run and removed them. If they were"
     " deleted instead, or this command was interrupted, --removed submits them:"
 )
+_FORGOTTEN = (
+    "that the cluster may have finished and forgotten, because it has removed tasks that ended as"
+    " late. If you know that they have not run, --removed submits them:"
+)
 _MAY_BE_REMOVED = (
     "a task that the cluster has finished and forgotten looks like a lost one, and runs again"
 )
-_UNFINISHED = "quorate: repeat this command with --removed: the cluster may have keys without tasks"
+_UNFINISHED = "quorate: repeat this command: the cluster may have keys without tasks"
 _IN_MAINTENANCE = "that would run at once; repeat the command after `quorate maintenance off`"
-_ERRORS = (_DAMAGED, _INCOMPLETE, _SURVIVED, _REMOVED, _IN_MAINTENANCE)  # The exit status is 1.
+# With these, the exit status is 1.
+_ERRORS = (_DAMAGED, _INCOMPLETE, _SURVIVED, _REMOVED, _FORGOTTEN, _IN_MAINTENANCE)
 _REASONS = (  # In the order of the report.
     _SCHEDULED, _HIDDEN, _CHILD, _BEGUN, _COMPLETED, _DEBOUNCED, _REPLACED, *_ERRORS, _DEPENDANT,
     _EARLY, _TWIN,
@@ -128,8 +134,7 @@ _COPIED = ("id", "type", "run_at", *_COPIED_OPTIONS)
     "--removed",
     "has_removed",
     is_flag=True,
-    help="From another cluster's data: also tasks that this cluster has probably run and removed, "
-    "because it still knows their idempotency keys.",
+    help="Also tasks that the cluster may have finished and removed; they may run again.",
 )
 @click.option(
     "--workflows",
@@ -185,7 +190,9 @@ def resubmit(
     content = _read_source(source, identities or [])
     while has_workflows and endings.follow_up(content.machine.state):
         pass  # A request to cancel may not have reached all children yet.
-    flags = _Flags(has_workflows, repeats_steps, has_debounced, has_removed)
+    flags = _Flags(
+        has_workflows, repeats_steps, has_debounced, has_removed, repeats_ended=has_finished
+    )
     has_finished = has_finished or bool(ids)  # `--id` takes a task even if it had ended.
     choice = _Choice(queues, from_index, has_finished, has_failed, frozenset(ids))
     for task_id in ids:
@@ -213,8 +220,9 @@ async def _resubmit(
     # The source may be a backup of the same cluster, for example to undo a purge.
     is_same_cluster = view.get("cluster_id") == place.configuration.cluster_id
     flags = flags._replace(
+        is_same_cluster=is_same_cluster,
         # A cluster that does not tell its id may be the same one.
-        has_removed=flags.has_removed or is_same_cluster or "cluster_id" not in view,
+        is_other_cluster=not is_same_cluster and "cluster_id" in view,
         is_held=bool(view.get("maintenance")) and not is_dry_run,
     )
     selection = _Selection(client, machine, flags, twins)
@@ -232,7 +240,7 @@ async def _resubmit(
     if not is_dry_run and selection.unfinished:
         echo("To let the unfinished ones go on, when you have checked them:", err=True)
         print_commands(selection.unfinished, "resume {ids}")
-    if is_dry_run and counts["new"] and not is_same_cluster:
+    if is_dry_run and counts["new"] and selection.is_unchecked and not is_same_cluster:
         echo(_MAY_BE_REMOVED, err=True)
     # A cluster knows how the tasks in its own backups ended, unless it has lost its last entries.
     if from_index or not is_same_cluster:
@@ -296,6 +304,9 @@ class _Flags(NamedTuple):
     repeats_steps: bool
     has_debounced: bool
     has_removed: bool
+    repeats_ended: bool  # By `--finished`, and not only by `--id`.
+    is_same_cluster: bool = False  # Whether the source is known to be of this cluster,
+    is_other_cluster: bool = False  # or of another one.
     is_held: bool = False  # Whether the cluster is in maintenance mode.
 
     def keeps_steps(self, task: Task) -> bool:
@@ -369,11 +380,13 @@ class _Selection:
         self.unfinished: list[str] = []  # The selected workflows that had not ended.
         # Tasks by the verdict of `_classify`, and the further figures that `_report` prints.
         self.counts: Counter[str] = Counter()
+        self.is_unchecked = False  # Whether the cluster cannot tell what it has forgotten.
         self.client = client
         self.machine = machine
         self._flags = flags
         self.twins = twins
         self._exists: dict[str, bool] = {}  # By id. The selected tasks count as existing.
+        self._forgotten: set[str] = set()  # Missing tasks that may have ended in the cluster.
         self._incomplete: set[str] = set()  # Workflows of which the cluster has only a part.
         self._unretried: set[str] = set()  # Resubmitted dead letters, which cancel dependants.
         self._descendants: set[str] = set()  # The descendants of the selected workflows.
@@ -384,8 +397,9 @@ class _Selection:
         """Yield the selected tasks in their order, some at a time."""
         while batch := list(islice(tasks, LOOKUPS_MAX)):
             await self._look_up({task.id for task in batch})
-            absent = (task for task in batch if not self._exists[task.id])
-            await self.twins.find([task for task in absent if is_visible(task.spec.queue)])
+            absent = [t for t in batch if not self._exists[t.id] and is_visible(t.spec.queue)]
+            await self.twins.find(absent)
+            await self._find_forgotten(absent)
             await self._look_up({id_ for task in batch for id_ in _dependencies(task, self.twins)})
             missing = []
             for task in batch:
@@ -417,6 +431,17 @@ class _Selection:
         self.counts[_TWIN] += late_twins
         return sent
 
+    async def _find_forgotten(self, absent: list[Task]) -> None:
+        if self._flags.has_removed:
+            return
+        repeated = FINAL if self._flags.repeats_ended else SETTLED  # The user has asked for that.
+        tasks = [task for task in absent if task.status not in repeated]
+        ids = await find_forgotten(
+            self.client, self.machine.state, tasks, is_same_cluster=self._flags.is_same_cluster
+        )
+        self.is_unchecked |= ids is None
+        self._forgotten = ids or set()
+
     async def _note_twin(self, task: Task) -> bool:
         """If *task* has a twin, add its line to the report. Return whether it has one."""
         if twin := self.twins.ids.get(task.id):
@@ -446,6 +471,9 @@ class _Selection:
         """
         if reason := await self._reason_if_present(task) or self._reason_if_excluded(task):
             return reason
+        if task.id in self._forgotten:
+            self.lines[_FORGOTTEN].append(describe(self.machine.state, task))
+            return _FORGOTTEN
         if self._flags.is_held and not self._flags.keeps_steps(task):
             return _IN_MAINTENANCE  # The cluster would take its keys, but not the task.
         try:
@@ -468,7 +496,7 @@ class _Selection:
         if self._exists[task.id]:
             return _REPLACED if _is_debounced(task) else "had"
         has_run = task.id in self.twins.remembered and task.status not in SETTLED
-        if has_run and not self._flags.has_removed:
+        if has_run and self._flags.is_other_cluster and not self._flags.has_removed:
             self.lines[_REMOVED].append(describe(self.machine.state, task))
             return _REMOVED
         return _TWIN if await self._note_twin(task) else None

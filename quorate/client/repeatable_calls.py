@@ -23,7 +23,7 @@ _ALWAYS = READS | {
     "cancel", "complete", "continue_without", "drain", "fail", "heartbeat", "lease", "leave",
     "pause_queue", "pause_schedule", "progress", "put_schedule", "release", "resume_limit",
     "resume_queue", "resume_schedule", "set_limit", "set_queue", "upgrade_cluster",
-    "disown_limit", "disown_queue", "disown_schedule", "copy_keys",
+    "disown_limit", "disown_queue", "disown_schedule", "copy_keys", "find_forgotten",
     "add_chunk", "drop_upload", "set_audit_retention", "set_encryption_rule", "resubmit",
     "begin_maintenance", "end_maintenance", "refuse_type", "accept_type", "cancel_operation",
     "emit", "keep_logs", "set_type_options", "declare_types",

@@ -131,6 +131,23 @@ async def test_a_released_node_takes_a_submission_with_an_id_twice(
         assert (again.id, await again.status()) == (task_id, "pending")
 
 
+@pytest.mark.parametrize("is_released", [True, False])
+async def test_a_deletion_is_undone_on_a_released_node_and_on_a_new_one(
+    start_cluster: StartCluster, released_root: Path, tmp_path: Path, is_released: bool
+) -> None:
+    options = {"node_program": program(released_root)} if is_released else {}
+    cluster = await start_cluster(nodes=1, workers=0, **options)
+    async with Client(cluster.urls) as client:
+        deleted = await client.submit("t", retention=0)
+        await client.backup(tmp_path / "b")
+        await client.delete_task(deleted.id)
+
+        arguments = ("-m", "quorate", "resubmit", tmp_path / "b", "--url", cluster.urls[0])
+        command = await asyncio.create_subprocess_exec(sys.executable, *arguments)
+
+        assert (await command.wait(), await deleted.status()) == (0, "pending")
+
+
 async def test_a_task_with_a_warning_completes_on_a_released_node(
     start_cluster: StartCluster, released_root: Path
 ) -> None:

@@ -29,6 +29,12 @@ _ITEM_BYTES: Final = 100  # Of a class of tasks, a page of the listing or a rang
 _by_number: Final = attrgetter("number")
 
 
+def section_of_retention(retention_ms: int) -> int:
+    """The retentions in each section are four times those in the last."""
+    # The retention is measured in units of 2**20 ms (17 minutes). Two bits are a factor of four.
+    return DEAD + 1 + (retention_ms >> 20).bit_length() // 2
+
+
 class ArchiveSettings(NamedTuple):
     """When tasks leave the memory, and in which units. Only tests change these."""
 

@@ -27,6 +27,7 @@ from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
 from quorate.cluster.state_machine.rule_versions import DAMAGED_FROM
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.tasks import forgetting
 
 DROPPED_MAX: Final = 16  # For one command.
 
@@ -52,6 +53,7 @@ def drop_blocks(state: State, command: DropBlocks) -> Noted:
         if block.section != KEYS:
             state.tables.tally.removed_ever += block.count
             operation.done += block.count
+            forgetting.note_block(state, block, is_early=True)
         summaries.drop(state, block)
     operation.total = max(operation.total, operation.done)
     return Noted(is_news=True)

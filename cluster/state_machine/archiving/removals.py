@@ -39,7 +39,7 @@ from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
 from quorate.cluster.state_machine.rule_versions import ARCHIVE_FROM, BOUNDED_BLOCKS_FROM
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import restoring
+from quorate.cluster.state_machine.tasks import forgetting, restoring
 
 ROUND_MS: Final = 1_000  # The tasks that expire within this time are removed together, at its end.
 # The limits of one command. A block or row that exceeds them gets a command of its own.
@@ -112,6 +112,7 @@ def _apply_change(state: State, block: Block, change: BlockChange, why: str | No
     tally = state.tables.tally
     if change.removed is None:
         tally.removed_ever += block.count
+        forgetting.note_block(state, block, is_early=True)
         summaries.drop(state, block)
         return
     taken = []
@@ -120,10 +121,12 @@ def _apply_change(state: State, block: Block, change: BlockChange, why: str | No
         for position, task_id in tasks:
             state.last_task = task_id
             taken.append((position, task_class))
+            forgetting.note_id(state, task_id)
             summaries.forget_last_run(state, task_id, schedule)
             _emit_removed(state, task_id, task_class, schedule, why)
     tally.removed_ever += len(taken)
     if taken:
+        forgetting.note_block(state, block, is_early=why is not None)
         summaries.take_out(state, block, taken)
     if not block.count:
         return

@@ -23,6 +23,7 @@ from quorate.cluster.state_machine.archive.records import (
     Block,
     Staged,
     TaskClass,
+    section_of_retention,
 )
 from quorate.cluster.state_machine.idempotency.records import KEYS_MAX, Keys
 from quorate.cluster.state_machine.memory import disk_quota, quota
@@ -217,14 +218,12 @@ def stage(state: State, task: Task) -> bool:
 
 
 def _section_of(task: Task) -> int:
-    """The section for *task*. The retentions in each section are four times those in the last."""
     if is_dead_letter(task):
         return DEAD
     expiry_ms = blocks.expiry_of(task)
     if expiry_ms == NEVER:
         return KEPT
-    # The retention is measured in units of 2**20 ms (17 minutes). Two bits are a factor of four.
-    return DEAD + 1 + ((expiry_ms - blocks.finished_ms(task)) >> 20).bit_length() // 2
+    return section_of_retention(expiry_ms - blocks.finished_ms(task))
 
 
 def _add(archive: Archive, section: int, task: Task, size: int) -> int:

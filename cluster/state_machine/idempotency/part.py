@@ -74,6 +74,8 @@ def _forget_due(state: State) -> bool:
 
 def _dump_deleted(state: State) -> Contents:
     deleted = state.of(DeletedTasks)
+    if not deleted.by_id and deleted.forgotten_ms >= 0:
+        yield (deleted.forgotten_ms,)
     for rows in batches(deleted.by_id.items()):
         yield deleted.forgotten_ms, *rows
 

@@ -49,6 +49,7 @@ from quorate.cluster.state_machine.sorted_records import Ordered
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics import counting, lapses
 from quorate.cluster.state_machine.step_values import StepStatus
+from quorate.cluster.state_machine.tasks import forgetting
 from quorate.cluster.state_machine.workflows.records import KEEPS_DEPENDANT, KeptChildren, Release
 
 
@@ -307,7 +308,9 @@ def delete(state: State, task: Task) -> None:
 
 def delete_without_release(state: State, task: Task) -> None:
     """Like `delete`, if the caller takes care of the task's children."""
-    if task.status is not COMPLETED and state.machine_version >= DELETED_KEYS_FROM:
+    if task.status is COMPLETED:
+        forgetting.note_task(state, task, is_early=True)
+    elif state.machine_version >= DELETED_KEYS_FROM:
         state.of(DeletedTasks).add(task.id, state.now.wall_ms)
     state.task_removed(task, is_deleted=True)
     _remove(state, task, None)
@@ -315,6 +318,7 @@ def delete_without_release(state: State, task: Task) -> None:
 
 def remove(state: State, task: Task, *, why: str | None = None) -> None:
     """Remove an ended task, because its retention period is over or for the reason *why*."""
+    forgetting.note_task(state, task, is_early=why is not None)
     state.task_removed(task, is_deleted=False)
     _let_children_expire(state, task)
     _remove(state, task, why)

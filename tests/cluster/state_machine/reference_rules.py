@@ -445,11 +445,12 @@ class Rules(Suspects):
         self.tell_of(task, status)
 
     def delete(self, task):
+        self.remove(task)
         if self.version >= 11 and task.status != "completed":
             self.deleted_ms[task.new.id] = self.wall_ms
-        self.remove(task)
 
     def remove(self, task):
+        self.deleted_ms.pop(task.new.id, None)
         del self.tasks[task.new.id]
         self.tell_of(task, "removed")
 

@@ -27,7 +27,7 @@ ORDINARY_TRAFFIC = {
     "copy_keys",
     "complete", "complete_batch", "fail", "release", "progress", "add_steps", "suspend", "restart",
     "emit", "keep_logs", "leave", "lease", "offer", "heartbeat", "announce_stop",
-    "task_chunk", "read_keys", "read_results",  # These only read.
+    "task_chunk", "read_keys", "read_results", "find_forgotten",  # These only read.
     "log_in", "renew_login",  # These change nothing in the cluster.
 }  # fmt: skip
 SEARCH = {"tenant": "acme", "text": PRIVATE, "error_variant": PRIVATE, "key": PRIVATE}

@@ -125,6 +125,10 @@ def saved_keys(teams):
                 yield {"keys": msgpack.packb([key]), "dry_run": False}
 
 
+def missing_tasks(teams):
+    return [{"tasks": msgpack.packb([(id_, 0, 0)]), "dates": False} for id_ in their_ids(teams)]
+
+
 def filters(teams):
     """Filters that match their tasks: alone, and within each queue."""
     chosen = [{"tenant": marker("tenant")}, {"type": marker("type")}, {"key": teams.name}]
@@ -176,6 +180,7 @@ REQUESTS = {
     "submit_batch": lambda teams: [{"tasks": [task]} for task in new_tasks(teams)],
     "send": messages,
     "copy_keys": saved_keys,
+    "find_forgotten": missing_tasks,
     **same(each_task(), "task task_events task_path task_logs task_output watch_task steps"),
     **same(each_task(), "cancel delete_task retry resume resume_preview"),
     **same(each_task(), "run_now wake retry_dead_letter delete_dead_letter"),

@@ -2,11 +2,12 @@
 
 import asyncio
 import re
+from contextlib import suppress
 
 import pytest
 
 from quorate import Client, Worker, WorkerSettings, task
-from quorate.client.errors import TaskFailed
+from quorate.client.errors import TaskFailed, TaskUnknown
 from quorate.cluster.snapshots.restore import read_backup, restore
 from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.searches.queries import GetTask
@@ -49,6 +50,11 @@ class Side(ServedNodes):
         finally:
             work.cancel()
             await asyncio.wait([work])
+
+    async def run_and_forget(self, task_id):
+        with suppress(TaskUnknown):
+            await self.run(task_id)
+        await wait_until(lambda: self.replicas["node1"].machine.answer(GetTask(task_id)) is None)
 
 
 @pytest.fixture
@@ -210,6 +216,37 @@ async def test_keys_tell_of_tasks_that_one_side_has_removed(
     assert there in done.stderr.partition("STILL TO RUN")[2]
     assert '"100", but OTHER DATA here: "200"' in done.stderr
     assert (await resubmit(new, "--removed")).stdout.split() == [here]
+
+
+async def test_a_task_that_was_finished_and_forgotten_runs_again_only_on_request(
+    sides, resubmit, tmp_path, command_line
+):
+    old, _ = sides
+    finished, purged = [await old.add(name, retention=0) for name in ("finished", "purged")]
+    await old.client.backup(tmp_path / "b")
+    await old.run_and_forget(finished)
+    await old.client.call("purge_queue", {"name": "purged"})
+
+    done = await asyncio.to_thread(command_line.run, "resubmit", "b", "--url", old.url)
+
+    assert (done.returncode, done.stdout.split()) == (1, [purged])
+    assert f"--removed submits them:\n  {finished}" in done.stderr
+    assert (await resubmit(old, "--removed")).stdout.split() == [finished]
+
+
+async def test_a_new_cluster_takes_all_tasks_but_none_twice(
+    sides, resubmit, tmp_path, command_line
+):
+    old, new = sides
+    await new.open()
+    brief = await old.add("brief", retention=0)
+    await old.client.backup(tmp_path / "b")
+    assert (await resubmit(new)).stdout.split() == [brief]
+    await new.run_and_forget(brief)
+
+    again = await asyncio.to_thread(command_line.run, "resubmit", "b", "--url", new.url)
+
+    assert (again.returncode, again.stdout) == (1, "")
 
 
 async def test_a_workflow_that_came_further_on_the_old_side_is_listed(sides, resubmit, tmp_path):
