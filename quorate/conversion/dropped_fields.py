@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator
 from functools import lru_cache
 from itertools import repeat
-from typing import TYPE_CHECKING, Annotated, Any, get_args, get_origin, is_typeddict
+from typing import TYPE_CHECKING, Annotated, Any, get_args, get_origin
 
 from quorate.conversion.shapes.base import Shape, Validated
 from quorate.conversion.shapes.containers import Entries, Items
@@ -14,6 +13,7 @@ from quorate.conversion.shapes.members import (
     Member,
     alias_paths,
     config_of,
+    is_rebuilt,
     members_of,
 )
 from quorate.conversion.shapes.records import Record
@@ -165,8 +165,8 @@ def _members(record: Record | Items) -> list[tuple[Member, Shape]]:
     """The fields with their shapes. Pydantic obeys a `Field` even in an ordinary class."""
     if isinstance(record, Items):
         members = list(zip(members_of(record.hint), record.parts, strict=True))
-    elif record.is_pydantic or (is_typeddict(record.kind) and sys.version_info < (3, 12)):
-        return record.members  # Such a TypedDict is converted without its `Annotated` notes.
+    elif record.is_pydantic or is_rebuilt(record.kind):
+        return record.members
     else:
         members = record.members
     return [(_with_field_alias(member, record.kind), shape) for member, shape in members]

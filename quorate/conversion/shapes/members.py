@@ -7,8 +7,19 @@ This module reads the attributes of pydantic's classes, but does not import pyda
 from __future__ import annotations
 
 import dataclasses
+import sys
 from collections.abc import Mapping
-from typing import Annotated, Any, NamedTuple, NotRequired, Required, TypeVar, get_args, get_origin
+from typing import (
+    Annotated,
+    Any,
+    NamedTuple,
+    NotRequired,
+    Required,
+    TypeVar,
+    get_args,
+    get_origin,
+    is_typeddict,
+)
 
 from quorate.conversion.hints import hints_of
 
@@ -60,6 +71,11 @@ def has_members(kind: type) -> bool:
 def config_of(kind: Any) -> Any:
     """The configuration of a pydantic model or of a pydantic dataclass."""
     return kind.model_config if is_model(kind) else getattr(kind, "__pydantic_config__", {})
+
+
+def is_rebuilt(kind: type) -> bool:
+    """Whether *kind* is a TypedDict that is converted without its configuration and its notes."""
+    return is_typeddict(kind) and sys.version_info < (3, 12)
 
 
 def members_of(hint: Any, alias_generator: Any = None) -> list[Member]:

@@ -23,6 +23,7 @@ from quorate.conversion.shapes.members import (
     Path,
     config_of,
     is_model,
+    is_rebuilt,
     is_typed_dict,
     members_of,
 )
@@ -39,7 +40,10 @@ class Record(Composite):
         super().__init__(hint, shape_of)
         self.is_pydantic = hasattr(self.kind, "__pydantic_serializer__")
         self.is_dict = is_typed_dict(self.kind)
-        self.has_pydantic_keys = self.is_pydantic or shape_of.alias_generator is not None
+        # The configuration of a class replaces that of the classes around it.
+        has_config = self.is_pydantic or (config_of(self.kind) and not is_rebuilt(self.kind))
+        self._inner = shape_of.within(self.kind) if has_config else shape_of
+        self.has_pydantic_keys = self.is_pydantic or self._inner.alias_generator is not None
         self._class: Any = dict if self.is_dict else self.kind
         self.is_model = is_model(self.kind)
         self.is_root = getattr(self.kind, "__pydantic_root_model__", False)
@@ -47,9 +51,8 @@ class Record(Composite):
 
     @cached_property
     def members(self) -> list[tuple[Member, Shape]]:
-        shape_of = self._shape_of.within(self.kind) if self.is_pydantic else self._shape_of
-        members = members_of(self.hint, shape_of.alias_generator)
-        return [(member, shape_of(member.hint)) for member in members]
+        members = members_of(self.hint, self._inner.alias_generator)
+        return [(member, self._inner(member.hint)) for member in members]
 
     @property
     def parts(self) -> Iterable[Shape]:
