@@ -111,7 +111,7 @@ async def shown(client):
     """What the API decodes of a cluster"s tasks, events and other records."""
     tasks = [each async for each in client.tasks()]
     records = (
-        client.failures,
+        client.error_groups,
         client.schedules,
         client.limits,
         client.queues,

@@ -4,6 +4,7 @@ import re
 import shlex
 import subprocess
 import sys
+import time
 from datetime import timedelta
 from types import ModuleType, SimpleNamespace
 
@@ -11,6 +12,7 @@ import httpx
 import pytest
 
 from quorate import BlockingClient, Context, RequestRefused
+from quorate.protocol.wire import ages
 from tests.manual.examples import follow_sessions
 from tests.manual.pages import block, code
 
@@ -151,13 +153,17 @@ def test_the_night_queue_is_paused_by_day(run, quorate_cluster, hour, is_paused)
     assert page.client.queue("night")["paused"] == is_paused
 
 
-def test_only_dead_letters_of_over_a_week_are_deleted(run, quorate_cluster, tmp_path):
+def test_only_dead_letters_of_over_a_week_are_deleted(run, quorate_cluster, tmp_path, monkeypatch):
     page = run("recipes", without=["sentry_sdk"])
+    quorate_cluster.advance(1)  # This creates the schedules.
     page.client.delete_schedule(page.open_or_close_the_night_queue.name)
     failing = page.count_lines.using(max_attempts=1)
     failing.submit(tmp_path / "missing").ended()
     quorate_cluster.advance(timedelta(days=5))
     recent = failing.submit(tmp_path / "missing").ended()
+    # An age counts from Python's clock, which `advance` does not move.
+    now = time.time() + timedelta(days=9).total_seconds()
+    monkeypatch.setattr(ages, "time", SimpleNamespace(time=lambda: now))
 
     quorate_cluster.advance(timedelta(days=4))
 

@@ -324,7 +324,7 @@ def test_the_wrapper_of_atomic_has_no_points(results):
 
 def test_the_summary_names_the_line_that_frees_the_lock(results):
     assert results.errors["test_shop.test_cleanup"] is None
-    assert results.summary("test_cleanup").count(f"skip it: {place_of(FILES, 'Unlocked')}\n")
+    assert f"skip it: {place_of(FILES, 'Unlocked')}\n" in results.summary("test_cleanup") + "\n"
 
 
 @pytest.mark.parametrize("database", ["postgresql", "sqlite"])
