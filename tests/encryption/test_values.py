@@ -18,7 +18,7 @@ from quorate import Encrypted, EncryptionError, Signal, Submission, decrypt, tas
 from quorate.client.signals import as_sent
 from quorate.conversion.annotations import Annotation
 from quorate.worker.context import Context, GiveUp, NotStarted
-from quorate.worker.kept_values import kept
+from quorate.worker.kept_values import Marked, kept
 from tests.encryption.bank import Customer, mirror
 from tests.encryption.judge import KEY, MARKER, NEW_KEY, opened, sealed, shows
 
@@ -150,9 +150,10 @@ def test_a_value_is_hidden_and_arrives_equal(hint, value):
     handler = handler_for(hint)
 
     body = json.loads(handler.submission(value).to_json())
-    result = kept(handler.call(Context(), handler.bind(body["data"], body["argument"])))
+    returned = handler.call(Context(), handler.bind(body["data"], body["argument"]))
+    result = kept(returned.form if type(returned) is Marked else returned)
 
-    assert not shows([body, result])
+    assert not shows([body, kept(returned)])
     assert handler.returns.read(result) == value
 
 
