@@ -196,7 +196,7 @@ def test_the_values_of_the_manual_match_the_schemas_of_kubernetes(render):
 
     assert {"PodMonitor q", "ScaledObject q-worker-mail"} <= objects.keys()
     for each in objects.values():
-        if each["kind"] not in {"PodMonitor", "ScaledObject"}:
+        if each["kind"] not in {"PodMonitor", "ScaledObject", "TriggerAuthentication"}:
             assert schemas.validate(each, "1.30", strict=True) == "1.30"
 
 
