@@ -158,6 +158,7 @@ class Context:
     _timeout_seconds: float | None = field(default=None, repr=False, compare=False)
     _source: WorkflowSource | None = field(default=None, repr=False, compare=False)
     _workflow: Workflow | None = field(default=None, repr=False, compare=False)
+    _has_saved_steps: bool = field(default=False, repr=False, compare=False)
     # The warning for a map or a lock before any step.
     _replay_warning: str | None = field(default=None, repr=False, compare=False)
     _effect: Effect | None = field(default=None, repr=False, compare=False)  # Before any step.

@@ -149,10 +149,11 @@ class _Reporter:
         """Create the run's context, which sends all that the handler reports to the worker."""
         scheduled_for = timestamps.as_datetime(fields.pop("scheduled_for"))
         fields["meta"] = RunMeta(fields["meta"])
-        link = ProcessLink(replies, fields.pop("lease", {}), partial(self.send, "steps"))
+        lease = fields.pop("lease", {})
         return Context(
             **fields,
-            _source=link,
+            _source=ProcessLink(replies, lease, partial(self.send, "steps")),
+            _has_saved_steps=lease.get("steps") is not None,
             scheduled_for=scheduled_for,
             resources=resources,
             on_progress=lambda value: self.send("progress", value),

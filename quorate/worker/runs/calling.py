@@ -66,7 +66,8 @@ async def on_loop(enter: Enter, call: Callable[[], Awaitable[Any]], context: Con
                     result = await call()
                     while isinstance(result, CoroutineType):
                         result = await result
-                    _open_saved_steps(context)
+                    if context._has_saved_steps:
+                        _open_saved_steps(context)
                 except BaseException as error:
                     if context._workflow is None or isinstance(error, GeneratorExit):
                         raise
@@ -113,7 +114,7 @@ def with_steps(call: Callable[[], Any], context: Context) -> Any:
     result, raised = None, None
     try:
         result = call()
-        if not isinstance(result, CoroutineType):
+        if context._has_saved_steps and not isinstance(result, CoroutineType):
             _open_saved_steps(context)
     except BaseException as error:
         if context._workflow is None:

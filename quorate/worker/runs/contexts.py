@@ -63,6 +63,7 @@ def context_of(
     context.signals = _NO_SIGNALS
     context._workflow = context._around_step = context._returns = context._replay_warning = None
     context._effect = None
+    context._has_saved_steps = lease.get("steps") is not None
     context._reports = UNDECLARED
     context.max_attempts = lease["max_attempts"]
     context.deliveries = lease["deliveries"]
