@@ -165,7 +165,7 @@ async def test_a_returning_follower_has_no_room_for_the_old_and_the_new_data(sit
     count = len(tasks.known)
     tasks.forget("completed")
     tasks.forget("failed")
-    await tasks.add("dead", count - len(tasks.known))
+    await tasks.add("reports", count - len(tasks.known))
 
     await away.start()
 
