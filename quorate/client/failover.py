@@ -85,6 +85,8 @@ class _Call(Struct):
     lane: int = 0  # Which of the connections to a node it uses.
     failures: int = 0
     may_be_executed: bool = False  # Whether an attempt to write has lost its response.
+    # The last attempt that reached a node: the count of failures, the URL, and the reply.
+    answer: tuple[int, str, Reply] | None = None
 
 
 class _Permits:
@@ -401,6 +403,11 @@ class Caller:
         call.failures += 1
         call.may_be_executed |= status == LOST and call.name not in READS
         self._nodes.avoid(url)
+        if status != UNREACHED:
+            call.answer = call.failures, url, reply
+        elif call.answer is not None and call.failures - call.answer[0] < len(self.urls):
+            _, url, reply = call.answer  # A node that is down must not hide why the others refuse.
+            status, value = reply.status, reply.value
         is_unsafe = call.may_be_executed and not is_repeatable(call.name, call.body)
         if is_unsafe or not await self._pause(call.failures, call.until):
             message = self._failure(url, value.get("detail", f"it answered with HTTP {status}"))

@@ -177,6 +177,14 @@ async def test_an_answer_that_stays_out_says_whether_it_may_have_happened(
             await client.submit("a", 1)
 
 
+async def test_a_node_that_is_down_does_not_hide_why_another_refuses(free_port: int) -> None:
+    full, down = Problem("cluster_full", "no room"), f"http://127.0.0.1:{free_port}"
+    # Each round through the nodes ends with the one that is down.
+    async with stranger(full) as url, Client([url, down], patience_seconds=1) as client:
+        with pytest.raises(ClusterFull, match="no room"):
+            await client.submit("a", 1)
+
+
 async def test_a_full_queue_is_reported_without_a_retry() -> None:
     seen: list[dict[str, object]] = []
     async with stranger(Problem("queue_full", "why"), seen) as url, Client(url) as client:

@@ -140,6 +140,15 @@ def test_a_refusal_is_left_to_the_caller(connect, proxy):
 
 
 @everywhere
+def test_nodes_that_are_down_do_not_hide_why_another_refuses(connect, proxy, free_port):
+    call = connect(*(f"http://127.0.0.{host}:{free_port}" for host in (1, 2)), patience=3)
+    assert call("submit", "any") is False
+    proxy.outage = Fault(429, "cluster_full")
+
+    assert call("submit", "any") == "cluster_full"
+
+
+@everywhere
 def test_in_the_end_the_error_says_whether_a_call_may_have_been_executed(connect, proxy):
     call = connect(patience=3)
     assert call("submit", "any") is False

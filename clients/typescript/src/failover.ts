@@ -106,6 +106,7 @@ export class Caller {
 	async #repeat(call: Call): Promise<unknown> {
 		const { name, signal } = call.request;
 		let mayHaveHappened = false;
+		let last: { failures: number; node: Node; answer: Answer } | undefined;
 		for (let failures = 1; ; failures++) {
 			const node = this.#nodes[0] as Node;
 			const answer = await this.#attempt(node, call);
@@ -119,13 +120,19 @@ export class Caller {
 			}
 			this.#avoid(node, answer);
 			mayHaveHappened ||= isInDoubt(status, problem) && !ROUTES[name].startsWith("GET");
+			// A node that is down must not hide why the others refuse.
+			const isRecent = last !== undefined && failures - last.failures < this.#nodes.length;
+			if (!last || !isRecent || status !== UNREACHED || last.answer.status === UNREACHED) {
+				last = { failures, node, answer };
+			}
 			const rounds = failures / this.#nodes.length;
 			const pause = Number.isInteger(rounds) ? (PAUSES_SECONDS[rounds - 1] ?? 1) : 0;
 			const left = secondsLeft(call);
 			if ((mayHaveHappened && !isRepeatable(name)) || pause >= left) {
-				const message = `request to ${this.#urls()} failed; last error from ${node.url}: ${reasonOf(answer)}`;
+				const message = `request to ${this.#urls()} failed; last error from ${last.node.url}: ${reasonOf(last.answer)}`;
 				if (mayHaveHappened) throw new OutcomeUnknown(message);
-				throw status === FULL ? new RequestRefused(status, problem) : new NoQuorum(message);
+				if (last.answer.status !== FULL) throw new NoQuorum(message);
+				throw new RequestRefused(FULL, last.answer.value as Problem);
 			}
 			// A late heartbeat would cost the worker its leases.
 			const asked = pause > 0 && name !== "heartbeat" ? (answer.retryAfterSeconds ?? 0) : 0;
