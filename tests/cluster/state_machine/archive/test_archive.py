@@ -423,6 +423,14 @@ def test_a_dead_letter_that_holds_its_key_stays_in_memory(driver):
     assert [view.id for view in listed(driver, ListDead(limit=1))] == list("abc")
 
 
+def test_a_list_of_dead_letters_passes_over_the_blocks_of_other_types(driver):
+    end(driver, "a", "b", fails=True, type="mail")
+    end(driver, "c", "d", fails=True, type="bill")
+
+    assert all(map(driver.is_archived, "abcd"))
+    assert [view.id for view in listed(driver, ListDead(type="bill"))] == ["c", "d"]
+
+
 def test_the_large_bodies_of_older_rules_are_stored_apart():
     driver = Driver(3)
     driver.worker()
