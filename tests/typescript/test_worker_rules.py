@@ -4,7 +4,6 @@ import os
 import signal
 import subprocess
 from contextlib import ExitStack, suppress
-from functools import partial
 from uuid import uuid4
 
 import pytest
@@ -195,6 +194,10 @@ def test_a_task_that_was_taken_back_from_a_suspended_worker_does_not_start(
 
 @pytest.mark.parametrize("language", COMMANDS)
 def test_a_task_that_was_cancelled_late_in_a_block_does_not_start(start, submit, proxy, gate):
+    def has_two_leases():
+        heartbeats = proxy.requests("heartbeat")
+        return any(len(each.parameters["lease_tokens"]) == 2 for each in heartbeats)
+
     start()
     os.mkfifo(pipe := gate.with_name("pipe"))
     gate.touch()
@@ -204,8 +207,8 @@ def test_a_task_that_was_cancelled_late_in_a_block_does_not_start(start, submit,
         await_heartbeats(proxy, 3)
         handle = submit(rules.export, str(gate), False)
         # A lease that is still on its way when the block ends may start, like any other.
-        polls = partial(proxy.requests, "lease")
-        until(lambda: any(len(poll.parameters["lease_tokens"]) == 2 for poll in polls()))
+        # So wait until a heartbeat names it, or until the worker has handed it back.
+        until(lambda: has_two_leases() or proxy.requests("release"))
         handle.cancel()
 
     assert outcome(handle) == ("cancelled", 0)
