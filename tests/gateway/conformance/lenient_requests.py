@@ -11,6 +11,7 @@ from schemathesis.core.failures import AcceptedNegativeData
 from schemathesis.openapi.checks import RejectedPositiveData
 
 URL_MAX = 8_190  # A schema cannot limit the length of all parameters together.
+TOO_WIDE = b"does not fit into 64 bits"  # The schema of "any value" has no bounds.
 DIAGNOSTICS = {"error": "text", "exception": {}}
 # For an operation, a part of the error: which tasks exist, and a rule between query parameters.
 INEXPRESSIBLE = {
@@ -49,6 +50,8 @@ def as_meant(value, schema, components):
 def filter_failure(_context, failure, case, response):
     if isinstance(failure, RejectedPositiveData) and len(response.request.path_url) > URL_MAX:
         return b"the request line or a header is too long" not in response.content
+    if isinstance(failure, RejectedPositiveData) and TOO_WIDE in response.content:
+        return False
     if isinstance(failure, RejectedPositiveData) and failure.operation in INEXPRESSIBLE:
         return INEXPRESSIBLE[failure.operation].encode() not in response.content
     if not isinstance(failure, AcceptedNegativeData):
