@@ -13,7 +13,7 @@ from quorate import task
 from quorate.worker.context import NotStarted
 
 DAY = date(2030, 1, 31)
-camel = pydantic.with_config(alias_generator=to_camel)
+camel = pydantic.with_config(pydantic.ConfigDict(alias_generator=to_camel))
 
 
 class Plain(TypedDict):
@@ -38,7 +38,7 @@ class Fields:
     unit_count: int = 0
 
 
-@pydantic.with_config(str_strip_whitespace=True)
+@pydantic.with_config(pydantic.ConfigDict(str_strip_whitespace=True))
 class WithoutAliases(TypedDict):
     unit_count: int
 
