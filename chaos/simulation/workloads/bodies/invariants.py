@@ -109,7 +109,8 @@ class BodyPromises:
         self._disks[node.name] = node.host.disk
         for stored in self._lacking(node.name, node.host.disk):
             self.deprived.add(node.name)
-            if node.host.disk.is_full and self._is_dead_elsewhere(stored, node.host.disk):
+            has_no_room = node.host.disk.is_full or node.host.disk.refuses_packs
+            if has_no_room and self._is_dead_elsewhere(stored, node.host.disk):
                 self._given_up.add((node.name, stored))
             if (node.name, stored) not in self._given_up and not self._was_damaged(stored):
                 self._judge.broken(DURABLE, f"{node.name} lacks {stored}")
