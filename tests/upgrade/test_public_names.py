@@ -32,7 +32,7 @@ def test_the_changelog_names_all_that_was_removed_since_the_last_release():
     command = [sys.executable, "-m", public_names.__name__]
     printed = subprocess.check_output(command, input="\n".join(RECORDED), cwd=REPOSITORY, text=True)
     changelog = (REPOSITORY / "CHANGELOG.md").read_text()
-    unreleased = changelog[: changelog.index(f"## [{LAST}]")]
+    unreleased = changelog.partition(f"## [{LAST}]")[0]  # A trial release has no heading.
 
     missing = unannounced(dict(breaks(RECORDED, json.loads(printed))), unreleased)
 
