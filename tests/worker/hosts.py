@@ -79,7 +79,8 @@ class Host:
     def wrap(self, wrapper, *program):
         """Put one of `WRAPPERS` before Python's arguments. Returns a module that it imports."""
         command, module = WRAPPERS[wrapper]
-        if not importlib.util.find_spec(".".join(module.split(".")[:2])):
+        is_installed = importlib.util.find_spec(".".join(module.split(".")[:2]))
+        if not (is_installed and shutil.which(command[0])):
             pytest.skip(f"needs {module}")
         self.command = (*(word.format(port=next_port()) for word in command), *program)
         return module
