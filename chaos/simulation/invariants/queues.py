@@ -281,6 +281,9 @@ class Promises:
                 seen.arrival, seen.error = self._machine.state.newest_arrival, event.error
             seen.has_steps |= shows_steps(event)
             seen.is_cancelling |= (event.kind, event.step) == ("step", CANCEL)
+            # A dead workflow that is cancelled waits again, so that it can compensate.
+            is_revived = (event.kind, event.status) == ("cancel_requested", TaskStatus.FAILED)
+            seen.is_cancelling |= is_revived and seen.has_steps
             if is_put_back or event.kind not in _NO_CHANGE:
                 seen.moved = index
                 seen.moved_ms = self._machine.wall_time_ms
