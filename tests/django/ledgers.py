@@ -21,7 +21,7 @@ each_kind = pytest.mark.parametrize("kind", ["plain", "on_loop", "in_process"])
 TABLE = "CREATE TABLE entries (amount integer)"
 INSERT = "INSERT INTO entries VALUES (1)"
 SESSIONS = "SELECT count(*) FROM pg_stat_activity WHERE datname = 'postgres' AND usename = 'test'"
-SWEEPS = """SELECT pid FROM pg_stat_activity WHERE query LIKE 'SELECT "quorate%'"""
+WAITING = "SELECT pid FROM pg_locks WHERE NOT granted"
 POOL_OF_ONE = {"OPTIONS": {"pool": {"min_size": 1, "timeout": 5}}}
 KEPT = {"CONN_MAX_AGE": 600}
 

@@ -7,12 +7,13 @@ from urllib.parse import urlsplit
 import pymysql
 import pytest
 
+from quorate.client.outbox.rows import TABLE as OUTBOX_TABLE
 from tests.django.ledgers import (  # noqa: F401 - One is a fixture.
     INSERT,
     KEPT,
     POOL_OF_ONE,
-    SWEEPS,
     TABLE,
+    WAITING,
     each_kind,
     server,
     working,
@@ -90,8 +91,13 @@ class TestOneSlot:
 
 
 def test_the_outbox_leaves_the_whole_pool_to_the_tasks(server):
-    with working(server.settings | POOL_OF_ONE, outbox=True) as ledger:
-        until(lambda: server.connection.execute(SWEEPS).fetchall())
+    with (
+        working(server.settings | POOL_OF_ONE, outbox=True) as ledger,
+        server.connection.transaction(),
+    ):
+        # A sweep has its connection only for a moment, unless it must wait.
+        server.connection.execute(f"LOCK TABLE {OUTBOX_TABLE}")
+        until(lambda: server.connection.execute(WAITING).fetchall())
 
         assert ledger.run("plain", "SELECT 7")["answer"] == 7
 
