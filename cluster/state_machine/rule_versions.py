@@ -345,3 +345,5 @@ OWNED_TYPES_FROM: Final = 11
 UNSET_FIELDS_FROM: Final = 11
 # The cluster records up to which time it has forgotten ended tasks (`tasks/forgetting.py`).
 FORGOTTEN_FROM: Final = 11
+# A failed batch does not run an item again that allows no retries (`tasks/outcomes.py`).
+FINAL_BATCHES_FROM: Final = 11

@@ -157,7 +157,8 @@ OF_BATCH = Field(
     "batch",
     field_types.boolean,
     "`true` if the task's batch has failed as a whole. Unless the task was alone in it, it uses no "
-    "attempt, and is retried in a batch of half the size.",
+    "attempt, and is retried in a batch of half the size. If `retry` is false or `max_attempts` is "
+    "1, it fails instead.",
     default=False,
 )
 

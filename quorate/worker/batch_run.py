@@ -163,8 +163,9 @@ def _merge_leases(leases: Sequence[Object]) -> Object:
     if len(leases) > 1:
         merged["batch_size"] = len(leases)
         merged["key"] = merged["scheduled_for"] = None
-        # A batch that fails is split and tried again, so it is never a last attempt.
-        merged["max_attempts"] = max(first["max_attempts"], first["attempt"] + 1)
+        # A batch that fails is split, so it is no last attempt if any item allows retries.
+        if any(lease["max_attempts"] > 1 for lease in leases):
+            merged["max_attempts"] = max(first["max_attempts"], first["attempt"] + 1)
         for name in ("tenant", "origin_tenant"):
             if any(lease.get(name) != first.get(name) for lease in leases):
                 merged[name] = None

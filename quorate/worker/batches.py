@@ -171,7 +171,7 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
         moved = _moved_positions(given, left)
         if len({id(returned[position]) for position in moved}) <= 1:  # No order could matter.
             return returned
-        # This is returned, because raising it would split the batch and repeat its effects.
+        # This is returned, because raising it would also fail the items that were not moved.
         mistake = GiveUp(
             f"{self.name} has reordered its list, so this item's result may be that of another."
             " The item was processed. Change only a copy, such as sorted(…), and return the results"
@@ -325,7 +325,8 @@ def batch_task(
 
     Callers submit single items. The function takes a list of them, optionally after a `Context`,
     and uses one slot. It returns a list with a result or an exception for each item, or None. If it
-    raises, the items are retried in batches of half the size, and lose no attempt.
+    raises, the items are retried in batches of half the size, and lose no attempt. After `GiveUp`,
+    or with `max_attempts=1`, they fail instead.
 
     Args:
         name: the task type.

@@ -15,17 +15,17 @@ def halves(numbers):
     return [GiveUp(f"{each} is odd") if each % 2 else [each // 2, len(numbers)] for each in numbers]
 
 
-@batch_task(size=4, wait=600, max_attempts=1)
+@batch_task(size=4, wait=600, max_attempts=2)
 async def on_loop(numbers: list[int]) -> list[list[int] | GiveUp]:
     return halves(numbers)
 
 
-@batch_task(size=4, wait=600, max_attempts=1)
+@batch_task(size=4, wait=600, max_attempts=2)
 def on_thread(numbers):
     return halves(numbers)
 
 
-@batch_task(size=4, wait=600, max_attempts=1, process=True)
+@batch_task(size=4, wait=600, max_attempts=2, process=True)
 def in_process(context: Context, numbers: list[int]) -> list[list[int] | Exception]:
     assert len(context.items) == len(numbers)
     if 666 in numbers:
@@ -33,7 +33,7 @@ def in_process(context: Context, numbers: list[int]) -> list[list[int] | Excepti
     return halves(numbers)
 
 
-@batch_task(size=50, max_attempts=1, backoff=QUICK)
+@batch_task(size=50, max_attempts=2, backoff=QUICK)
 async def stamp(context: Context, numbers: list[int]) -> list[list[int]]:
     if -9 in numbers:
         os.kill(os.getpid(), signal.SIGKILL)

@@ -62,6 +62,24 @@ def test_a_batch_that_raises_is_halved_until_one_item_fails(quorate_cluster, han
     assert found == [[1, 1], "ConnectionError: unlucky", [2, 2], [3, 2]]
 
 
+@pytest.mark.parametrize(("options", "error"), [({"max_attempts": 1}, ValueError), ({}, GiveUp)])
+def test_a_batch_that_must_not_be_retried_is_not_split(quorate_cluster, caplog, options, error):
+    calls = []
+
+    @batch_task("mails", size=3, wait=600, **options)
+    def send(context: Context, numbers: list[int]) -> None:
+        calls.append((numbers, context.is_last_attempt))
+        raise error("bounced")
+
+    errors = outcomes(quorate_cluster, send, [1, 2, 3])
+
+    assert calls == [([1, 2, 3], "max_attempts" in options)]
+    assert all(each.startswith("its batch of 3 failed: ") and "bounced" in each for each in errors)
+    (record,) = [each for each in caplog.records if " failed" in each.message]
+    assert record.message == "a batch of 3 tasks of type mails failed"
+    assert record.levelname == "ERROR"
+
+
 def test_only_the_item_that_kills_its_process_fails(quorate_cluster):
     result, error = outcomes(quorate_cluster, in_process, [2, 666])
 
@@ -71,14 +89,15 @@ def test_only_the_item_that_kills_its_process_fails(quorate_cluster):
 
 @pytest.mark.parametrize(
     ("returned", "end"),
-    [([], ": it got 1, and returned 0"), (None, ", not NoneType"), ("ab", ", not str")],
+    [([], ": it got 2, and returned 0"), (None, ", not NoneType"), ("ab", ", not str")],
 )
 def test_a_wrong_list_of_results_gives_no_item_a_result(quorate_cluster, returned, end):
     @batch_task("short", size=2, wait=600)
     def short(_items: list[int]) -> list[int]:
         return returned
 
-    error = f"short must return a list with one result or exception for each item{end}"
+    rule = "short must return a list with one result or exception for each item"
+    error = f"its batch of 2 failed: {rule}{end}"
     assert outcomes(quorate_cluster, short, [1, 2]) == [error, error]
 
 

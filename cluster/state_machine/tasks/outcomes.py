@@ -30,6 +30,7 @@ from quorate.cluster.state_machine.rule_versions import (
     COMPLETE_BATCH_FROM,
     EXCEPTIONS_KEPT_FROM,
     FAILURES_COUNTED_FROM,
+    FINAL_BATCHES_FROM,
     OTHER_WORKER_FROM,
     UNSTARTED_RETRIED_FROM,
     WHOLE_LEASES_FROM,
@@ -103,20 +104,31 @@ def fail_attempt(
 
 
 def fail_with_batch(
-    state: State, task: Task, error: str, worker_id: str | None, chosen_ms: int | None
+    state: State,
+    task: Task,
+    error: str,
+    *,
+    may_retry: bool,
+    worker_id: str | None,
+    chosen_ms: int | None = None,
 ) -> bool:
     """Retry an item whose whole batch has failed, in a batch of half the size.
 
-    That uses no attempt. Returns False if the task ran alone, or is to be cancelled.
+    That uses no attempt, but it is a retry: the handler may already have processed the item. So an
+    item that allows no retries fails. Returns False if the task ran alone, or is to be cancelled.
     """
     run, item = transitions.run_of(state, task), batch_of(task)
     if item is None or ends_cancelled(task, run):
         return False
+    error = f"its batch of {item.size} failed: {error}"
+    is_final = not may_retry or task.spec.policy.max_attempts == 1
+    if is_final and state.machine_version >= FINAL_BATCHES_FROM:
+        fail_attempt(state, task, error, may_retry=False, worker_id=worker_id)
+        return True
     suspects.forget_losses(run)
     _count_failure(state, task, run, worker_id)
     run.attempts -= 1  # The failure counts in the statistics, but not against the task.
     run.item = item._replace(failures=item.failures + 1, size_max=(item.size + 1) // 2)
-    error = f"its batch of {item.size} failed: {error}"
     transitions.set_error(state, run, error)
     _retry_after(state, task, _delay_ms(task, item.failures + 1, chosen_ms))
     state.emit_event("retrying", task, worker_id, run.attempts + 1, error)
@@ -147,7 +159,7 @@ def cut_off(state: State, task: Task, error: str, worker_id: str | None) -> None
     if begun := step_attempts.cut_off(state, task, run, error, is_final=False):
         delay_ms = 0 if is_outdated else step_failures.soonest_ms(state, begun)
         _fail_functions(state, task, error, worker_id, delay_ms)
-    elif not fail_with_batch(state, task, error, worker_id, None):
+    elif not fail_with_batch(state, task, error, may_retry=True, worker_id=worker_id):
         fail_attempt(state, task, error, may_retry=True, worker_id=worker_id)
 
 
@@ -397,8 +409,9 @@ def _accept_failure(state: State, task: Task, run: TaskRun, command: Fail) -> No
         fail_unstarted(state, task, error, worker_id=worker_id, chosen_ms=chosen_ms)
     elif command.has_crashed and command.retry:
         cut_off(state, task, error, worker_id)
-    elif not (command.is_of_batch and fail_with_batch(state, task, error, worker_id, chosen_ms)):
-        # The task was not retried with its batch, so the failure is its own.
+    elif not command.is_of_batch or not fail_with_batch(
+        state, task, error, may_retry=command.retry, worker_id=worker_id, chosen_ms=chosen_ms
+    ):
         fail_attempt(
             state, task, error, may_retry=command.retry, worker_id=worker_id, chosen_ms=chosen_ms
         )

@@ -76,23 +76,24 @@ def log_failed(
     elif not failed.started:
         log.warning("%s could not be started and is tried again: %s", task, failed.error)
     else:
-        retried = _describe_retried(lease, context, task, failed)
-        what = retried or f"{task} failed in attempt {context.attempt}"
+        what, is_final = _describe(lease, context, task, failed)
         raised = None if failed.exception is None else error
-        log_failure(log, what, failed.error, raised, is_final=retried is None)
+        log_failure(log, what, failed.error, raised, is_final=is_final)
 
 
-def _describe_retried(
+def _describe(
     lease: Mapping[str, Any], context: Context, task: str, failed: Failed
-) -> str | None:
-    """Describe a failure that will be retried. Returns None if it may be final."""
-    cause = failed.cause or {}
+) -> tuple[str, bool]:
+    """Say what has failed, and whether that may be final."""
     if size := lease.get("batch_size"):
-        return f"a batch of {size} tasks of type {context.type} failed, and will be split"
+        batch = f"a batch of {size} tasks of type {context.type} failed"
+        is_final = not failed.retry or context.is_last_attempt
+        return batch if is_final else f"{batch}, and will be split", is_final
+    attempt, cause = f"{task} failed in attempt {context.attempt}", failed.cause or {}
     if not failed.retry or "crashed" in cause:  # A crash may have used a step's last attempt.
-        return None
+        return attempt, True
     if "step" in cause:
-        return f"{task}: step {cause['step']!r} failed, and has attempts left"
+        return f"{task}: step {cause['step']!r} failed, and has attempts left", False
     if context.is_last_attempt:
-        return None
-    return f"{task} failed in attempt {context.attempt} of {context.max_attempts}"
+        return attempt, True
+    return f"{attempt} of {context.max_attempts}", False

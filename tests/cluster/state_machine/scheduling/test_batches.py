@@ -1,11 +1,14 @@
 """Batches: how they gather, fill, use slots, and fail."""
 
+from functools import partial
+
 import pytest
 
 from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.new_task import Backoff, Batching, NewTask, TypeOptions
 from quorate.cluster.state_machine.records.settings import Rate
+from quorate.cluster.state_machine.rule_versions import FINAL_BATCHES_FROM
 from quorate.cluster.state_machine.scheduling.commands import Leave, Offer, SetTypeOptions
 from quorate.cluster.state_machine.scheduling.queries import GetTypeOptions
 from quorate.cluster.state_machine.tasks.commands import (
@@ -41,8 +44,9 @@ class BatchDriver(FlowDriver):
     def finish(self, ids):
         self.entry(*[Complete(each, self.token(each), b"") for each in ids])
 
-    def raises(self, ids):
-        self.entry(*[Fail(each, self.token(each), "down", is_of_batch=True) for each in ids])
+    def raises(self, ids, **fields):
+        fail = partial(Fail, error="down", is_of_batch=True, **fields)
+        self.entry(*[fail(each, self.token(each)) for each in ids])
 
     def skip(self):
         self.wall_ms = self.machine.next_deadline().wall_ms
@@ -407,7 +411,7 @@ def run_with_failures(driver, fails, max_attempts):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("max_attempts", [1, 4])
+@pytest.mark.parametrize("max_attempts", [2, 4])
 def test_only_the_item_that_breaks_its_batches_dies(driver, max_attempts):
     dead, calls = run_with_failures(driver, lambda group: "37" in group, max_attempts)
 
@@ -417,19 +421,19 @@ def test_only_the_item_that_breaks_its_batches_dies(driver, max_attempts):
 
 @pytest.mark.slow
 def test_an_outage_causes_few_calls_and_ends(driver):
-    dead, calls = run_with_failures(driver, lambda _group: True, 1)
+    dead, calls = run_with_failures(driver, lambda _group: True, 2)
 
     assert len(dead) == 100
     assert sum(second < 60 for second in calls) == 15
-    assert len(calls) < 250
+    assert len(calls) < 250 + 100  # Each item has a second attempt alone.
 
 
 def test_retried_dead_letters_run_in_whole_batches(driver):
-    driver.submit(*"ab", max_attempts=1)
+    driver.submit(*"ab", max_attempts=2)
     driver.batcher(slots=2, size=2)
     driver.raises("ab")
     driver.skip()
-    driver.raises("ab")
+    driver.raises("ab", retry=False)
 
     driver.entry(Retry("a"), Retry("b"))
 
@@ -437,7 +441,7 @@ def test_retried_dead_letters_run_in_whole_batches(driver):
 
 
 def test_a_timeout_of_a_batch_uses_no_attempt(driver):
-    driver.submit(*"abc", timeout_ms=500, max_attempts=1)
+    driver.submit(*"abc", timeout_ms=500, max_attempts=2)
     driver.batcher()
     driver.do(Cancel("c"))
 
@@ -445,6 +449,38 @@ def test_a_timeout_of_a_batch_uses_no_attempt(driver):
 
     assert [driver.status(each) for each in "abc"] == ["retrying", "retrying", "cancelled"]
     assert driver.task("a").error == "its batch of 3 failed: timeout"
+    assert driver.task("a").attempts == 0
+
+
+@pytest.mark.parametrize("error", ["down", "timeout"])
+def test_a_failed_batch_repeats_only_the_items_that_allow_retries(driver, error):
+    driver.submit(*"ab", timeout_ms=500, max_attempts=1)
+    driver.submit("c", timeout_ms=500, max_attempts=2)
+    driver.batcher()
+
+    driver.raises("abc") if error == "down" else driver.time_out(500)
+
+    assert [driver.status(each) for each in "abc"] == ["failed", "failed", "retrying"]
+    assert driver.task("a").error == f"its batch of 3 failed: {error}"
+
+
+def test_a_batch_that_fails_permanently_is_not_split(driver):
+    driver.submit(*"abc")
+    driver.batcher()
+
+    driver.raises("abc", retry=False)
+
+    assert [driver.status(each) for each in "abc"] == ["failed"] * 3
+
+
+def test_earlier_rules_split_every_failed_batch():
+    driver = BatchDriver(FINAL_BATCHES_FROM - 1)
+    driver.submit(*"abc", max_attempts=1)
+    driver.batcher()
+
+    driver.raises("abc", retry=False)
+
+    assert [driver.status(each) for each in "abc"] == ["retrying"] * 3
 
 
 def test_items_that_have_lost_two_workers_run_singly(driver):
