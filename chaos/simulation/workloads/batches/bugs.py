@@ -42,6 +42,11 @@ def _die_together(stack: ExitStack) -> None:
     replace(stack, outcomes, "fail_with_batch", constant(False))
 
 
+@planted("items-repeated", removes="an item without retries is not run again", profile=PROFILE)
+def _repeated(stack: ExitStack) -> None:
+    replace(stack, outcomes, "FINAL_BATCHES_FROM", lambda version: version + 1)
+
+
 @planted("items-use-slots", removes="a batch uses one slot", profile=PROFILE)
 def _use_slots(stack: ExitStack) -> None:
     replace(stack, leases, "count_item", constant(None))

@@ -36,6 +36,7 @@ class BatchPromises:
         self._sizes: dict[str, int] = {}  # Of each task's newest batch.
         self._sizes_max: dict[str, int] = {}  # Of each task's next batch, after one has failed.
         self._attempts: dict[str, int | None] = {}  # Of the tasks whose batch has just failed.
+        self._without_retries: set[str] = set()  # The leased tasks that have only one attempt.
         self._gathering_ms: dict[str, int] = {}  # When each task began to wait for a batch.
 
     def after(self, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
@@ -72,9 +73,11 @@ class BatchPromises:
         elif event.kind in ("retrying", "failed") and is_shared and self._sizes.get(task, 1) > 1:
             self._sizes_max[task] = ceil(self._sizes[task] / 2)
             self._attempts[task] = event.attempt
-            if event.kind == "failed":
+            if event.kind == "retrying" and task in self._without_retries:
+                yield "an item without retries is not run again", f"{task} is retried"
+            if event.kind == "failed" and task not in self._without_retries:
                 yield "an item dies only by its own failure", f"{task} failed with its batch"
-        elif event.kind in ("completed", "failed", "cancelled", "expired", "removed"):
+        if event.kind in ("completed", "failed", "cancelled", "expired", "removed"):
             self._sizes_max.pop(task, None)
             self._attempts.pop(task, None)
 
@@ -82,6 +85,7 @@ class BatchPromises:
         """Check a batch that was just leased, and record its size."""
         batching, ids = self._batching[tasks[0].spec.type], [task.id for task in tasks]
         self._sizes |= dict.fromkeys(ids, len(ids))
+        self._without_retries |= {task.id for task in tasks if task.spec.policy.max_attempts == 1}
         if len(ids) > batching.size:
             yield "a batch has at most its size", f"{ids} are one batch"
         if len(ids) > min(self._sizes_max.get(task_id, inf) for task_id in ids):
