@@ -49,6 +49,7 @@ if _typing.TYPE_CHECKING:
     from quorate.client.errors import InvalidRequest as InvalidRequest
     from quorate.client.errors import LimitUnknown as LimitUnknown
     from quorate.client.errors import LockLost as LockLost
+    from quorate.client.errors import MessagesMissed as MessagesMissed
     from quorate.client.errors import NoResult as NoResult
     from quorate.client.errors import OutputGone as OutputGone
     from quorate.client.errors import QueueFull as QueueFull

@@ -23,7 +23,7 @@ _TABLE = {
     "client.errors": (
         "ClusterFull", "EventsGone", "InvalidRequest", "LimitUnknown", "NoResult", "OutputGone",
         "QueueFull", "RequestRefused", "Restarted", "StepsFull", "TaskCancelled", "TaskEnded",
-        "TaskExpired", "TaskFailed", "TaskUnknown", "LockLost", "WriteConflict",
+        "TaskExpired", "TaskFailed", "TaskUnknown", "LockLost", "MessagesMissed", "WriteConflict",
     ),
     "client.handles": ("Handle",),
     "client.locks": ("BlockingLock", "Lock"),

@@ -51,7 +51,7 @@ async def test_messages_reach_other_nodes_and_need_no_quorum(start_cluster):
     leader = await cluster.wait_ready()
     follower, other = cluster.places.keys() - {leader}
     async with cluster.client(leader) as there, cluster.client(follower) as here:
-        messages = await here.subscribe()
+        messages = await here.subscribe(on_gap=lambda: None)  # Each killed node leaves a gap.
         await there.publish("far", bytes(1_000_000))
         assert await anext(messages) == ("far", bytes(1_000_000))
 

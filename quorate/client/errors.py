@@ -23,6 +23,7 @@ QuorateError
 ├── WriteConflict           a key of the store has another version, or is final
 ├── LockLost                somebody else may have held a lock while its block ran
 ├── Restarted               a new run has replaced output that the reader has received
+├── MessagesMissed          a subscriber without `on_gap` may have missed messages
 └── NoResult                the task has ended without a result; `task` has its last state
     ├── TaskFailed          `error`, `traceback` and more describe its last attempt
     ├── TaskCancelled
@@ -212,6 +213,10 @@ class LockLost(QuorateError):
 
 class Restarted(QuorateError):
     """The task runs again, and its new output replaces the values that the reader has received."""
+
+
+class MessagesMissed(QuorateError):
+    """A subscriber without `on_gap` may have missed messages. Its subscription goes on."""
 
 
 class NoResult(QuorateError):

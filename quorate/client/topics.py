@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
 from quorate.client.calls import Calls
+from quorate.client.errors import MessagesMissed
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.conversion.sizes import check_size
 
@@ -79,7 +80,13 @@ class Subscription:
     def _call_on_gap(self) -> object:
         """Mark the gap as handled, and call `on_gap`. The result may have to be awaited."""
         self._has_gap = False
-        return None if self._on_gap is None else self._on_gap()
+        if self._on_gap is None:
+            raise MessagesMissed(
+                "messages may be missing here, for example because a node has restarted. Pass"
+                " `on_gap` to `subscribe`: a function that reloads what the messages report, or"
+                " `lambda: None` if you can do without them"
+            )
+        return self._on_gap()
 
 
 class Topics(Calls):
@@ -110,6 +117,7 @@ class Topics(Calls):
 
         Raises:
             NoQuorum: no node has answered for `patience_seconds`. Reading can raise it too.
+            MessagesMissed: while you read, in place of a call of *on_gap*. You may then read on.
 
         Examples:
             ```python

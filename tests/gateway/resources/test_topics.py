@@ -1,10 +1,11 @@
 """Topics over HTTP, through both clients, and on the command line."""
 
 import asyncio
+from functools import partial
 
 import pytest
 
-from quorate import BlockingClient, Client
+from quorate import BlockingClient, Client, MessagesMissed
 from quorate.client import failover
 from quorate.cluster.topics.buffer import BUFFER_BYTES_MAX, GAP, Message
 from quorate.gateway import websocket_calls
@@ -63,6 +64,24 @@ async def test_an_async_on_gap_ends_before_the_next_message(url, replica, is_blo
             await client.publish("after")
 
             assert ((await reading).topic, reloaded) == ("after", [True])
+        await asyncio.to_thread(blocking.close)
+
+
+@pytest.mark.parametrize("is_blocking", [False, True])
+async def test_a_gap_raises_without_on_gap_and_the_reader_may_go_on(url, replica, is_blocking):
+    with BlockingClient(url) as blocking:
+        async with Client(url) as client:
+            if is_blocking:
+                messages = await asyncio.to_thread(blocking.subscribe)
+                read = partial(asyncio.to_thread, next, messages)
+            else:
+                read = partial(anext, await client.subscribe())
+            replica.topics.buffer.add(GAP)
+            await client.publish("after")
+
+            with pytest.raises(MessagesMissed, match="Pass `on_gap`"):
+                await read()
+            assert await read() == ("after", None)
         await asyncio.to_thread(blocking.close)
 
 
