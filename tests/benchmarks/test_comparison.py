@@ -137,4 +137,4 @@ def test_each_system_does_each_kind_of_real_work() -> None:
     assert done.stdout, done.stderr
     summary = json.loads(done.stdout)
     assert [len(workloads) for workloads in summary["medians"].values()] == [6] * 6
-    assert sum(each["target"] is not None for each in summary["ratios"]) == 6
+    assert sum(each["target"] is not None for each in summary["ratios"]) == 7
