@@ -44,6 +44,11 @@ def _stored_twice(stack: ExitStack) -> None:
     wrap_command(stack, sending.Send, send)
 
 
+@planted("messages-share-their-ids", removes=rules.ONCE, profile=PROFILE)
+def _share_their_ids(stack: ExitStack) -> None:
+    replace(stack, sending, "NAMED_IDS_FROM", lambda version: version + 1)
+
+
 @planted("messages-cross-tenants", removes=rules.OWN_TENANT, profile=PROFILE)
 def _cross_tenants(stack: ExitStack) -> None:
     replace(stack, sending, "_refusal", constant(None))

@@ -9,10 +9,11 @@ from typing import Any
 from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.clients.worker import Worker
 from quorate.chaos.simulation.hosts.node import SimulatedNode
-from quorate.chaos.simulation.workloads.messages.invariants import NAME, QUEUE
+from quorate.chaos.simulation.workloads.messages.invariants import NAMES, QUEUE
 from quorate.cluster.state_machine.messages.sending import Send, Sent
 from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Unique, UniqueAmong
+from quorate.cluster.state_machine.rule_versions import NAMED_IDS_FROM
 from quorate.cluster.state_machine.scheduling.commands import Register
 from quorate.cluster.state_machine.step_values import SECOND_REPLAY, THIRD_REPLAY
 from quorate.cluster.state_machine.tasks.commands import Cancel, Complete, Fail, Retry
@@ -23,6 +24,10 @@ RECENT = 8  # How many of its last messages and tasks a sender comes back to.
 
 class Sender(Client):
     """Sends to two chats. It repeats earlier messages, and cancels and retries their tasks."""
+
+    def __init__(self, *args: Any) -> None:
+        super().__init__(*args)
+        self._ids: dict[int, str] = {}  # By the number of the message.
 
     async def run(self) -> None:
         tasks: list[str] = []
@@ -37,6 +42,9 @@ class Sender(Client):
 
     async def _send(self, number: int) -> object:
         text = f"{self.name}-{number}"
+        # Each chat has its own name of messages. Where the rules allow it, both use the same ids.
+        shared_id = f"{self.name}#{number // 2}"
+        id_ = self._ids.setdefault(number, shared_id if self.has_version(NAMED_IDS_FROM) else text)
         unique = Unique(CHATS[number % 2], UniqueAmong.UNFINISHED, in_queue=False)
         # Now and then another tenant uses the same chat. Its message must not reach the task.
         tenant = "stranger" if number % 17 == 0 else None
@@ -50,9 +58,9 @@ class Sender(Client):
                 queue=QUEUE,
                 unique=unique,
                 tenant=tenant,
-                idempotency=Idempotency(text, b""),
+                idempotency=Idempotency(id_, b""),
             )
-            return Send((new,), NAME, text.encode())
+            return Send((new,), NAMES[number % 2], text.encode())
 
         return (await self.write_until_known(command)).value
 
@@ -79,7 +87,7 @@ class ChatWorker(Worker):
     async def _finish(self, lease: Lease) -> None:
         await self.rest(0.1)
         run = lease.task_id, lease.token
-        read = ((NAME, self.rng.choice((0, 0, 1, 1, 3))),)
+        read = tuple(dict.fromkeys(NAMES, self.rng.choice((0, 0, 1, 1, 3))).items())
         if self.rng.random() < 0.2:
             await self.write_until_known(lambda tag: Fail(*run, tag, retry=False))
         else:

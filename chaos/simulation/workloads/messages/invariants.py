@@ -30,10 +30,10 @@ from quorate.cluster.state_machine.tasks.commands import (
 from quorate.cluster.state_machine.workflows.queries import GetSteps
 
 QUEUE = "chats"
-NAME = "message"
+NAMES = ("message", "note")  # One for each chat. Workers report the same count for both.
 
 ONE_TASK = "a message starts a task only if no equal one is unfinished"
-ONCE = "a repeated message is stored once"
+ONCE = "each message is stored once, also if it is repeated"
 OWN_TENANT = "a message reaches only a task of its tenant"
 HANDED_OVER = "a next task gets the messages that a completed task has not read"
 IN_PLACE = "each message is in exactly one task, in its order"
@@ -109,7 +109,7 @@ class MessagePromises:
         if reply.is_duplicate:
             return
         if isinstance(command, Complete):
-            read_count = dict(command.read or ()).get(NAME, 0)
+            read_count = dict(command.read or ()).get(NAMES[0], 0)
             yield from self._check_completion(reply.task_id, task, read_count)
         elif isinstance(command, Cancel | Fail | Retry):
             task.is_open = isinstance(command, Retry)
