@@ -1,4 +1,4 @@
-"""Planted bugs in workflows from backups."""
+"""Planted bugs in the resubmission of tasks from backups."""
 
 from contextlib import ExitStack
 
@@ -7,8 +7,9 @@ from quorate.chaos.simulation.workloads.resubmits.invariants import (
     GOES_ON_AS_IT_WAS,
     WAITS_UNTIL_WHOLE,
 )
+from quorate.chaos.simulation.workloads.resubmits.removed_tasks import NOT_RUN_AGAIN
 from quorate.cluster.state_machine.resubmitting import importing
-from quorate.cluster.state_machine.tasks import dormancy
+from quorate.cluster.state_machine.tasks import dormancy, forgetting
 
 
 @planted("half-a-workflow-retried", removes=WAITS_UNTIL_WHOLE, profile="workflows")
@@ -24,3 +25,13 @@ def _resubmit_forgets_keys(stack: ExitStack) -> None:
 @planted("children-stay-dormant", removes=GOES_ON_AS_IT_WAS, profile="workflows")
 def _children_stay_dormant(stack: ExitStack) -> None:
     replace(stack, dormancy, "is_dormant", constant(False))
+
+
+@planted("removed-tasks-unrecorded", removes=NOT_RUN_AGAIN, profile="bodies")
+def _removed_tasks_unrecorded(stack: ExitStack) -> None:
+    replace(stack, forgetting, "note_task", constant(None))
+
+
+@planted("removed-rows-unrecorded", removes=NOT_RUN_AGAIN, profile="archive")
+def _removed_rows_unrecorded(stack: ExitStack) -> None:
+    replace(stack, forgetting, "note_block", constant(None))
