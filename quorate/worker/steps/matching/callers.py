@@ -14,9 +14,10 @@ from quorate.client.signals import Signal
 
 CODES_MAX = 1_024
 # What an `await` or a call consists of in some versions of Python, besides its main instruction.
-_DETAILS = frozenset(
-    {"LOAD_CONST", "SEND", "RESUME", "JUMP_BACKWARD_NO_INTERRUPT", "END_SEND", "PRECALL"}
-)
+_DETAILS = frozenset({
+    "LOAD_CONST", "LOAD_COMMON_CONSTANT", "PUSH_NULL", "SEND", "RESUME",
+    "JUMP_BACKWARD_NO_INTERRUPT", "END_SEND", "PRECALL",
+})  # fmt: skip
 _DROPS = {("GET_AWAITABLE", "YIELD_VALUE", "POP_TOP"), ("result", "CALL", "POP_TOP")}
 
 
