@@ -82,7 +82,7 @@ class Subscription:
         self._has_gap = False
         if self._on_gap is None:
             raise MessagesMissed(
-                "messages may be missing here, for example because a node has restarted. Pass"
+                "messages may be missing here, for example because a node has started. Pass"
                 " `on_gap` to `subscribe`: a function that reloads what the messages report, or"
                 " `lambda: None` if you can do without them"
             )
