@@ -10,8 +10,7 @@ import inspect
 import logging
 from collections.abc import Callable, Collection, Coroutine, Iterable, Sequence
 from dataclasses import asdict
-from functools import cached_property, partial
-from operator import is_
+from functools import cached_property
 from types import CoroutineType, NoneType, UnionType
 from typing import (
     TYPE_CHECKING,
@@ -35,6 +34,7 @@ from quorate.conversion.results import ResultType, of_annotation
 from quorate.conversion.scrubbing import run_secrets
 from quorate.protocol.wire.timestamps import Duration, in_seconds
 from quorate.worker.batch_item import BatchItem
+from quorate.worker.batch_order import PairedItems, moved_positions
 from quorate.worker.context import Context, GiveUp
 from quorate.worker.exceptions import log_failure
 from quorate.worker.handler import Handler
@@ -131,9 +131,14 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
                 row_failures.append(None)
                 items.append(item)
                 attempt_limits.append(attempts_max)
-        context.items, context._source = tuple(items), _NO_STEPS
+        context.items, context._source = PairedItems(items, values), _NO_STEPS
         context.on_emit = context.on_progress = context.on_checkpoint = _refuse
-        finish = partial(self._outcomes, items, attempt_limits, row_failures)
+
+        def finish(results: Sequence[Any]) -> list[PlainOutcome]:
+            context.items = tuple(items)  # Middleware may read them, whatever became of the list.
+            outcomes = map(self._outcome, items, attempt_limits, results)
+            return [failed or next(outcomes) for failed in row_failures]
+
         return self._call_with(context, values, finish)
 
     def _call_with(
@@ -168,14 +173,14 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
             raise GiveUp(f"{rule}, not {type(returned).__name__}")
         if len(returned) != count:
             raise GiveUp(f"{rule}: it got {count}, and returned {len(returned)}")
-        moved = _moved_positions(given, left)
+        moved = moved_positions(given, left)
         if len({id(returned[position]) for position in moved}) <= 1:  # No order could matter.
             return returned
         # This is returned, because raising it would also fail the items that were not moved.
         mistake = GiveUp(
             f"{self.name} has reordered its list, so this item's result may be that of another."
-            " The item was processed. Change only a copy, such as sorted(…), and return the results"
-            " in the order in which the items came"
+            " The item was processed. Keep the list in its order, and return the results in that"
+            " order"
         )
         return [mistake if at in moved else result for at, result in enumerate(returned)]
 
@@ -185,17 +190,6 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
         if self.returns.is_encrypted:
             return self._encrypted(results[0])
         return marked(self.returns.result_form(results[0]), self.returns.unset_text(results[0]))
-
-    def _outcomes(
-        self,
-        items: list[BatchItem],
-        attempt_limits: list[int],
-        row_failures: list[PlainOutcome | None],
-        results: Sequence[Any],
-    ) -> list[PlainOutcome]:
-        """Put the *results* of the valid rows between the failures of the others, in row order."""
-        outcomes = map(self._outcome, items, attempt_limits, results)
-        return [failed or next(outcomes) for failed in row_failures]
 
     def _outcome(self, item: BatchItem, attempts_max: int, result: Any) -> PlainOutcome:
         if isinstance(result, BaseException):
@@ -235,13 +229,6 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
                 f" list[str] or list[Encrypted[str]], not as {inspect.formatannotation(hint)}"
             )
         return next(iter(get_args(hint)), Any)
-
-
-def _moved_positions(before: Sequence[Any], after: Sequence[Any]) -> set[int]:
-    """The positions at which the lists differ, if they hold the same objects in another order."""
-    if all(map(is_, before, after)) or sorted(map(id, before)) != sorted(map(id, after)):
-        return set()
-    return {position for position, item in enumerate(before) if item is not after[position]}
 
 
 def _without_exceptions(hint: Any) -> Any:

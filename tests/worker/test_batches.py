@@ -1,6 +1,7 @@
 """Batch handlers on a real worker, alone and with other features."""
 
 import asyncio
+import copy
 import json
 import threading
 from collections.abc import Iterator
@@ -120,6 +121,42 @@ def test_items_that_were_moved_in_the_list_fail_at_once(quorate_cluster, reorder
 
     assert [each for each in found if not each.startswith("moves has reordered")] == kept
     assert calls == [[3, 1, 2]]
+
+
+@pytest.mark.parametrize("read", [list, lambda items: items[0]])
+def test_the_items_of_a_reordered_list_cannot_be_read(quorate_cluster, read):
+    rows = []
+
+    @batch_task("sorts", size=3, wait=600)
+    def insert(context: Context, numbers: list[int]) -> None:
+        numbers.sort()
+        rows.append(read(context.items))
+
+    errors = outcomes(quorate_cluster, insert, [3, 1, 2])
+
+    assert rows == []
+    assert all("context.items no longer matches" in each for each in errors)
+
+
+def test_items_that_were_paired_before_a_sort_keep_their_ids(quorate_cluster):
+    rows, logged = {}, []
+
+    @middleware
+    def log_ids(context: Context) -> Iterator[None]:
+        yield
+        logged.extend(item.task_id for item in context.items)
+
+    @batch_task("pairs", size=3, wait=600)
+    def insert(context: Context, numbers: list[int]) -> None:
+        rows.update(zip(numbers, copy.deepcopy(context.items), strict=True))
+        numbers.sort()
+
+    quorate_cluster.serve(insert, middleware=[log_ids])
+    ids = {number: insert.submit(number).id for number in (3, 1, 2)}
+    quorate_cluster.run_until_idle()
+
+    assert {number: item.task_id for number, item in rows.items()} == ids
+    assert logged == list(ids.values())
 
 
 def double_in_place(numbers):
