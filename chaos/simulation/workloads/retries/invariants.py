@@ -55,6 +55,7 @@ class RetryPromises:
             for command, reply in replies
             if isinstance(command, SetLimit | DeleteLimit | ResumeLimit)
             and not isinstance(reply, Refused)
+            and not (isinstance(command, SetLimit) and reply.is_duplicate)
         ]
         for change in changes:
             self._change(change)
