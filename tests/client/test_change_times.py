@@ -91,17 +91,14 @@ async def test_a_late_attempt_of_an_older_submission_replaces_nothing(url, proxy
 
 
 async def test_a_row_counts_from_when_it_was_written(url):
-    async with (
-        Client(url) as client,
-        submitter(url, "+300s") as ahead,
-        submitter(url, "-300s") as behind,
-    ):
-        await behind("submit", "first")
+    async with Client(url) as client, submitter(url, "+300s") as ahead:
         old = await ahead("row", "old")
-        task_id = await behind("submit", "new")
-        await ahead("relay", old)
-        after_late_row = await client.data(task_id)
-        await ahead("relay", await behind("row", "newest"))
+        # A row's time is exact only to a round trip. The start of a process takes far longer.
+        async with submitter(url, "-300s") as behind:
+            task_id = await behind("submit", "new")
+            await ahead("relay", old)
+            after_late_row = await client.data(task_id)
+            await ahead("relay", await behind("row", "newest"))
 
         assert (after_late_row, await client.data(task_id)) == ("new", "newest")
 
