@@ -42,7 +42,13 @@ from quorate.cluster.state_machine.scheduling.commands import (
 )
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import CANCEL
-from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Removed, Retry
+from quorate.cluster.state_machine.tasks.commands import (
+    Accepted,
+    Cancel,
+    DeleteTask,
+    Removed,
+    Retry,
+)
 
 WAITING = (TaskStatus.SCHEDULED, TaskStatus.BLOCKED, TaskStatus.PENDING, TaskStatus.RETRYING)
 _ENDED = (TaskStatus.FAILED, TaskStatus.CANCELLED, TaskStatus.EXPIRED)
@@ -206,6 +212,8 @@ class Promises:
                     self._paused.discard(reply.queue)
             elif isinstance(reply, Draining) and isinstance(command, Drain):
                 self._drained.add(command.worker_id)
+            elif isinstance(reply, Accepted) and isinstance(command, Cancel):
+                self._note_cancel(command)
 
     # Leases and removals.
 
@@ -287,6 +295,11 @@ class Promises:
             if is_put_back or event.kind not in _NO_CHANGE:
                 seen.moved = index
                 seen.moved_ms = self._machine.wall_time_ms
+
+    def _note_cancel(self, command: Cancel) -> None:
+        """A forced cancel holds through a resume, although no event shows its step."""
+        if command.force and (seen := self._tasks.get(command.task_id)):
+            seen.is_cancelling |= seen.has_steps
 
     # Bulk operations.
 
