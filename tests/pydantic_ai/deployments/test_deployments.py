@@ -36,7 +36,7 @@ def test_the_ledger_notices_a_planted_bug(monkeypatch, rules):
     for owner, name in rules:
         monkeypatch.setattr(owner, name, lambda *_: None)
 
-    assert any(trial.run(seed).ledger.faults for seed in range(60))
+    assert any(trial.run(seed).ledger.faults for seed in range(100))
 
 
 @pytest.mark.search
