@@ -64,8 +64,8 @@ WORKER_LAYERS = {
     "what handlers import": (
         "steps.errors", "steps.interpreter.blocks", "steps.interpreter.compensation", "steps.step",
         "resources", "retry",
-        "batch_item", "kept_values", "cancellation", "task_log", "context", "signatures",
-        "progress", "renames", "inbox",
+        "batch_item", "kept_values", "cancellation", "task_log", "context", "batch_order",
+        "signatures", "progress", "renames", "inbox",
         "readings", "other_verbs", "outcome_options", "many_items", "handler", "typed_handlers",
         "tasks", "schedules", "middleware",
         "webhook_pace", "webhook_requests", "webhooks", "builtin_tasks",
