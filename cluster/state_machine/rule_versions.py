@@ -316,6 +316,8 @@ MISSING_LIMITS_FROM: Final = 11
 PROTECTED_FROM: Final = 11
 # Workflows can have the fourth version of replays. `step_values.py` says what it changes.
 FOURTH_REPLAY_FROM: Final = 11
+# Workflows can have the fifth version of replays.
+FIFTH_REPLAY_FROM: Final = 12
 # A timeout counts only once the worker has confirmed it (`tasks/timeouts.py`). However short the
 # leases are, one has three seconds to reach its worker (`scheduling/dropped_leases.py`).
 OVERDUE_FROM: Final = 11

@@ -9,6 +9,7 @@ from enum import StrEnum
 from typing import Final, NamedTuple
 
 from quorate.cluster.state_machine.rule_versions import (
+    FIFTH_REPLAY_FROM,
     FOURTH_REPLAY_FROM,
     REPLAY_FROM,
     THIRD_REPLAY_FROM,
@@ -38,8 +39,9 @@ SECOND_REPLAY: Final = 2  # That of Quorate 0.4.0.
 THIRD_REPLAY: Final = 3  # That of Quorate 0.5.0 to 0.9.0.
 # With this version, workers let a step keep its key through a resume that goes back: see
 # `RETRIES_FROM`. A step that completes in spite of a cancel returns its result.
-FOURTH_REPLAY: Final = 4
-NEWEST_REPLAY: Final = FOURTH_REPLAY
+FOURTH_REPLAY: Final = 4  # That of Quorate 0.10.0.
+FIFTH_REPLAY: Final = 5
+NEWEST_REPLAY: Final = FIFTH_REPLAY
 
 # Only the cluster adds steps with this name or these prefixes.
 CANCEL: Final = "cancel"
@@ -145,6 +147,8 @@ class StepPage(NamedTuple):
 
 def newest_replay(rules: int) -> int:
     """The newest version of replays that a cluster with this version of the *rules* has."""
+    if rules >= FIFTH_REPLAY_FROM:
+        return FIFTH_REPLAY
     if rules >= FOURTH_REPLAY_FROM:
         return FOURTH_REPLAY
     if rules >= THIRD_REPLAY_FROM:

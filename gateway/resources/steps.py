@@ -8,9 +8,10 @@ from typing import cast
 
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.state_machine.model import FINAL
-from quorate.cluster.state_machine.rule_versions import FOURTH_REPLAY_FROM
+from quorate.cluster.state_machine.rule_versions import FIFTH_REPLAY_FROM
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.step_values import (
+    FIFTH_REPLAY,
     FOURTH_REPLAY,
     SIGNAL_PREFIX,
     STEPS_MAX,
@@ -182,8 +183,8 @@ RESTART = Shape("Restart", LEASE_TOKEN, CHECKPOINT, SIGNALS_READ)
 
 async def check_replay(call: Call, replay: int) -> None:
     """Refuse a version of replays that the cluster's rules do not have yet."""
-    if replay >= FOURTH_REPLAY:
-        await call.service.check_rules(FOURTH_REPLAY_FROM, f"replay {replay}")
+    if replay >= FIFTH_REPLAY:
+        await call.service.check_rules(FIFTH_REPLAY_FROM, f"replay {replay}")
 
 
 def _restart_of(body: Body) -> tuple[FieldValues, Format]:

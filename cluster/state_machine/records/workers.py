@@ -12,7 +12,8 @@ from quorate.cluster.state_machine.step_values import FIRST_REPLAY
 # The scheduler treats the abilities of a worker as tags. Users cannot write these.
 STEPS_TAG: Final = "\0steps"
 LARGE_TAG: Final = "\0large"
-REPLAY_TAGS: Final = ("\0replay", "\0replay3", "\0replay4")  # For each version after the first.
+# For each version after the first.
+REPLAY_TAGS: Final = ("\0replay", "\0replay3", "\0replay4", "\0replay5")
 
 # The queue, the type and the required tags of tasks. A worker that serves one such task serves all.
 Work = tuple[str, str, tuple[str, ...]]

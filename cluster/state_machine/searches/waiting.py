@@ -20,6 +20,7 @@ from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, TaskRu
 from quorate.cluster.state_machine.scheduling import batches, isolation
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
+    FIFTH_REPLAY,
     FOURTH_REPLAY,
     SECOND_REPLAY,
     SIGNAL_PREFIX,
@@ -39,6 +40,7 @@ _REPLAYS = {
     SECOND_REPLAY: " as Quorate 0.4 does",
     THIRD_REPLAY: " as Quorate 0.5 does",
     FOURTH_REPLAY: " as Quorate 0.10 does",
+    FIFTH_REPLAY: " as Quorate 0.11 does",
 }
 BLOCKED_ON_MAX = 10
 _NAMED_MAX = 3  # How many steps the message names.

@@ -14,7 +14,7 @@ class Rules:
 
     def __init__(self, version: int) -> None:
         self.version = version
-        second, third, fourth = version >= 2, version >= 3, version >= 4
+        second, third, fourth, fifth = version >= 2, version >= 3, version >= 4, version >= 5
         self.orders_branches = second  # Otherwise each wait ends as soon as it can.
         self.sorts_sets = second  # Sets in the task's data and in results get a fixed order.
         self.compares_inputs = second  # Otherwise steps match only by their numbers.
@@ -51,6 +51,7 @@ class Rules:
         self.stops_at_effects = fourth  # At a submission or the like between steps.
         self.extends_timeout = fourth  # Only then is the cluster sure to take `untimed` alone.
         self.derives_webhook_ids = fourth  # Otherwise the first direct call has the caller's id.
+        self.reaches_saved = fifth  # A run goes on only past the steps that earlier runs have saved.
 
 
 _RULES = {version: Rules(version) for version in range(FIRST_REPLAY, NEWEST_REPLAY + 1)}

@@ -29,6 +29,7 @@ from quorate.cluster.state_machine.step_values import (
     AFTER_FAILURE,
     CANCEL,
     CLEANUP,
+    FIFTH_REPLAY,
     FIRST_REPLAY,
     FOURTH_REPLAY,
     OPEN,
@@ -77,7 +78,7 @@ class AttemptWorker(StepWorker):
 
     def new_run(self, lease: Lease) -> WorkflowRun:
         version = min(self.replay, lease.replay)
-        runs = WorkflowRun, _AttemptRun, _TreeRun, _ShieldedRun
+        runs = WorkflowRun, _AttemptRun, _TreeRun, _ShieldedRun, _FifthRun
         return runs[version - FIRST_REPLAY](self, lease)
 
 
@@ -269,3 +270,9 @@ class _ShieldedRun(_TreeRun):
         new = super()._marked(new, command)
         is_shielded = self._is_shielded and not new.name.startswith((PATCH_PREFIX, TIMER_PREFIX))
         return new._replace(compensates=CLEANUP) if is_shielded else new
+
+
+class _FifthRun(_ShieldedRun):
+    """A run under version 5, whose rules differ only in the worker."""
+
+    _version = FIFTH_REPLAY
