@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import itertools
 import uuid
-from inspect import signature
 from types import SimpleNamespace
 
 import msgpack
@@ -28,11 +27,9 @@ from quorate.gateway.submitting import submissions
 from quorate.protocol.wire.encoding import Format, encode
 from quorate.worker.outcomes import Completed, Failed
 
-RULES = 6  # Those of 0.5.0. Released rules never change.
+# For each version of replays, the rules of its recording. Released rules never change.
+RULES = {1: 6, 2: 6, 3: 6, 4: 11}
 PACKED = Format.MSGPACK
-_SERVICE = SimpleNamespace(defaults=SubmitDefaults(), rules=RULES)
-_OF_RELEASE = {"rules": RULES} if "rules" in signature(submissions.listed_tasks).parameters else {}
-_CALL = SimpleNamespace(headers={}, service=_SERVICE)
 
 
 def as_sent(value):
@@ -48,9 +45,10 @@ class DirectCluster:
         self._machine = StateMachine(lease_ms=10**9)
         self._on_events = on_events
         self._timer = None
+        self._service = SimpleNamespace(defaults=SubmitDefaults(), rules=RULES[version])
         numbers = itertools.count(1)
         submissions.new_id = lambda: str(uuid.UUID(int=next(numbers)))
-        self.apply(RaiseVersion(RULES))
+        self.apply(RaiseVersion(RULES[version]))
         self.apply(
             Register("w", "w", ("default",), (), (), 99, "n", runs_steps=True, replay=version)
         )
@@ -77,9 +75,7 @@ class DirectCluster:
 
     def submit(self, submission):
         items = [(0, as_sent(submission.body()))]
-        tasks = submissions.listed_tasks(
-            items, {}, _SERVICE.defaults, PACKED, path="", **_OF_RELEASE
-        )
+        tasks = submissions.listed_tasks(items, {}, self._service.defaults, PACKED, path="")
         assert self.apply(Submit(tasks)) is None
 
     def leases(self):
@@ -93,7 +89,8 @@ class DirectCluster:
     def add_steps(self, body):
         value = as_sent(body)
         task_id = value.pop("id")
-        adding = new_steps._adding_of(SimpleNamespace(value=value, format=PACKED, call=_CALL))
+        call = SimpleNamespace(headers={}, service=self._service)
+        adding = new_steps._adding_of(SimpleNamespace(value=value, format=PACKED, call=call))
         return self.apply(adding(task_id))
 
     def report(self, task_id, token, outcome):
@@ -108,7 +105,8 @@ class DirectCluster:
         else:
             fields = dict(outcome.fields)
             until, cursor = tuple(map(tuple, fields.pop("until"))), fields.pop("cursor", None)
-            command = Suspend(task_id, token, until, cursor_of(cursor), **fields)
+            read = tuple(fields.pop("read", {}).items())
+            command = Suspend(task_id, token, until, cursor_of(cursor), read=read, **fields)
         return self.apply(command)
 
 

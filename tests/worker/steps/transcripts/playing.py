@@ -182,9 +182,11 @@ class _Play:
                 return
             user.ledger.endings.append(page["status"])
             names = (each["name"] for each in page["steps"] if each["kind"] != "signal")
-            cluster.apply(
-                Retry(self._id, from_step=next(names, None) if retry == "fresh" else None)
-            )
+            from_step = next(names, None) if retry == "fresh" else None
+            if self._version >= 4:
+                cluster.apply(Retry.resuming(self._id, from_step))
+            else:
+                cluster.apply(Retry(self._id, from_step=from_step))
 
     def handle(self, _task_id):
         return self
