@@ -349,3 +349,7 @@ UNSET_FIELDS_FROM: Final = 11
 FORGOTTEN_FROM: Final = 11
 # A failed batch does not run an item again that allows no retries (`tasks/outcomes.py`).
 FINAL_BATCHES_FROM: Final = 11
+
+# A new step or checkpoint resets the count of lost workers that makes a dead letter, and does not
+# end a task's isolation (`tasks/suspects.py`).
+ADVANCING_FROM: Final = 12

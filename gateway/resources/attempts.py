@@ -13,8 +13,9 @@ from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily, M
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.model import SLOTS_MAX
+from quorate.cluster.state_machine.payloads import digest_of
 from quorate.cluster.state_machine.records.durations import BOUNDS_MS
-from quorate.cluster.state_machine.rule_versions import UNSET_FIELDS_FROM
+from quorate.cluster.state_machine.rule_versions import ADVANCING_FROM, UNSET_FIELDS_FROM
 from quorate.cluster.state_machine.step_values import STEPS_MAX
 from quorate.cluster.state_machine.tasks.commands import (
     Accepted,
@@ -43,7 +44,7 @@ from quorate.protocol.validation import field_types
 from quorate.protocol.validation.fields import Field, FieldValues, Shape
 from quorate.protocol.validation.task_options import check_name, check_seconds
 from quorate.protocol.validation.tickets import UPLOAD, replacing
-from quorate.protocol.wire.encoding import encode, pack
+from quorate.protocol.wire.encoding import canonical, encode, pack, plain
 from quorate.protocol.wire.retry_safety import RetrySafety
 
 resource = Resource("/tasks", key=TASK_ID)
@@ -62,7 +63,13 @@ ERROR = Field(
     "Error message. Any other value is converted to text, and it is shortened to 1 MiB.",
 )
 RETRY = Field("retry", field_types.boolean, "Whether the task may be tried again.", default=True)
-PROGRESS = Field("progress", field_types.anything, "Any value; 1 MiB at most.", is_required=True)
+PROGRESS = Field(
+    "progress",
+    field_types.anything,
+    "Any value; 1 MiB at most. An object with `checkpoint`, and at most `progress` beside it, is a "
+    "checkpoint. One with another value shows that the task is no poison task.",
+    is_required=True,
+)
 SIGNALS_READ = Field(
     "read",
     field_types.object_of(
@@ -237,10 +244,15 @@ def _result_of(body: Body) -> _Completion:
     return (fields[LEASE_TOKEN], payload, str(body.format)), False, read, unset
 
 
-def _progress_of(body: Body) -> _Value:
+def _progress_of(body: Body) -> tuple[_Value, bytes | None]:
+    """The progress, and the digest of its checkpoint if it has one."""
     fields = problems.parse(REPORT, body.value)
     payload = bounded(encode(fields[PROGRESS], body.format), "progress")
-    return fields[LEASE_TOKEN], payload, str(body.format)
+    value, digest = plain(fields[PROGRESS]), None
+    if isinstance(value, dict) and value.keys() <= {"progress", "checkpoint"}:
+        checkpoint = value.get("checkpoint")
+        digest = None if checkpoint is None else digest_of(canonical(checkpoint).encode())
+    return (fields[LEASE_TOKEN], payload, str(body.format)), digest
 
 
 def _failure_of(body: Body) -> _Failure:
@@ -358,9 +370,14 @@ async def release(call: Call, task_id: str, body: FieldValues) -> Reply[types.Se
     body=BodyParser(REPORT, _progress_of, stored=PROGRESS.name),
     problems=[*LEASE_PROBLEMS, "cluster_full"],
 )
-async def progress(call: Call, task_id: str, report: _Value) -> Reply[types.Settled]:
+async def progress(
+    call: Call, task_id: str, report: tuple[_Value, bytes | None]
+) -> Reply[types.Settled]:
     """Report the progress of a running task."""
-    return settled_reply(await call.service.propose(Report(task_id, *report)))
+    value, digest = report
+    digest = digest if call.service.rules >= ADVANCING_FROM else None
+    command = Report(task_id, *value, checkpoint_digest=digest)
+    return settled_reply(await call.service.propose(command))
 
 
 def _may_linger(call: Call, task_ids: Iterable[str]) -> bool:

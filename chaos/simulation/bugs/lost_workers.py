@@ -72,6 +72,11 @@ def _deadly_tasks_for_ever(stack: ExitStack) -> None:
     replace(stack, suspects, "DELIVERIES_KILLED_MAX", lambda maximum: 100 * maximum)
 
 
+@planted("advances-ignored", removes="a task that advances is no poison", profile=PROFILE)
+def _advances_ignored(stack: ExitStack) -> None:
+    replace(stack, suspects, "note_advance", constant(None))
+
+
 @planted(
     "suspected-at-once", removes="after one lost worker, tasks run side by side", profile=PROFILE
 )

@@ -23,6 +23,7 @@ from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.new_task import TypeOptions
 from quorate.cluster.state_machine.rule_versions import (
+    ADVANCING_FROM,
     NEWEST_VERSION,
     OLDEST_SERVED_VERSION,
 )
@@ -47,6 +48,7 @@ LONG_SECONDS = 70.0  # How long a long task runs: longer than a worker is reserv
 EARLY_SECONDS = 20.0  # For this long after its start, a long task crashes beside any other.
 ERROR_FIELD = "fails_with"  # If a task's data has this field, each attempt fails with its value.
 OVERRUN_SECONDS = 6.0  # How long a handler runs that ignores its timeout.
+ADVANCES = 6  # How many different checkpoints a deadly task may save.
 EXCEPTION_BYTES_MAX = 32 << 10  # As in the API.
 IN_PROCESSES = 0.15  # The share of sessions that claim to run their handlers in child processes.
 
@@ -135,6 +137,7 @@ class Worker(Client):
         running = {lease.token for lease in self._running_until}
         for lease in leases:
             if lease.type == DEADLY:
+                await self._save_checkpoint(lease)
                 return False
             if lease.token in running:
                 continue
@@ -150,6 +153,14 @@ class Worker(Client):
             del self._running_until[lease]
             await self._complete(lease)
         return True
+
+    async def _save_checkpoint(self, lease: Lease) -> None:
+        """Half of the deadly tasks advance in their first runs. The progress always changes."""
+        if self.has_version(ADVANCING_FROM):
+            advances = seeded_rng(0, lease.task_id).choice((0, ADVANCES))
+            digest = bytes([min(lease.deliveries, advances)])
+            report = partial(Report, lease.task_id, lease.token, checkpoint_digest=digest)
+            await self.write(lambda tag: report(tag.encode()))
 
     def _is_crowded(self, leases: tuple[Lease, ...]) -> bool:
         """Whether a long task shares the worker with another task in its first seconds."""

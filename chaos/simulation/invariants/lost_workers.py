@@ -57,6 +57,8 @@ class Losses:
                 self._suspicions.stopping.add(command.worker_id)
             if isinstance(command, AddSteps) and isinstance(reply, Accepted):
                 self._suspicions.stepped(command, reply)
+            if isinstance(command, Report) and isinstance(reply, Accepted):
+                self._suspicions.reported(command, reply)
             if isinstance(command, Register | Heartbeat | Offer):
                 worker = command.worker_id
             elif isinstance(command, Complete | Fail | Report | AddSteps | Suspend | Restart):

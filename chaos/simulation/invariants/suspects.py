@@ -20,14 +20,16 @@ from quorate.chaos.simulation.invariants.entries import Finding
 from quorate.chaos.simulation.workloads.batches.invariants import slot_of
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.model import SLOTS_MAX
+from quorate.cluster.state_machine.model import FINAL, SLOTS_MAX
 from quorate.cluster.state_machine.records.tasks import TaskRun
+from quorate.cluster.state_machine.rule_versions import ADVANCING_FROM
 from quorate.cluster.state_machine.scheduling.commands import Register
-from quorate.cluster.state_machine.tasks.commands import Accepted
+from quorate.cluster.state_machine.tasks.commands import Accepted, Report
 from quorate.cluster.state_machine.workflows.commands import AddSteps
 
 MINUTE_MS = 60_000
 CRASHES_MAX = 3
+LOSSES_MAX = 100
 SUSPECTED_FROM = 2  # The count of losses that makes a task a suspect.
 SUSPECTED_IN_PROCESSES_FROM = 5  # The same, if the worker runs its handlers in child processes.
 _LOST = "worker lost"
@@ -50,7 +52,7 @@ class _Losses:
 
     @property
     def is_guilty(self) -> bool:
-        return max(self.alone, self.unexplained) >= CRASHES_MAX
+        return max(self.alone, self.unexplained) >= CRASHES_MAX or self.count >= LOSSES_MAX
 
 
 class Suspicions:
@@ -71,6 +73,7 @@ class Suspicions:
         self.stopping: set[str] = set()  # The workers that were told to stop.
         self._returned: list[str] = []  # The tasks of the workers that this entry has lost.
         self._added: set[tuple[str, str | None]] = set()  # This entry's new steps, by task.
+        self._checkpoints: dict[str, bytes] = {}  # The newest digest of each unfinished task.
 
     def registered(self, command: Register) -> None:
         """Record how a worker describes itself."""
@@ -78,10 +81,21 @@ class Suspicions:
         self._served_ms.setdefault(command.worker_id, self._machine.cluster_time_ms)
 
     def stepped(self, command: AddSteps, reply: Accepted) -> None:
-        """Record new steps, which show that their worker has survived the task."""
+        """Record new steps, which show that the task advances."""
         if not reply.is_duplicate:
             names = [new.name for new in command.steps if not (new.cancel or new.attempt)]
             self._added |= {(command.task_id, name) for name in names}
+
+    def reported(self, command: Report, reply: Accepted) -> None:
+        """Record a checkpoint. One with another value shows that the task advances."""
+        digest, task = command.checkpoint_digest, command.task_id
+        if digest not in (None, self._checkpoints.get(task)) and not reply.is_duplicate:
+            self._checkpoints[task] = digest or b""
+            self._advanced(task)
+
+    def _advanced(self, task: str) -> None:
+        if task in self._losses:
+            self._losses[task].alone = self._losses[task].unexplained = 0
 
     def before(self) -> None:
         """Record the state before the next entry is applied."""
@@ -91,14 +105,18 @@ class Suspicions:
     def check_event(self, event: Event, held: list[str]) -> Iterator[Finding]:
         """Check one event. *held* are the tasks that its worker had before, the oldest first."""
         worker, task = event.worker_id or "", event.task_id or ""
+        if event.kind in (*FINAL, "restarted", "removed"):
+            self._checkpoints.pop(task, None)
         if event.kind == "leased":
             self._slots[task] = slot_of(self._machine, task)
             yield from self._leased(worker, task, held)
         elif event.kind == "worker_lost":
             self._lost(worker, held)
         elif event.kind == "step" and (task, event.step) in self._added:
-            self._losses.pop(task, None)
-            self._on_trial.discard(task)
+            self._advanced(task)
+            if self._machine.version < ADVANCING_FROM:
+                self._losses.pop(task, None)
+                self._on_trial.discard(task)
         elif event.kind == "step" and event.status == "processing" and task in self._returned:
             if self._losses[task].is_guilty:  # Its functions have failed instead of the task.
                 del self._losses[task]

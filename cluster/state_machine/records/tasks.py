@@ -257,6 +257,7 @@ class TaskRun:
     # Whether the task is prefetched, and its timeout has not taken effect: see `leases.grant`.
     awaits_start: bool = False
     is_overdue: bool = False  # Whether the running task is past its timeout: see `timeouts.py`.
+    checkpoint_digest: bytes | None = None  # As in the newest `Report` of an unfinished task.
     steps: Steps | None = None
     timeout: int | None = None  # The cluster time at which the run times out, encoded by `due_key`.
 
@@ -309,7 +310,7 @@ def blank_run() -> TaskRun:
     run.worker_id = run.lease_token = run.accepted_token = run.late_token = run.timeout = None
     run.started_at_ms = run.finished_at_ms = run.retry_at_ms = run.leased_at_ms = None
     run.progress = run.progress_content_type = run.result = run.result_content_type = None
-    run.error = run.code_version = run.witness_of = None
+    run.error = run.code_version = run.witness_of = run.checkpoint_digest = None
     run.attempts = run.deliveries = run.killed = run.stepped_at_ms = run.kept_until_ms = 0
     run.losses = run.suspects_max = run.killed_in_company = 0
     run.cancel_requested = run.is_suspect = run.is_kept = run.other_code_was_cut_off = False

@@ -165,6 +165,8 @@ class Report(Command[Accepted | Refused]):
     progress: bytes
     content_type: str = UNKNOWN_CONTENT_TYPE
     namespace: str = DEFAULT_NAMESPACE
+    # If *progress* contains a checkpoint: a few bytes that are the same for equal checkpoints.
+    checkpoint_digest: bytes | None = field(default=None, metadata={"since": 12})
 
 
 @dataclass(frozen=True, slots=True)

@@ -472,6 +472,9 @@ def report(state: State, command: Report) -> Accepted | Refused:
     run.progress = state.store(command.progress)
     state.disk.bytes_used += payloads.stored_size(run.progress) - before
     run.progress_content_type = command.content_type
+    if command.checkpoint_digest not in (None, run.checkpoint_digest):
+        run.checkpoint_digest = command.checkpoint_digest
+        suspects.note_advance(run)
     renew_session(state, task, run)
     state.emit_event("progress", task, worker_id=run.worker_id, attempt=run.attempts + 1)
     return Accepted(task.id, task.status)

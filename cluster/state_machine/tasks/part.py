@@ -64,6 +64,7 @@ _RUNS = Layout(
         5: "item",
         9: "kept_until_ms",
         10: "awaits_start",
+        11: "is_overdue",
     },
     derived=("steps", "timeout"),  # Steps have their own sections.
     shared=("worker_id", "progress_content_type", "result_content_type", "code_version"),

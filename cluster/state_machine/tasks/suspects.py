@@ -17,6 +17,9 @@ alone when it does. Such losses are counted separately, and the other tasks of t
 become *witnesses*: suspects without a limit, which are only kept away from trials. If a witness
 loses another worker, it may have caused the first loss too, and the count starts again. Otherwise
 the task on trial becomes a dead letter after `DELIVERIES_KILLED_MAX` such losses.
+
+A task *advances* with each new step, and each checkpoint that has another value. That resets both
+counts, because it gets to its end in this way. It stays a suspect, and `LOSSES_MAX` ends it anyway.
 """
 
 from __future__ import annotations
@@ -30,6 +33,7 @@ from quorate.cluster.state_machine.model import (
 )
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun, ends_cancelled
 from quorate.cluster.state_machine.records.workers import Worker
+from quorate.cluster.state_machine.rule_versions import ADVANCING_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, step_attempts, transitions
 
@@ -37,6 +41,7 @@ LOSSES_SUSPECTED = 2  # A task becomes a suspect when it has lost this many work
 # The same for a worker whose handlers run in child processes. They seldom crash the worker itself,
 # but they can, for example by using up the memory of its container.
 LOSSES_SUSPECTED_IN_PROCESSES = 5
+LOSSES_MAX = 100  # So many lost workers in a row end a task, even if it advances.
 
 
 def is_on_trial(run: TaskRun) -> bool:
@@ -69,7 +74,7 @@ def lose_delivery(state: State, task: Task, run: TaskRun) -> None:
 
     The token stays valid until the task is leased again.
     """
-    verdict = _verdict(run)
+    verdict = _verdict(state, run)
     if verdict is not None and step_attempts.cut_off(state, task, run, verdict, is_final=True):
         acquit(state, task, run)  # The functions are blamed, and do not run again.
         leases.give_back(state, task, why="worker lost")
@@ -93,6 +98,11 @@ def forget_losses(run: TaskRun) -> None:
     """End the series of lost workers of a task."""
     run.killed = run.losses = run.killed_in_company = 0
     run.witness_of = None
+
+
+def note_advance(run: TaskRun) -> None:
+    """Count anew the losses that make a dead letter."""
+    run.killed = run.killed_in_company = 0
 
 
 def acquit(state: State, task: Task, run: TaskRun) -> None:
@@ -159,7 +169,7 @@ def _call_witnesses(accused: Task, runs: list[TaskRun]) -> None:
             run.suspects_max = SLOTS_MAX
 
 
-def _verdict(run: TaskRun) -> str | None:
+def _verdict(state: State, run: TaskRun) -> str | None:
     """The error with which the task becomes a dead letter; None if it is tried again."""
     if run.killed >= DELIVERIES_KILLED_MAX:
         return f"the worker was lost {run.killed} times while it ran only this task"
@@ -168,6 +178,8 @@ def _verdict(run: TaskRun) -> str | None:
             f"the worker was lost {run.killed_in_company} times while it ran this task "
             "and no other that is suspected of crashing workers"
         )
+    if run.losses >= LOSSES_MAX and state.machine_version >= ADVANCING_FROM:
+        return f"the worker was lost {run.losses} times in a row while it ran this task"
     return None
 
 

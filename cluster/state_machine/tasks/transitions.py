@@ -274,7 +274,7 @@ def finish(
     state.bytes_used += sizes.ENDED_BYTES
     move(state, task, status, next_sort_key(state))
     run.is_suspect = False
-    run.item = run.drops = None
+    run.item = run.drops = run.checkpoint_digest = None
     run.failed_on = ()
     state.emit_event(status, task, worker_id, attempt, error)
     state.count_ended(task, sizes.task_bytes(task))

@@ -313,7 +313,7 @@ def _add(
     was_workflow = task.spec.has_steps
     task_steps = runs.begin(state, task, run, command.replay)
     if any(new.attempt is None for new in new_steps):  # An attempt that stays open is no progress.
-        runs.advance(state, task, run)
+        runs.advance(state, task, run, goes_on=True)
         runs.reset_attempts(state, run)
     leases.restart_timeout(state, task, run, command.untimed_ms)
     is_too_late = _has_missed_cancellation(task_steps, command)

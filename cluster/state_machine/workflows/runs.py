@@ -18,7 +18,7 @@ from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import Steps, children_of
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import STEPS_FROM
+from quorate.cluster.state_machine.rule_versions import ADVANCING_FROM, STEPS_FROM
 from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import CANCEL, SIGNAL_PREFIX, StepKind, signal_step
@@ -61,9 +61,12 @@ def begin(state: State, task: Task, run: TaskRun, replay: int) -> Steps:
     return steps.of(state, task)
 
 
-def advance(state: State, task: Task, run: TaskRun) -> None:
-    """Record progress of the handler: it is no longer suspected of crashes or failed starts."""
-    suspects.acquit(state, task, run)
+def advance(state: State, task: Task, run: TaskRun, *, goes_on: bool = False) -> None:
+    """Record progress of the handler. If its run *goes_on*, that may still crash its worker."""
+    if goes_on and state.machine_version >= ADVANCING_FROM:
+        suspects.note_advance(run)
+    else:
+        suspects.acquit(state, task, run)
     run.other_code_was_cut_off = False
     if run.unstarted_by:
         outcomes.forget_unstarted(state, run)
@@ -175,6 +178,7 @@ def restart(state: State, command: Restart) -> Accepted | Refused:
     state.bytes_used += grown
     state.disk.bytes_used += stored
     run.progress = None if checkpoint is None else state.store(checkpoint)
+    run.checkpoint_digest = None
     run.progress_content_type = None if checkpoint is None else command.content_type
     signal_reads.record(state, task, task_steps, command.read)
     _start_over(state, task, task_steps, dict(command.read))

@@ -51,7 +51,9 @@ class Rules:
         self.stops_at_effects = fourth  # At a submission or the like between steps.
         self.extends_timeout = fourth  # Only then is the cluster sure to take `untimed` alone.
         self.derives_webhook_ids = fourth  # Otherwise the first direct call has the caller's id.
-        self.reaches_saved = fifth  # A run goes on only past the steps that earlier runs have saved.
+        self.reaches_saved = (
+            fifth  # A run goes on only past the steps that earlier runs have saved.
+        )
 
 
 _RULES = {version: Rules(version) for version in range(FIRST_REPLAY, NEWEST_REPLAY + 1)}

@@ -408,3 +408,24 @@ async def test_what_a_worker_was_given_and_does_not_name_is_given_again_at_once(
     assert again == (200, {"tasks": unseen})
     assert one == (200, {"tasks": unseen[:1]})
     assert nothing == (200, {"tasks": []})
+
+
+async def test_only_another_checkpoint_has_another_digest(
+    http: aiohttp.ClientSession, queue: str, replica: Replica
+) -> None:
+    task_id, worker_id = await submit(http, queue), await register(http, queue)
+    _, leased = await call(http, "POST", f"/workers/{worker_id}/lease", wait=5)
+    token, digests = leased["tasks"][0]["lease_token"], []
+
+    for value in (
+        {"checkpoint": 1, "rows": 5},
+        {"checkpoint": None, "progress": {"checkpoint": 1}},
+        {"checkpoint": {"a": 1, "b": 2}},
+        {"checkpoint": {"b": 2, "a": 1}, "progress": 50},
+        {"checkpoint": {"a": 2, "b": 2}, "progress": 50},
+    ):
+        await call(http, "POST", f"/tasks/{task_id}/progress", lease_token=token, progress=value)
+        digests.append(replica.machine.state.task(task_id).run.checkpoint_digest)
+
+    assert digests[:2] == [None, None]
+    assert None is not digests[2] == digests[3] != digests[4]

@@ -85,7 +85,7 @@ def test_a_row_has_every_field_that_an_ended_task_can_have(driver):
     end(driver, "a", archives=False)
     task = driver.machine.state.task("a")
     never_set = {"has_key", "timer", "late_token", "retry_at_ms", "timeout", "item", "failed_on"}
-    never_set |= {"drops", "awaits_start", "is_overdue"}
+    never_set |= {"drops", "awaits_start", "is_overdue", "checkpoint_digest"}
     records = {"spec", "extras", "created", "status", "run", "output", "logs", "steps"}
     plain = [
         (of, f) for of in (Task, TaskRun) for f in fields(of) if f.name not in never_set | records
