@@ -17,11 +17,6 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.model import FINAL
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, Idempotency, NewTask
-from quorate.cluster.state_machine.rule_versions import (
-    DELETED_KEYS_FROM,
-    NEXT_RUNS_FROM,
-    SCOPED_KEYS_FROM,
-)
 from quorate.cluster.state_machine.tasks.commands import (
     SetKeyRetention,
     Submit,
@@ -115,10 +110,10 @@ class DuplicatePromises:
             yield "tasks of different tenants are no duplicates", what
         owner = self._types[earlier], self._tenants[earlier]
         is_alike = owner == (task.spec.type, task.spec.tenant)
-        if not (unique.in_queue or is_alike) and self._machine.version >= SCOPED_KEYS_FROM:
+        if not (unique.in_queue or is_alike):
             yield "a unique key counts within one type and tenant", what
         is_next_run = extras.origin == earlier and task.delay_ms and not unique.period_ms
-        if is_next_run and self._rules >= NEXT_RUNS_FROM:
+        if is_next_run:
             yield "a unique task can submit its next run", what
         if earlier in self._withdrawn:
             yield "a cancelled or deleted task has no duplicates", what
@@ -160,7 +155,7 @@ class DuplicatePromises:
         is_deleted = event.kind == "removed" and event.status not in ("completed", "expired")
         if event.kind != "removed":
             self._purged.discard(task_id)
-        elif event.status not in FINAL and self._rules >= DELETED_KEYS_FROM:
+        elif event.status not in FINAL:
             self._purged.add(task_id)
         if event.kind == "cancel_requested":
             self._cancelling.add(task_id)

@@ -18,7 +18,6 @@ from quorate.cluster.state_machine.model import FINAL, TaskStatus
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, TaskSpec
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.rule_versions import UNDELETED_WORKFLOWS_FROM
 from quorate.cluster.state_machine.searches.queries import (
     CountTasks,
     GetStatus,
@@ -131,7 +130,7 @@ class ArchivePromises:
         return True
 
     def _is_deletable(self, task_id: str, task: _Task) -> bool:
-        if task.status in FINAL or self._machine.version < UNDELETED_WORKFLOWS_FROM:
+        if task.status in FINAL:
             return task.status != "processing"
         stored = self._machine.state.task(task_id)
         return task.status != "processing" and not (stored and stored.spec.has_steps)

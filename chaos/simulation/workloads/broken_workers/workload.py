@@ -18,7 +18,6 @@ from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import HeldLease
 from quorate.cluster.state_machine.new_task import NewTask, Policy
-from quorate.cluster.state_machine.rule_versions import HELD_BACK_FROM
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Leave, Offer, Register
 from quorate.cluster.state_machine.scheduling.queries import HeldLeases
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Submit
@@ -111,8 +110,7 @@ class MendedWorker(SoundWorker):
 class HoldPromises:
     """Follows the outcomes of each worker and type in the fleet's queue."""
 
-    def __init__(self, machine: StateMachine) -> None:
-        self._machine = machine
+    def __init__(self, _machine: StateMachine) -> None:
         self._failures: Counter[tuple[str, str]] = Counter()  # In a row, by worker and type.
         # By worker: the times at which others have completed mails since its tenth failure.
         self._elsewhere: dict[str, dict[str, list[int]]] = {}
@@ -122,8 +120,6 @@ class HoldPromises:
 
     def after(self, _replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check the events of one log entry."""
-        if self._machine.version < HELD_BACK_FROM:
-            return
         for event in events:
             worker = event.worker_id or ""
             if event.kind in ("worker_left", "worker_lost"):

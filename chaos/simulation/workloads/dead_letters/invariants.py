@@ -13,7 +13,6 @@ from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import COMPLETED, FAILED
 from quorate.cluster.state_machine.operations.records import OperationKind, Operations
-from quorate.cluster.state_machine.rule_versions import PROTECTED_FROM
 
 DEAD_STAY = "a dead letter is never evicted"
 CHILDREN_STAY = "an uncompleted child stays until its workflow completes or is resumed"
@@ -30,8 +29,6 @@ class DeadLetterPromises:
 
     def after(self, _replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
-        if self._machine.version < PROTECTED_FROM:
-            return
         for event in events:
             if event.queue == QUEUE and event.task_id:
                 yield from self._check_event(event, event.task_id)

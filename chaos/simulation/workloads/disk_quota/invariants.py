@@ -29,7 +29,6 @@ from quorate.cluster.state_machine.output.commands import Emit, KeepLogs
 from quorate.cluster.state_machine.records import disk_use
 from quorate.cluster.state_machine.records.sizes import task_bytes
 from quorate.cluster.state_machine.records.tasks import Task, is_dead_letter
-from quorate.cluster.state_machine.rule_versions import PROTECTED_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.store.records import Store
 from quorate.cluster.state_machine.tasks import uploads
@@ -82,8 +81,7 @@ class _Scan:
         self.unended = self.used - history + state.of(Archive).key_bytes  # Cannot be evicted.
         self.used += state.of(Archive).task_bytes + state.of(Archive).key_bytes
         self.dead = self.kept = 0  # The space of the ended tasks that are never evicted.
-        if state.machine_version >= PROTECTED_FROM:
-            self._set_protected_aside(state)
+        self._set_protected_aside(state)
         # How many characters a task may get from the options of its type.
         self.options = max((len(repr(options)) for options in state.of(OptionsByType)), default=0)
         self.undoing = {  # The workflows that may have to compensate.
@@ -171,7 +169,7 @@ class DiskPromises:
             gone = [task_class(*of[0]) for change in command.changes for of in change.removed or ()]
             if not was_full:
                 yield "archived tasks are evicted only from a full disk", f"{gone}"
-            elif any(of.is_dead for of in gone) and self._machine.version >= PROTECTED_FROM:
+            elif any(of.is_dead for of in gone):
                 yield "only history is evicted", f"{gone}"
 
 

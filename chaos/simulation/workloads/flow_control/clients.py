@@ -25,7 +25,6 @@ from quorate.cluster.state_machine.records.settings import (
     QueueSettings,
     Rate,
 )
-from quorate.cluster.state_machine.rule_versions import NEXT_RUNS_FROM, SCOPED_KEYS_FROM
 from quorate.cluster.state_machine.tasks.commands import Cancel, SetKeyRetention, Submit
 
 
@@ -64,12 +63,11 @@ class LimitAdmin(Client):
         unique = Unique(self.name.encode(), UniqueAmong.UNFINISHED)
         for number in count(1):
             await self.rest(5 * self.plan.pause_seconds)
-            if self.has_version(NEXT_RUNS_FROM):
-                task_id, origin = (f"{self.name}-run-{n}" for n in (number, number - 1))
-                task = NewTask.of(
-                    task_id, "echo", b"", "text/plain", unique=unique, origin=origin, delay_ms=500
-                )
-                await self.propose(Submit((task,)))
+            task_id, origin = (f"{self.name}-run-{n}" for n in (number, number - 1))
+            task = NewTask.of(
+                task_id, "echo", b"", "text/plain", unique=unique, origin=origin, delay_ms=500
+            )
+            await self.propose(Submit((task,)))
 
     def _named_task(self) -> NewTask:
         self._tasks += 1
@@ -82,7 +80,7 @@ class LimitAdmin(Client):
         )
         task_id, queue = f"{self.name}-{self._tasks}", rng.choice(QUEUES)
         type_ = "echo"
-        if "unique" in name and self.has_version(SCOPED_KEYS_FROM):
+        if "unique" in name:
             type_, name["tenant"] = rng.choice(TYPES), rng.choice(TENANTS[:2])
         return NewTask.of(task_id, type_, b"", "text/plain", queue=queue, delay_ms=500, **name)
 

@@ -32,7 +32,6 @@ from quorate.cluster.state_machine.records.settings import (
 )
 from quorate.cluster.state_machine.records.steps import RETRIED
 from quorate.cluster.state_machine.records.tasks import steps_of
-from quorate.cluster.state_machine.rule_versions import MISSING_LIMITS_FROM, NEXT_RUNS_FROM
 
 _ENDS = ("completed", "failed", "cancelled", "expired", "removed")
 
@@ -89,7 +88,6 @@ class FlowPromises:
         self._pending: dict[str, bool] = {}
         self._limits: dict[str, LimitSettings] = {}
         self._queues: dict[str, QueueSettings] = {}
-        self._holds_for_missing = False  # Under the rules at the start of the entry.
 
     def follow(self, machine: StateMachine) -> None:
         """Switch to *machine*, which is a copy of the state machine that was checked so far."""
@@ -115,11 +113,10 @@ class FlowPromises:
             if is_overrun and event.task_id in self._tasks:
                 self._timed_out[event.lease_token] = self._tasks[event.task_id]
             yield from self._check_event(event, is_certain=is_certain)
-        self._holds_for_missing = self._machine.version >= MISSING_LIMITS_FROM
 
     def _check_deletion(self, name: str) -> Iterator[Finding]:
         for task_id in (*self._pending, *self._running):
-            if self._holds_for_missing and name in dict(self._tasks[task_id].spec.limits):
+            if name in dict(self._tasks[task_id].spec.limits):
                 yield "a limit stays while tasks name it", f"{task_id} names {name}"
 
     def _apply_settings(self, command: Command[Any]) -> None:
@@ -216,7 +213,7 @@ class FlowPromises:
         if unique.among is UniqueAmong.WAITING:
             others = [task_id for task_id in others if task_id not in self._running]
             others = [task_id for task_id in others if not self._tasks[task_id].spec.has_steps]
-        if origin in others and self._machine.version >= NEXT_RUNS_FROM:
+        if origin in others:
             since_origin = set(takewhile(lambda id_: id_ != origin, reversed(self._tasks)))
             others = [task_id for task_id in others if task_id in since_origin]
         if unique.among is not UniqueAmong.RECENT and others:
@@ -279,7 +276,7 @@ class FlowPromises:
             if self._is_key_kept(task):
                 yield "a run keeps its key after a timeout", f"{task.id} started beside such a run"
         missing = [name for name, _ in task.spec.limits if name not in self._limits]
-        if is_certain and missing and self._holds_for_missing:
+        if is_certain and missing:
             yield "a task waits for a limit that does not exist", f"{task.id} lacks {missing}"
         for limit, units, concurrency, rate in self._shares(task):
             used = self._used(limit)

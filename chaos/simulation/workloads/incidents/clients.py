@@ -13,9 +13,8 @@ from quorate.cluster.state_machine.new_task import Backoff, NewTask, Policy
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.payloads import JSON
-from quorate.cluster.state_machine.records.error_filters import ErrorFilter, FormerErrorFilter
+from quorate.cluster.state_machine.records.error_filters import ErrorFilter
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.rule_versions import INNERMOST_ERRORS_FROM
 from quorate.cluster.state_machine.tasks.commands import RunNow, Submit
 
 BACKOFF_MS = 2_000
@@ -57,7 +56,5 @@ class Responder(Client):
         if status is FAILED and rng.random() < 0.6:
             group = f"{rng.choice(_SERVICES)} answered HTTP …"
             code = rng.choice(_CODES)
-            is_new = self.has_version(INNERMOST_ERRORS_FROM)
-            error = ErrorFilter(group, code) if is_new else FormerErrorFilter(None, group, code)
-            task_filter = TaskFilter(status, error=error)
+            task_filter = TaskFilter(status, error=ErrorFilter(group, code))
         await self.write(lambda _tag: ActOnTasks(f"{self.name}-op{number}", action, task_filter))

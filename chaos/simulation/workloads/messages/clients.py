@@ -13,7 +13,6 @@ from quorate.chaos.simulation.workloads.messages.invariants import NAMES, QUEUE
 from quorate.cluster.state_machine.messages.sending import Send, Sent
 from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Unique, UniqueAmong
-from quorate.cluster.state_machine.rule_versions import NAMED_IDS_FROM
 from quorate.cluster.state_machine.scheduling.commands import Register
 from quorate.cluster.state_machine.step_values import SECOND_REPLAY, THIRD_REPLAY
 from quorate.cluster.state_machine.tasks.commands import Cancel, Complete, Fail, Retry
@@ -42,9 +41,9 @@ class Sender(Client):
 
     async def _send(self, number: int) -> object:
         text = f"{self.name}-{number}"
-        # Each chat has its own name of messages. Where the rules allow it, both use the same ids.
+        # Each chat has its own name of messages, and both use the same ids.
         shared_id = f"{self.name}#{number // 2}"
-        id_ = self._ids.setdefault(number, shared_id if self.has_version(NAMED_IDS_FROM) else text)
+        id_ = self._ids.setdefault(number, shared_id)
         unique = Unique(CHATS[number % 2], UniqueAmong.UNFINISHED, in_queue=False)
         # Now and then another tenant uses the same chat. Its message must not reach the task.
         tenant = "stranger" if number % 17 == 0 else None

@@ -17,7 +17,6 @@ from quorate.cluster.state_machine.flow_control.queries import GetLimit
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.owners.disowning import Disown, Kind
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS
-from quorate.cluster.state_machine.rule_versions import OWNED_TYPES_FROM
 from quorate.cluster.state_machine.schedules.commands import DeleteSchedule, PutSchedule
 from quorate.cluster.state_machine.schedules.queries import GetSchedule
 from quorate.cluster.state_machine.schedules.records import Definition
@@ -62,7 +61,7 @@ class OwnerPromises:
                 yield self._set(Kind.QUEUE, None if of_queue == NO_SETTINGS else of_queue, owners)
             case PutSchedule(name, definition, _, owners) if name == NAME:
                 old = self._items[Kind.SCHEDULE]
-                is_kept = old.owners and not owners and self._machine.version >= OWNED_TYPES_FROM
+                is_kept = old.owners and not owners
                 if is_kept and cast("Definition", old.settings).spec.type != definition.spec.type:
                     yield Kind.SCHEDULE, "only an owner changes the type of a schedule"
                 else:

@@ -7,7 +7,6 @@ from collections.abc import Iterator, Sequence
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.rule_versions import FORGOTTEN_FROM
 from quorate.cluster.state_machine.tasks.forgetting import FindForgotten, MissingTask
 
 NOT_RUN_AGAIN = "a task that has completed and was removed is not resubmitted"
@@ -36,7 +35,7 @@ class RemovalPromises:
 
     def _check(self, task_id: str) -> Iterator[Finding]:
         missing = self._completed.pop(task_id, None)
-        if missing is None or self._machine.version < FORGOTTEN_FROM:
+        if missing is None:
             return
         if not self._machine.answer(FindForgotten((missing,), has_dates=False)):
             yield NOT_RUN_AGAIN, f"{task_id} would run again"

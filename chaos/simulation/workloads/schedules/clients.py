@@ -6,7 +6,6 @@ import asyncio
 
 from quorate.chaos.simulation.clients.clients import QUEUES, TYPES, Client
 from quorate.cluster.state_machine.new_task import Policy, TaskSpec
-from quorate.cluster.state_machine.rule_versions import EXACT_SCHEDULES_FROM
 from quorate.cluster.state_machine.schedules.commands import (
     DeleteSchedule,
     PauseSchedule,
@@ -59,7 +58,7 @@ class ScheduleAdmin(Client):
             catch_up=rng.choice(list(CatchUp)),
             jitter_ms=rng.choice((0, 0, 40)),
         )
-        if name != NAMES[1] and self.has_version(EXACT_SCHEDULES_FROM):
+        if name != NAMES[1]:
             definition = definition._replace(is_latest_stated=definition.catch_up is CatchUp.LATEST)
         return PutSchedule(name, definition)
 

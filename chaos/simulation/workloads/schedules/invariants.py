@@ -21,7 +21,6 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.mode import EndMaintenance
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.model import FINAL, TaskStatus
-from quorate.cluster.state_machine.rule_versions import EXACT_SCHEDULES_FROM, RESUMED_RUNS_FROM
 from quorate.cluster.state_machine.schedules.commands import (
     PutSchedule,
     RunSchedule,
@@ -160,7 +159,7 @@ class SchedulePromises:
 
     def _check_run_by_hand(self, name: str) -> Iterator[Finding]:
         last_id, status = self._last.get(name, ("", None))
-        if status == TaskStatus.FAILED and self._rules >= RESUMED_RUNS_FROM:
+        if status == TaskStatus.FAILED:
             yield "a run by hand resumes a failed last run", f"{name} ran beside {last_id}"
 
     def _has_backlog(self, name: str) -> bool:
@@ -220,7 +219,7 @@ class SchedulePromises:
         is_stated = definition.is_latest_stated or definition.catch_up is CatchUp.ALL
         if not followed.is_paused:
             followed.paused_ms = date_ms
-        elif not (is_paused or is_stated) and self._rules >= EXACT_SCHEDULES_FROM:
+        elif not (is_paused or is_stated):
             followed.barred = range(max(followed.paused_ms, followed.start_ms) + 1, date_ms + 1)
         followed.is_paused = is_paused
 

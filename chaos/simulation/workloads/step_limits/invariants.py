@@ -16,7 +16,6 @@ from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, ResumeLimit, SetLimit
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.records.settings import LimitSettings, Rate
-from quorate.cluster.state_machine.rule_versions import MISSING_LIMITS_FROM
 from quorate.cluster.state_machine.tasks.commands import Cancel, Fail
 from quorate.cluster.state_machine.workflows.commands import AddSteps
 from quorate.cluster.state_machine.workflows.queries import GetSteps
@@ -98,7 +97,7 @@ class StepLimitPromises:
             if limit in self._limits and (rate := self._limits[limit].rate)
         }
         missing = [limit for limit in limits if limit not in self._limits]
-        if missing and machine.version >= MISSING_LIMITS_FROM:
+        if missing:
             is_first = (command.lease_token, name) not in self._admitted
             if is_first and step.starts_in_ms is not None:
                 yield "a function waits for a limit that does not exist", f"{what} lacks {missing}"

@@ -14,7 +14,6 @@ from quorate.chaos.simulation.workloads.workload import NO_COMMON_CLIENTS, Workl
 from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.model import HeldLease
 from quorate.cluster.state_machine.new_task import NewTask, Policy
-from quorate.cluster.state_machine.rule_versions import OVERDUE_FROM
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer, Register, Renewed
 from quorate.cluster.state_machine.scheduling.queries import HeldLeases
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Submit
@@ -29,8 +28,7 @@ class Dawdler(Client):
     async def run(self) -> None:
         for number in count():
             await self.rest(self.plan.pause_seconds)
-            if self.has_version(OVERDUE_FROM):
-                await self._session(f"{self.name}-{number}")
+            await self._session(f"{self.name}-{number}")
 
     def _submission(self, worker_id: str, tag: str) -> Submit:
         policy = Policy(max_attempts=1, timeout_ms=TIMEOUT_MS)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable
-from dataclasses import replace
 from typing import Any
 
 from quorate.chaos.simulation.clients.clients import QUEUES, TENANTS, Client
@@ -24,7 +23,6 @@ from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.output.queries import GetOutput
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.rule_versions import NAMED_IDS_FROM
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.searches.queries import ListTasks
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Retry, Submit, Wake
@@ -91,10 +89,9 @@ class WorkflowUser(Client):
             return
         for task_id in await self._some_task((*_UNFINISHED, TaskStatus.FAILED)):
             label, name = self._new_name(), self.rng.choice(SIGNALS)
-            signal = Signal(task_id, name, self.body(label), signal_id=label)
-            if self.has_version(NAMED_IDS_FROM):  # Each name then uses the same ids.
-                self._sent[task_id, name] += 1
-                signal = replace(signal, signal_id=f"{self.name}#{self._sent[task_id, name]}")
+            self._sent[task_id, name] += 1  # Each name uses the same ids.
+            signal_id = f"{self.name}#{self._sent[task_id, name]}"
+            signal = Signal(task_id, name, self.body(label), signal_id=signal_id)
             self._signals.append(signal)
             await self.propose(signal)
             kind = self.rng.choice((GetSteps, GetOutput))

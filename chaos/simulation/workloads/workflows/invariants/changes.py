@@ -23,7 +23,6 @@ from quorate.cluster.state_machine.operations.records import Operation, Operatio
 from quorate.cluster.state_machine.output.queries import GetOutput, OutputPage
 from quorate.cluster.state_machine.records.steps import DETACHED, ERASED, WITHDRAWN, Steps
 from quorate.cluster.state_machine.records.tasks import TaskRun
-from quorate.cluster.state_machine.rule_versions import HELD_CANCEL_FROM, STAYS_FROM
 from quorate.cluster.state_machine.schedules.commands import RunSchedule
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.step_values import (
@@ -196,7 +195,7 @@ class Change(NamedTuple):
         if not isinstance(command, AddSteps) or not isinstance(self.reply, Accepted):
             return False
         adds_none = all(new.cancel for new in command.steps)
-        return adds_none and command.untimed_ms > 0 and self.rules >= STAYS_FROM
+        return adds_none and command.untimed_ms > 0
 
     @property
     def is_stop(self) -> bool:
@@ -227,7 +226,7 @@ class Change(NamedTuple):
     def overtaken(self, task_id: str) -> list[str]:
         """The ended steps that a cancel has opened or ended again. `steps.py` checks them."""
         old, new = self.before.get(task_id), self.after.get(task_id)
-        if old is None or new is None or self.rules < HELD_CANCEL_FROM:
+        if old is None or new is None:
             return []
         if self.is_resume or self.is_retried(task_id):
             return []

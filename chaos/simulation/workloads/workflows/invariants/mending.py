@@ -12,7 +12,6 @@ from quorate.chaos.simulation.invariants.entries import Finding
 from quorate.chaos.simulation.workloads.workflows.invariants.changes import Change, TaskCopy
 from quorate.cluster.frozen_texts import STOPPED
 from quorate.cluster.state_machine.model import BLOCKED, FAILED, PROCESSING
-from quorate.cluster.state_machine.rule_versions import HELD_CANCEL_FROM
 from quorate.cluster.state_machine.step_values import (
     BEGUN_PREFIX,
     OPEN,
@@ -44,7 +43,7 @@ class MendingPromises:
             yield "no retry stops while further children follow", change.command.task_id
         for task_id in change.erased:
             self._close(change.before[task_id], "no plain retry revives an erased child")
-        if isinstance(change.accepted, Cancel) and change.rules >= HELD_CANCEL_FROM:
+        if isinstance(change.accepted, Cancel):
             self._abandoned.discard(change.accepted.task_id)  # No resume must run it now.
         for event in change.events:
             if event.kind in ("restarted", "submitted"):  # A child that is gone keeps its id.

@@ -13,16 +13,9 @@ from quorate.cluster.state_machine.archiving.removals import RemoveArchived
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.disk.part import SetDiskQuota
 from quorate.cluster.state_machine.model import FAILED, FINAL, TaskStatus
-from quorate.cluster.state_machine.rule_versions import (
-    HELD_CANCEL_FROM,
-    KEPT_DEPENDANTS_FROM,
-    SAFE_RESUME_FROM,
-    UNDELETED_WORKFLOWS_FROM,
-)
 from quorate.cluster.state_machine.step_values import (
     CANCEL,
     DEPENDENCY_PREFIX,
-    FIRST_REPLAY,
     FOURTH_REPLAY,
     StepKind,
     StepStatus,
@@ -48,7 +41,7 @@ class KeyPromises:
             if new is None or new.restarts != old.restarts or change.is_replaced(task_id):
                 continue
             if start := change.start_of_new_keys(task_id):
-                yield from _check_new_keys(change, old, new, start)
+                yield from _check_new_keys(old, new, start)
             elif new.discarded != old.discarded:
                 for name in [*(step.name for step in _functions(old)), _UNSAVED]:
                     if new.key_of(name) != old.key_of(name):
@@ -59,18 +52,15 @@ def _functions(task: TaskCopy) -> list[StepView]:
     return [step for step in task.work() if step.kind is StepKind.FUNCTION]
 
 
-def _check_new_keys(
-    change: Change, old: TaskCopy, new: TaskCopy, start: StepView
-) -> Iterator[Finding]:
-    is_safe = change.rules >= SAFE_RESUME_FROM
+def _check_new_keys(old: TaskCopy, new: TaskCopy, start: StepView) -> Iterator[Finding]:
     for step in _functions(old):
         if step.name in new.steps:
             continue  # It does not run again.
-        must_keep, what = is_safe and old.keeps_key(step, start), f"{step.name} of {old.id}"
+        must_keep, what = old.keeps_key(step, start), f"{step.name} of {old.id}"
         if must_keep != (new.key_of(step.name) == old.key_of(step.name)):
             yield _KEPT_KEYS if must_keep else _NEW_KEYS, what
     # The workers of earlier versions can renew all keys at once only if no step keeps its key.
-    renews_all = old.spec.replay >= FOURTH_REPLAY if is_safe else old.spec.replay > FIRST_REPLAY
+    renews_all = old.spec.replay >= FOURTH_REPLAY
     if renews_all and new.key_of(_UNSAVED) == old.key_of(_UNSAVED):
         yield _NEW_KEYS, f"the unsaved steps of {old.id}"
 
@@ -94,8 +84,7 @@ class CancelPromises:
                 yield from self._check_resume(change, old, change.after[task_id])
         self._tasks.update(change.after)
         command = change.command
-        holds = change.rules >= HELD_CANCEL_FROM
-        if holds and isinstance(command, Cancel) and command.task_id in change.before:
+        if isinstance(command, Cancel) and command.task_id in change.before:
             yield from self._check_cancel(change, command)
         for child_id, parent_id in list(self._unreached.items()):
             child, parent = self._tasks.get(child_id), self._tasks.get(parent_id)
@@ -140,7 +129,7 @@ class CancelPromises:
             self._called_off.discard(old.id)
             return
         is_root = old.spec.has_steps and not old.spec.is_child
-        is_known = is_root and old.cancel_requested and change.rules >= SAFE_RESUME_FROM
+        is_known = is_root and old.cancel_requested
         if old.id not in self._called_off and not is_known:
             return
         if is_by_parent and old.status is TaskStatus.CANCELLED:
@@ -150,7 +139,7 @@ class CancelPromises:
 
 
 def _check_removal(change: Change, task: TaskCopy) -> Iterator[Finding]:
-    if change.rules < UNDELETED_WORKFLOWS_FROM or task.id in change.erased:
+    if task.id in change.erased:
         return
     statuses = [task.status, *(event.status for event in change.events if event.task_id == task.id)]
     if task.spec.has_steps and not FINAL.intersection(statuses):
@@ -169,7 +158,7 @@ class DependantPromises:
     def check(self, change: Change) -> Iterator[Finding]:
         """Check one change, and update the model."""
         self._has_quota |= isinstance(change.command, SetDiskQuota)
-        if self._has_quota or change.rules < KEPT_DEPENDANTS_FROM:
+        if self._has_quota:
             return
         for task_id in change.before:
             self._tasks.pop(task_id, None)

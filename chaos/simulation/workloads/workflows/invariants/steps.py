@@ -10,7 +10,6 @@ from quorate.chaos.simulation.invariants.entries import Finding
 from quorate.chaos.simulation.workloads.workflows.invariants.changes import Change, TaskCopy
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.model import FAILED
-from quorate.cluster.state_machine.rule_versions import SAFE_RESUME_FROM, STORED_SIGNALS_FROM
 from quorate.cluster.state_machine.step_values import (
     BEGUN_PREFIX,
     CANCEL,
@@ -66,7 +65,7 @@ class StepPromises:
             elif change.is_retried(task_id):
                 start = command.from_step if isinstance(command, Retry) else None
                 yield from self._check_retried_signals(change, old, new)
-                yield from self._check_retry(change, old, new, old.start_of_retry(start))
+                yield from self._check_retry(old, new, old.start_of_retry(start))
             elif isinstance(failure := change.accepted, Fail) and failure.task_id == task_id:
                 yield from self._check_failure(failure, old, new, overtaken)
             else:
@@ -185,7 +184,7 @@ class StepPromises:
         refusal = change.reply.refusal if isinstance(change.reply, Refused) else None
         if refusal is Refusal.IN_MAINTENANCE and not added:
             return
-        is_open = old.status is FAILED and change.rules >= STORED_SIGNALS_FROM
+        is_open = old.status is FAILED
         named_id = command.name, command.signal_id
         if named_id in ids and (old.id, command.payload) in self._discarded:
             if added or refusal is not Refusal.SIGNAL_DISCARDED:
@@ -212,7 +211,7 @@ class StepPromises:
         if isinstance(command, Retry) and command.discards_signals:
             start = old.start_of_retry(command.from_step)
         for name, step in _signals(old):
-            if step.name not in new.steps and change.rules >= STORED_SIGNALS_FROM:
+            if step.name not in new.steps:
                 self._discarded.add((old.id, step.result))
             if start is not None and step.added >= start.added:
                 if step.name in new.steps:
@@ -222,12 +221,11 @@ class StepPromises:
         self._reused.update((old.id, name) for name, _ in _signals(new))
 
     def _check_retry(
-        self, change: Change, old: TaskCopy, new: TaskCopy, start: StepView | None
+        self, old: TaskCopy, new: TaskCopy, start: StepView | None
     ) -> Iterator[Finding]:
         """Check which steps a retry keeps. It must discard those from *start* on (`later`)."""
         handled = self._handled.get(old.id, 0)
-        is_safe = change.rules >= SAFE_RESUME_FROM
-        if is_safe and start is not None:
+        if start is not None:
             yield from _check_way_back(old, start, handled)
         later = {name for name, step in old.steps.items() if start and step.added >= start.added}
         if start is not None:
@@ -235,14 +233,14 @@ class StepPromises:
         if CANCEL in old.steps and (CANCEL in later or (start and CANCEL not in new.steps)):
             handled = min(handled, old.steps[CANCEL].position or 0)
         # A later child that has not completed may keep its id, and so its lasting outcome.
-        renewed = {start.name} if is_safe and start else later
+        renewed = {start.name} if start else later
         for name, step in old.steps.items():
             what = f"{name} of {old.id}, {step.status}"
             is_dependency = name.startswith(DEPENDENCY_PREFIX)
             is_success = step.status is StepStatus.COMPLETED and name != CANCEL
             now = new.steps.get(name)
             is_kept = now is not None and now.position == step.position
-            if step.kind is StepKind.SIGNAL or (name == CANCEL and (is_safe or is_kept)):
+            if step.kind is StepKind.SIGNAL or name == CANCEL:
                 continue  # `repairs.py` checks the cancel.
             if is_success and (name not in later or is_dependency):
                 yield from _check_kept(old, new, [name])

@@ -14,7 +14,6 @@ from quorate.chaos.simulation.invariants.entries import Finding
 from quorate.chaos.simulation.workloads.workflows.invariants.changes import Change, TaskCopy
 from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.model import FAILED, PROCESSING
-from quorate.cluster.state_machine.rule_versions import SAFE_RESUME_FROM
 from quorate.cluster.state_machine.step_values import (
     BEGUN_PREFIX,
     CANCEL,
@@ -131,13 +130,13 @@ class TreePromises:
         self._hidden.discard(old.id)
         if old.spec.replay < THIRD_REPLAY:
             return
-        yield from self._check_children(old, new, start, is_safe=change.rules >= SAFE_RESUME_FROM)
+        yield from self._check_children(old, new, start)
         yield from _check_traces(old, new, start)
         if start is None:
             yield from _check_kept(old, new)
 
     def _check_children(
-        self, old: TaskCopy, new: TaskCopy, start: StepView | None, *, is_safe: bool
+        self, old: TaskCopy, new: TaskCopy, start: StepView | None
     ) -> Iterator[Finding]:
         """Check the children of a retried task, and record those that a later run may resume."""
         earlier = self._earlier[old.id]
@@ -146,16 +145,14 @@ class TreePromises:
                 earlier[name] = child._replace(must_resume=False, keeps_id=False)
         for step in _children(old):
             stays = start is None or step.added < start.added
-            stays = stays or (is_safe and start is not None and old.keeps_key(step, start))
+            stays = stays or (start is not None and old.keeps_key(step, start))
             if step.status is OPEN and stays:
                 self._hidden.add(step.task_id or "")
                 if step.name not in new.awaited_tasks():
                     yield "a retry waits for a child that is stopping", f"{step.name} of {old.id}"
             if step.status is OPEN or step.name not in new.steps:
                 child_id = step.task_id or ""
-                earlier[step.name] = _Earlier(
-                    child_id, step.inputs, stays, stays, stays and is_safe
-                )
+                earlier[step.name] = _Earlier(child_id, step.inputs, stays, stays, stays)
             if step.name not in new.steps and new.key_of(step.name) == old.key_of(step.name):
                 yield "a child that starts anew gets another id", f"{step.name} of {old.id}"
 
