@@ -18,7 +18,6 @@ from quorate.client.client import Client
 from quorate.client.errors import ClusterFull, Forbidden, InvalidRequest
 from quorate.client.failover import Object
 from quorate.cluster.errors import ConfigurationError
-from quorate.cluster.state_machine.rule_versions import SCOPED_KEYS_FROM
 from quorate.worker.handler import Handler
 from quorate.worker.loading.encryption_rules import apply_encryption_rules
 from quorate.worker.loading.modules import covers, is_pattern
@@ -37,17 +36,13 @@ def application_of(owner: str) -> str:
 
 
 async def set_type_options(client: Client, handlers: Handlers, *, dry_run: bool) -> Object:
-    """Store the options of each type, without the aliases if the cluster is too old for them.
+    """Store the options of each type.
 
     Raises:
         ConfigurationError: an option is invalid.
         RequestRefused: the token may not store them.
     """
     options = options_of(handlers)
-    renamed = [of_type for of_type in options.values() if "aliases" in of_type]
-    if renamed and (await client.cluster())["rules"] < SCOPED_KEYS_FROM:
-        for of_type in renamed:
-            del of_type["aliases"]
     changes: Object = {"changed": [], "options": []}
     for batch in _batches(list(options)):
         body = {"options": {type_: options[type_] for type_ in batch}, "dry_run": dry_run}

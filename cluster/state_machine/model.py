@@ -17,7 +17,6 @@ from quorate.cluster.state_machine.step_values import FIRST_REPLAY, StepPage
 # The maximum number of slots per worker. It is low enough that a single log entry can process all
 # of a worker's tasks.
 SLOTS_MAX: Final = 1_000
-PREFETCH_TYPES_MAX: Final = 100  # How many types a worker may prefetch if its session does not say.
 # A task becomes a dead letter when it is blamed for this many lost workers in a row.
 DELIVERIES_KILLED_MAX = 3
 

@@ -19,8 +19,8 @@ from typing import Final
 
 FIRST_VERSION: Final = 1  # That of a new cluster, before its first leader raises it.
 # That of the last release. A cluster with older data raises its rules to this before it serves.
-OLDEST_SERVED_VERSION: Final = 10
-OLDEST_SERVED_RELEASE: Final = "0.9.0"  # For messages.
+OLDEST_SERVED_VERSION: Final = 11
+OLDEST_SERVED_RELEASE: Final = "0.10.0"  # For messages.
 NEWEST_VERSION: Final = 12  # The newest version that this program supports.
 
 # Features. Under earlier rules, their commands and fields are refused or ignored, and their records
@@ -328,8 +328,6 @@ EXACT_SCHEDULES_FROM: Final = 11
 DELETED_KEYS_FROM: Final = 11
 # A request that adds no step can restart a task's timeout (`workflows/adding.py`).
 STAYS_FROM: Final = 11
-# A worker may prefetch as many types as it can register (`gateway/resources/worker_requests.py`).
-ALL_TYPES_PREFETCHED_FROM: Final = 11
 # The state has what the list of problems needs to name hung lines, unread signals, endless snoozes
 # and stopped schedules. No other rule reads these values.
 DIAGNOSES_FROM: Final = 11

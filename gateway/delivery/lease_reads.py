@@ -18,7 +18,6 @@ from quorate.cluster.state_machine.bodies import BodiesMissing
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import HeldLease, Lease
 from quorate.cluster.state_machine.payloads import Stored
-from quorate.cluster.state_machine.rule_versions import OVERDUE_FROM
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat
 from quorate.cluster.state_machine.scheduling.queries import HeldLeases, WorkerLeases
 from quorate.cluster.state_machine.tasks.commands import Fail
@@ -61,12 +60,12 @@ def with_arriving(
 def restatement(replica: Replica, worker_id: str, tokens: tuple[int, ...]) -> Heartbeat:
     """The command for the leases that a request for tasks lists. It confirms no timeout."""
     heartbeat = Heartbeat(worker_id, tokens, replica.node_id)
-    return with_overrun(replica, heartbeat, OVERRUN_SECONDS_MAX * 1000)
+    return with_overrun(heartbeat, OVERRUN_SECONDS_MAX * 1000)
 
 
-def with_overrun(replica: Replica, heartbeat: Heartbeat, overrun_ms: int) -> Heartbeat:
-    """Set `overrun_ms`, if the cluster's rules have it."""
-    if replica.machine.state.machine_version < OVERDUE_FROM or not heartbeat.lease_tokens:
+def with_overrun(heartbeat: Heartbeat, overrun_ms: int) -> Heartbeat:
+    """Set `overrun_ms`, if the heartbeat lists a lease."""
+    if not heartbeat.lease_tokens:
         return heartbeat
     return replace(heartbeat, overrun_ms=overrun_ms)
 

@@ -15,7 +15,7 @@ from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.payloads import digest_of
 from quorate.cluster.state_machine.records.durations import BOUNDS_MS
-from quorate.cluster.state_machine.rule_versions import ADVANCING_FROM, UNSET_FIELDS_FROM
+from quorate.cluster.state_machine.rule_versions import ADVANCING_FROM
 from quorate.cluster.state_machine.step_values import STEPS_MAX
 from quorate.cluster.state_machine.tasks.commands import (
     Accepted,
@@ -297,8 +297,6 @@ def _batch_of(body: Body) -> CompleteBatch:
 async def complete(call: Call, task_id: str, completion: _Completion) -> Reply[types.Settled]:
     """Complete a task with its result."""
     result, is_uploaded, read, unset = completion
-    if unset and call.service.rules < UNSET_FIELDS_FROM:  # Work that is done must not fail for it.
-        unset = None
     uploaded_by = owner() if is_uploaded else None
     command = Complete(task_id, *result, uploaded_by=uploaded_by, read=read, unset=unset)
     committed = await call.service.propose(command, may_linger=_may_linger(call, [task_id]))
@@ -322,8 +320,6 @@ async def complete(call: Call, task_id: str, completion: _Completion) -> Reply[t
 )
 async def complete_batch(call: Call, command: CompleteBatch) -> Reply[types.Completions]:
     """Store the results of several tasks."""
-    if command.unset and call.service.rules < UNSET_FIELDS_FROM:
-        command = replace(command, unset=None)
     task_ids = (task_id for task_id, _, _ in command.results)
     committed = await call.service.propose(command, may_linger=_may_linger(call, task_ids))
     return Reply({"refused": list(committed.reply.refused)}, headers=write_headers(committed))

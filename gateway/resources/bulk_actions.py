@@ -9,9 +9,7 @@ from typing import Any, NamedTuple
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.records.error_filters import ErrorFilter, FormerErrorFilter
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
-from quorate.cluster.state_machine.rule_versions import HELD_CANCEL_FROM
 from quorate.cluster.state_machine.searches.queries import CountTasks
 from quorate.cluster.state_machine.searches.reach import CountReach
 from quorate.gateway.access.roles import OPERATE
@@ -139,7 +137,7 @@ def _action_route(
         is_audited=True,
         body=parser,
         statuses=[202, 200],
-        problems=["operation_conflict", "operations_full", "upgrade_pending"],
+        problems=["operation_conflict", "operations_full"],
         response_headers=LOCATION,
     )
 
@@ -190,9 +188,7 @@ async def run_tasks_now(call: Call, action: _Action) -> Reply[types.TaskActionSt
 
 async def _act(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
     """Start the operation. A dry run only counts its tasks."""
-    command, is_dry_run = await under_current_rules(call.service, action.command), action.is_dry_run
-    if command.action is OperationKind.CANCEL_FAILED:
-        await call.service.check_rules(HELD_CANCEL_FROM, "cancelling failed tasks")
+    command, is_dry_run = action.command, action.is_dry_run
     if is_dry_run:
         return await _dry_run(call.service, command)
     if command.action is OperationKind.DELETE:
@@ -201,23 +197,6 @@ async def _act(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
         total, _ = await _count_matches(call.service, command)
         command = replace(command, total=total)
     return await start_operation(call, command)
-
-
-async def under_current_rules(service: Service, command: ActOnTasks) -> ActOnTasks:
-    """*command* for a cluster that may still have the rules of the last release.
-
-    In those rules, a group has no workflows that failed because of a step.
-    """
-    error = command.filter.error
-    if not isinstance(error, ErrorFilter):
-        return command
-    await service.learn_rules()
-    if service.rules >= error.since:
-        return command
-    if error.variant is not None and error.code is None:
-        raise problems.upgrade_pending("selecting workflows by the error of a step")
-    former = FormerErrorFilter(group=error.group, code=error.code)
-    return replace(command, filter=command.filter._replace(error=former))
 
 
 async def _count_matches(service: Service, command: ActOnTasks) -> tuple[int, Mapping[str, str]]:

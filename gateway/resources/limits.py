@@ -15,7 +15,6 @@ from quorate.cluster.state_machine.flow_control.queries import (
 )
 from quorate.cluster.state_machine.owners.disowning import Kind
 from quorate.cluster.state_machine.records.settings import LimitSettings
-from quorate.cluster.state_machine.rule_versions import MERGED_SETTINGS_FROM
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.access.roles import MONITOR, OPERATE
 from quorate.gateway.resources import owners
@@ -152,12 +151,10 @@ async def get_limit(call: Call, name: str, reading: Reading) -> Reply[types.Limi
     is_audited=True,
     body=BodyParser(SETTINGS, _command_of),
     statuses=[200, 201],
-    problems=["limits_full", "upgrade_pending", *owners.PROBLEMS],
+    problems=["limits_full", *owners.PROBLEMS],
 )
 async def set_limit(call: Call, name: str, command: SetLimit) -> Reply[types.Limit]:
     """Create or replace a limit. It applies to all tasks that list it in their `limits`."""
-    if command.kept:
-        await call.service.check_rules(MERGED_SETTINGS_FROM, "`keep`")
     committed = await call.service.propose(command)
     view = (await call.service.read_after(GetLimit(name), committed.index)).value
     # The limit was set, even if another request has already deleted it.

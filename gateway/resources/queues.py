@@ -17,7 +17,6 @@ from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.cluster.state_machine.owners.disowning import Kind
 from quorate.cluster.state_machine.records.settings import QueueSettings
-from quorate.cluster.state_machine.rule_versions import MERGED_SETTINGS_FROM
 from quorate.cluster.state_machine.scheduling.commands import PauseQueue, ResumeQueue
 from quorate.cluster.state_machine.scheduling.queries import (
     CountWorkers,
@@ -181,12 +180,10 @@ async def get_queue(call: Call, name: str, reading: Reading) -> Reply[types.Queu
     retry=RetrySafety.ALWAYS,
     is_audited=True,
     body=BodyParser(SETTINGS, _command_of),
-    problems=["queues_full", "upgrade_pending", *owners.PROBLEMS],
+    problems=["queues_full", *owners.PROBLEMS],
 )
 async def set_queue(call: Call, name: str, command: SetQueue) -> Reply[types.Queue]:
     """Replace all settings of a queue, except those in `keep`. An omitted one is removed."""
-    if command.kept:
-        await call.service.check_rules(MERGED_SETTINGS_FROM, "`keep`")
     committed = await call.service.propose(command)
     view = (await call.service.read_after(GetQueue(name), committed.index)).value
     [queue] = await _serialize_queues(call.service, [view or _empty_queue(name)])

@@ -26,7 +26,7 @@ from quorate.cluster.state_machine.new_task import (
     UniqueAmong,
     spec_as_submitted,
 )
-from quorate.cluster.state_machine.payloads import format_of, unset_of
+from quorate.cluster.state_machine.payloads import format_of
 from quorate.cluster.state_machine.resubmitting.commands import (
     DiscardedStep,
     Resubmit,
@@ -35,11 +35,6 @@ from quorate.cluster.state_machine.resubmitting.commands import (
 )
 from quorate.cluster.state_machine.resubmitting.exporting import RECORDS_MAX
 from quorate.cluster.state_machine.resubmitting.keys import CopyKeys, SavedKey
-from quorate.cluster.state_machine.rule_versions import (
-    FORGOTTEN_FROM,
-    SCOPED_KEYS_FROM,
-    UNSET_FIELDS_FROM,
-)
 from quorate.cluster.state_machine.step_values import (
     CANCEL,
     DEPENDENCY_PREFIX,
@@ -211,10 +206,6 @@ def _command_of(body: Body) -> Resubmit:
 async def resubmit(call: Call, command: Resubmit) -> Reply[types.Success]:
     """Store a part of a workflow from a backup."""
     await check_replay(call, max([0, *(task.spec.replay for task in command.tasks)]))
-    content_types = [run.content_type for run in command.runs]
-    content_types += [step.content_type for step in command.steps]
-    if any(map(unset_of, content_types)):
-        await call.service.check_rules(UNSET_FIELDS_FROM, "a result with unset fields")
     return succeeded(await call.service.propose(replace(command, uploaded_by=owner())))
 
 
@@ -268,12 +259,9 @@ def _copy_of(body: Body) -> CopyKeys:
     retry=RetrySafety.ALWAYS,
     is_audited=False,
     body=BodyParser(_KEYS_BODY, _copy_of, is_slow=True),
-    problems=["upgrade_pending"],
 )
 async def copy_keys(call: Call, command: CopyKeys) -> Reply[types.TaskIds]:
     """Store keys from a backup, and name the tasks that have them already."""
-    if command.types:
-        await call.service.check_rules(SCOPED_KEYS_FROM, "a key with a type")
     committed = await call.service.propose(command)
     ids = list(committed.reply)
     return Reply({"task_ids": ids, "count": len(ids)}, 200, write_headers(committed))
@@ -309,10 +297,8 @@ def _search_of(body: Body) -> FindForgotten:
     retry=RetrySafety.ALWAYS,
     is_audited=False,
     body=BodyParser(_MISSING_BODY, _search_of, is_slow=True),
-    problems=["upgrade_pending"],
 )
 async def find_forgotten(call: Call, query: FindForgotten) -> Reply[types.TaskIds]:
     """Name the missing tasks of a backup that the cluster may have finished and removed."""
-    await call.service.check_rules(FORGOTTEN_FROM, "a search for forgotten tasks")
     ids = list((await call.service.read(query, FRESH)).value)
     return Reply({"task_ids": ids, "count": len(ids)})

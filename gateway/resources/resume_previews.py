@@ -12,7 +12,6 @@ from dataclasses import replace
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations import resumes
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
-from quorate.cluster.state_machine.rule_versions import SAFE_RESUME_FROM
 from quorate.cluster.state_machine.searches.resume_preview import (
     NAMES_MAX,
     Candidate,
@@ -25,7 +24,7 @@ from quorate.cluster.state_machine.tasks.commands import Retry
 from quorate.gateway.resources.search_steps import end_of_search, next_step
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.outcomes import or_404
-from quorate.gateway.schema.problems import Problem, of_refusal, upgrade_pending
+from quorate.gateway.schema.problems import Problem, of_refusal
 from quorate.gateway.server.service import Service
 from quorate.protocol import types
 from quorate.runtime.wording import format_count
@@ -271,7 +270,7 @@ async def survey_matches(service: Service, command: ActOnTasks, *, is_preview: b
             try:
                 found = await _relatives(service, task, retry, result.index, is_preview=is_preview)
             except Problem as problem:
-                if problem.code not in ("forbidden", "upgrade_pending"):
+                if problem.code != "forbidden":
                     raise
                 survey.exclude(task, problem)
             else:
@@ -289,20 +288,18 @@ async def _relatives(
     """The tasks that the resume of *task* reaches, if a preview or a check needs them.
 
     Raises:
-        Problem: one is a child in a hidden queue, or the resume needs newer rules.
+        Problem: one is a child in a hidden queue.
     """
     if task.left_out is None and task.refused is not None:
         raise of_refusal(task.refused, {})
     found: list[Relative] = []
-    is_upgraded, until = service.rules >= SAFE_RESUME_FROM, end_of_search()
-    pending = task.relatives if is_preview or retry.visible or not is_upgraded else ()
+    until = end_of_search()
+    pending = task.relatives if is_preview or retry.visible else ()
     while pending:
         result = await next_step(service, ListRelatives(pending, retry.visible), index, until)
         found += result.value.found
         pending = result.value.next
     for child in found:
-        if child.action == "rerun" and not is_upgraded:
-            raise upgrade_pending(f"a resume of {task.id}, whose child {child.id} is gone,")
         if child.status == "hidden" and child.action != "stay":
             what = f"the resume of {task.id} would reach the child of the step {child.step!r}"
             raise Problem("forbidden", f"{what}, which is in a queue that the token may not use")

@@ -11,7 +11,6 @@ from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.rule_versions import SAFE_RESUME_FROM
 from quorate.cluster.state_machine.searches.queries import GetStatus
 from quorate.cluster.state_machine.tasks.commands import Retry
 from quorate.cluster.state_machine.tasks.compensations import GROUP_CHARACTERS
@@ -112,7 +111,7 @@ def route_by_id(of: Resource, path: str) -> Callable[[RouteHandler[FieldValues]]
         is_audited=True,
         body=_BODY,
         statuses=[202],
-        problems=["task_unknown", "not_retryable", "upgrade_pending"],
+        problems=["task_unknown", "not_retryable"],
     )
 
 
@@ -134,7 +133,7 @@ async def retry(call: Call, task_id: str, body: FieldValues) -> Reply[types.Retr
 async def resume_one(call: Call, task_id: str, body: FieldValues) -> Reply[types.RetriedTask]:
     """Resume a task. With `from`, the reply names the later signals."""
     command, service = _retry_of(task_id, body), call.service
-    if command.visible or service.rules < SAFE_RESUME_FROM:  # Otherwise the command checks all.
+    if command.visible:  # Otherwise the command checks all.
         await resume_previews.survey_task(service, command, is_preview=False)
     if command.from_step is None:
         return cast("Reply[types.RetriedTask]", await move_task(call, command))
@@ -150,7 +149,7 @@ async def resume_one(call: Call, task_id: str, body: FieldValues) -> Reply[types
     roles=READ + OPERATE,
     scope=OWN_QUEUES,
     query=queries.fields_query(FROM_STEP, SIGNALS, *_QUERIED_FLAGS),
-    problems=["task_unknown", "not_retryable", "upgrade_pending"],
+    problems=["task_unknown", "not_retryable"],
 )
 async def get_resume_preview(
     call: Call, task_id: str, query: FieldValues
@@ -192,10 +191,7 @@ async def get_later_signals(
 
 
 def _choices_of(fields: FieldValues) -> dict[str, bool]:
-    """The keywords of `Retry.resuming`. Without a step, a resume keeps keys and signals anyway.
-
-    Clients of Quorate 0.9 send `keep_keys: false` by default, so that is no error without a step.
-    """
+    """The keywords of `Retry.resuming`. Without a step, a resume keeps keys and signals."""
     has_step, signals = fields.has(FROM_STEP), fields.get(SIGNALS, None)
     goes_back = has_step and fields.values.get(KEEP_KEYS.name) is False
     if signals == "discard" and not goes_back:
@@ -245,12 +241,7 @@ def _route_by_filters(path: str) -> Callable[[RouteHandler[tuple[ActOnTasks, boo
         is_audited=True,
         body=BodyParser(_BULK_RESUME, _request_of, reads_empty=True),
         statuses=[202, 200],
-        problems=[
-            "compensations_differ",
-            "operation_conflict",
-            "operations_full",
-            "upgrade_pending",
-        ],
+        problems=["compensations_differ", "operation_conflict", "operations_full"],
         response_headers=LOCATION,
     )
 
@@ -276,7 +267,6 @@ async def retry_tasks(call: Call, request: tuple[ActOnTasks, bool]) -> Reply[typ
 async def _preview_or_resume(
     call: Call, command: ActOnTasks, is_dry_run: bool
 ) -> Reply[types.ResumeStarted]:
-    command = await bulk_actions.under_current_rules(call.service, command)
     if not is_dry_run:
         return cast("Reply[types.ResumeStarted]", await resume_matches(call, command))
     return Reply((await _survey(call, command, is_preview=True)).serialize())
@@ -298,9 +288,6 @@ async def resume_matches(call: Call, command: ActOnTasks) -> Reply[types.Started
 
 
 async def _survey(call: Call, command: ActOnTasks, *, is_preview: bool) -> resume_previews.Survey:
-    is_usual = command.action is OperationKind.RESUME and command.filter.status is FAILED
-    if command.may_be_alone or not is_usual:
-        await call.service.check_rules(SAFE_RESUME_FROM, "this filter or option of a resume")
     command = replace(command, visible=caller_queues())
     return await resume_previews.survey_matches(call.service, command, is_preview=is_preview)
 

@@ -14,7 +14,6 @@ from quorate.cluster.cron import without_wrapping
 from quorate.cluster.schedule_times import check_cron, check_interval, moments, zone_of
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.owners.disowning import Kind
-from quorate.cluster.state_machine.rule_versions import EXACT_SCHEDULES_FROM, RESUMED_RUNS_FROM
 from quorate.cluster.state_machine.schedules.commands import (
     DeleteSchedule,
     PauseSchedule,
@@ -36,7 +35,6 @@ from quorate.gateway.access.permits import caller_queues
 from quorate.gateway.access.redaction import has_several_grants
 from quorate.gateway.access.roles import MONITOR, OPERATE
 from quorate.gateway.resources import owners
-from quorate.gateway.resources.tasks import check_rules_if_failed
 from quorate.gateway.responses.options import given_options
 from quorate.gateway.responses.tasks import GONE
 from quorate.gateway.routing.calls import Body, BodyParser, Call
@@ -237,8 +235,7 @@ def _put_of(body: Body) -> _Put:
         fields[OVERLAP],
         fields.get(CATCH_UP, CatchUp.LATEST),
         fields[JITTER],
-        # Under older rules, every schedule makes up the latest run of a pause.
-        fields[CATCH_UP] is CatchUp.LATEST and service.rules >= EXACT_SCHEDULES_FROM,
+        fields[CATCH_UP] is CatchUp.LATEST,
     )
     return _Put(definition, fields[DRY_RUN], fields[owners.OWNERS])
 
@@ -318,8 +315,6 @@ async def put_schedule(call: Call, name: str, put: _Put) -> Reply[types.ChangedS
     old = (await service.read(GetSchedule(name), FRESH if is_exact else STALE)).value
     if old is not None:
         command = _with_stored_times(_in_stored_encoding(command, old), old)
-    if command.definition.timing.counts_local_days:
-        await service.check_rules(EXACT_SCHEDULES_FROM, "an interval with a time zone")
     if put.is_dry_run:
         is_unchanged = old is not None and old.definition == command.definition
         return Reply(_change(is_new=old is None, is_unchanged=is_unchanged))
@@ -377,7 +372,6 @@ async def resume_schedule(call: Call, name: str) -> Reply[types.Schedule]:
         "type_refused",
         "tenant_erasing",
         "not_retryable",
-        "upgrade_pending",
     ],
     response_headers=LOCATION,
 )
@@ -386,16 +380,8 @@ async def run_schedule(call: Call, name: str, body: FieldValues) -> Reply[types.
 
     If its last run is a dead letter, that run is resumed instead, and the reply has `resumed`.
     """
-    command, service = RunSchedule(name, body.get(RUN_ID, "") or new_id()), call.service
-    if service.rules < RESUMED_RUNS_FROM:
-        view = (await service.read(GetSchedule(name), queries.FRESH)).value
-        if view is not None and view.last is not None:
-            last_id = view.last.task_id
-            what = f"running a failed schedule, other than by `quorate resume {last_id}`,"
-            await check_rules_if_failed(call, last_id, RESUMED_RUNS_FROM, what)
-    if service.rules >= RESUMED_RUNS_FROM:
-        command = replace(command, visible=caller_queues())
-    committed = await service.propose(command)
+    command = RunSchedule(name, body.get(RUN_ID, "") or new_id(), visible=caller_queues())
+    committed = await call.service.propose(command)
     reply = await submitted_reply(call, committed.reply, committed.index, write_headers(committed))
     if committed.reply.task_id != command.task_id:
         reply.value["resumed"] = True

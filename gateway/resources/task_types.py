@@ -84,8 +84,7 @@ CLEAR = Field(
 async def set_type_options(call: Call, body: FieldValues) -> Reply[types.TypeChanges]:
     """Replace the default options of task types. They apply when a submission omits an option."""
     service = call.service
-    await service.learn_rules()
-    command = type_options_of(body[OPTIONS], service.defaults, service.rules)
+    command = type_options_of(body[OPTIONS], service.defaults)
     stored = (await service.replica.read(GetTypeOptions(command.types))).value
     old = {entry.type: entry for entry in stored}
     new = {entry.type: entry for entry in command.options}

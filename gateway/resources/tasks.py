@@ -18,9 +18,8 @@ from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.debounce.part import GetMerged
 from quorate.cluster.state_machine.idempotency.records import KEYS_MAX, Keys
-from quorate.cluster.state_machine.model import FAILED, TaskStatus
+from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.records.sizes import KEY_BYTES
-from quorate.cluster.state_machine.rule_versions import HELD_CANCEL_FROM
 from quorate.cluster.state_machine.searches.queries import GetStatus, GetTask, TaskView
 from quorate.cluster.state_machine.tasks.commands import Accepted, Cancel, DeleteTask, RunNow
 from quorate.cluster.state_machine.tasks.queries import GetCounts, GetTimeline, TaskTimeline
@@ -143,7 +142,7 @@ FORCE = Field(
     is_audited=True,
     query=queries.fields_query(FORCE),
     statuses=[202],
-    problems=["task_unknown", "not_cancellable", "upgrade_pending"],
+    problems=["task_unknown", "not_cancellable"],
 )
 async def cancel(call: Call, task_id: str, query: FieldValues) -> Reply[types.CancelledTask]:
     """Cancel a task. If the task is running or has steps, its handler is told to stop.
@@ -152,7 +151,6 @@ async def cancel(call: Call, task_id: str, query: FieldValues) -> Reply[types.Ca
     failed, it stays a dead letter, and a resume finishes the cancellation.
     """
     command = Cancel(task_id, force=bool(query[FORCE]))
-    await check_rules_if_failed(call, task_id, HELD_CANCEL_FROM, "cancelling a failed task")
     reply = cast("Reply[types.CancelledTask]", await move_task(call, command))
     may_compensate = reply.value.get("step_counts") and not command.force
     if may_compensate and (spared := await spared_by_cancel(call.service, task_id)):
@@ -208,14 +206,6 @@ async def _check_deletion(call: Call, task_id: str) -> None:
     is_alone = not (task.spec.has_steps or task.spec.is_child)
     if not (is_alone and task.status in (TaskStatus.COMPLETED, TaskStatus.CANCELLED)):
         caller.acting_as(OPERATE).check_queue(task.queue)
-
-
-async def check_rules_if_failed(call: Call, task_id: str, needed: int, what: str) -> None:
-    """Like `Service.check_rules`, for a request that needs these rules only for a failed task."""
-    if call.service.rules < needed:
-        task = (await call.service.read(GetStatus(task_id), queries.FRESH)).value
-        if task is not None and task.status is FAILED:
-            await call.service.check_rules(needed, what)
 
 
 async def move_task(call: Call, command: Command[Accepted | Refused]) -> Reply[types.MovedTask]:

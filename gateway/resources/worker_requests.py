@@ -245,9 +245,7 @@ class Registration(NamedTuple):
     options: SetTypeOptions | None
 
 
-def registration_of(
-    body: object, defaults: SubmitDefaults, *, node: str, rules: int
-) -> Registration:
+def registration_of(body: object, defaults: SubmitDefaults, *, node: str) -> Registration:
     """The session and type options that a worker registers."""
     fields = problems.parse(REGISTRATION, body)
     worker_id = fields.get(WORKER_ID, "") or new_id()
@@ -267,13 +265,13 @@ def registration_of(
         replay=fields[REPLAY],
         is_round_robin=fields[ROUND_ROBIN],
     )
-    command = type_options_of(fields.get(OPTIONS, {}), defaults, rules)
+    command = type_options_of(fields.get(OPTIONS, {}), defaults)
     return Registration(session, command if command.types else None)
 
 
 def registration_in(body: Body) -> Registration:
     service = body.call.service
-    return registration_of(body.value, service.defaults, node=service.node_id, rules=service.rules)
+    return registration_of(body.value, service.defaults, node=service.node_id)
 
 
 def poll_of(body: object) -> PollRequest:

@@ -10,7 +10,6 @@ from quorate.cluster.constants import (
     WORKER_TYPES_MAX,
 )
 from quorate.cluster.state_machine.problems.remaining import CountRemaining, Remaining
-from quorate.cluster.state_machine.rule_versions import ALL_TYPES_PREFETCHED_FROM, DIAGNOSES_FROM
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
     Heartbeat,
@@ -113,9 +112,8 @@ async def register(call: Call, registration: Registration) -> Reply[types.Sessio
         "worker_id": committed.reply.worker_id,
         "lease_seconds": number(lease_ms),
         "heartbeat_seconds": number(lease_ms // HEARTBEATS_PER_LEASE),
+        "ahead_types": WORKER_TYPES_MAX,
     }
-    if call.service.rules >= ALL_TYPES_PREFETCHED_FROM:  # Only then do all nodes take so many.
-        registered["ahead_types"] = WORKER_TYPES_MAX
     if options and allowed != options and (ignored := not_in_effect(call, options.options)):
         registered["ignored_options"] = ignored
     headers = write_headers(committed) | {"Location": f"/workers/{committed.reply.worker_id}"}
@@ -244,7 +242,7 @@ async def offer(call: Call, worker_id: str, offering: Offering) -> Reply[types.O
     await service.check_worker(worker_id)
     index = await service.sessions.offer(worker_id, offering, call.buffer, service.timeout_seconds)
     await enable(service.replica, worker_id, offering.abilities, service.timeout_seconds)
-    offered: types.Offer = {  # Workers of 0.9.0 use a feature only if this names it.
+    offered: types.Offer = {
         "success": True,
         "complete_batch": True,
         "arriving_after": True,
@@ -274,8 +272,8 @@ async def heartbeat(call: Call, worker_id: str, body: FieldValues) -> Reply[type
     blocked_slots = body[BLOCKED_SLOTS]
     held_tokens = with_arriving(service.replica, worker_id, tokens, body.get(ARRIVING_AFTER, None))
     command = Heartbeat(worker_id, held_tokens, service.node_id, blocked_slots=blocked_slots)
-    command = with_overrun(service.replica, command, body[OVERRUN_SECONDS] * 1000)
-    if body[PLACES] and service.replica.machine.state.machine_version >= DIAGNOSES_FROM:
+    command = with_overrun(command, body[OVERRUN_SECONDS] * 1000)
+    if body[PLACES]:
         command = replace(command, places=tuple(body[PLACES].items()))
     committed = await service.propose(await service.replica.idle_heartbeats.wait_for_round(command))
     offered = service.sessions.abilities_of(worker_id)  # An idle worker makes no further offer.

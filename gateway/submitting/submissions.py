@@ -36,7 +36,6 @@ from quorate.cluster.state_machine.new_task import (
     without_defaults,
 )
 from quorate.cluster.state_machine.payloads import read_ticket
-from quorate.cluster.state_machine.rule_versions import SCOPED_KEYS_FROM
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.gateway.schema import problems
 from quorate.gateway.schema.problems import FieldError, Problem, invalid
@@ -276,22 +275,21 @@ def bounded(payload: bytes, field: str, *, bytes_max: int = PAYLOAD_BYTES_MAX) -
 
 
 def type_options_of(
-    by_type: Mapping[str, FieldValues | None], defaults: SubmitDefaults, rules: int
+    by_type: Mapping[str, FieldValues | None], defaults: SubmitDefaults
 ) -> SetTypeOptions:
     """The command that replaces the options of the types in *by_type*. None changes nothing."""
     named = {type_: fields for type_, fields in by_type.items() if fields is not None}
-    options = (_of_type(type_, fields, defaults, rules) for type_, fields in named.items())
+    options = (_of_type(type_, fields, defaults) for type_, fields in named.items())
     return SetTypeOptions(tuple(named), tuple(o for o in options if o != TypeOptions(o.type)))
 
 
-def _of_type(type_: str, fields: FieldValues, defaults: SubmitDefaults, rules: int) -> TypeOptions:
+def _of_type(type_: str, fields: FieldValues, defaults: SubmitDefaults) -> TypeOptions:
     values = {
         OPTIONS[name].attribute: _with_defaults(name, value, defaults)
         for name, value in fields.values.items()
         if name in OPTIONS
     }
-    # Older rules need no aliases, because a `unique_key` counts across all types under them.
-    aliases = tuple(fields.get(ALIASES, ())) if rules >= SCOPED_KEYS_FROM else ()
+    aliases = tuple(fields.get(ALIASES, ()))
     return TypeOptions(type_, **values, batch=fields.get(BATCHING, None), aliases=aliases or None)
 
 

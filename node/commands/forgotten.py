@@ -7,7 +7,6 @@ from itertools import islice
 import msgspec
 
 from quorate.client.client import Client
-from quorate.client.errors import RequestRefused
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.resubmitting.exporting import RECORDS_MAX
@@ -15,13 +14,12 @@ from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks.forgetting import MissingTask
 
 _SKEW_MS = 10_000  # By how much the clocks of two clusters may differ.
-_CANNOT_TELL = ("upgrade_pending", "not_found")  # The answers of earlier rules and earlier nodes.
 
 
 async def find_forgotten(
     client: Client, source: State, tasks: list[Task], *, is_same_cluster: bool
-) -> set[str] | None:
-    """The ids of those *tasks* that may have ended in the cluster. None if it keeps no record.
+) -> set[str]:
+    """The ids of those *tasks* that may have ended in the cluster.
 
     Call it after the cluster has reported the tasks as unknown. It may remove one at any time.
     """
@@ -36,10 +34,5 @@ async def find_forgotten(
     ids: set[str] = set()
     while batch := list(islice(rest, RECORDS_MAX)):
         body = {"tasks": msgspec.msgpack.encode(batch), "dates": not is_same_cluster}
-        try:
-            ids.update((await client.call("find_forgotten", body))["task_ids"])
-        except RequestRefused as error:
-            if error.code not in _CANNOT_TELL:
-                raise
-            return None
+        ids.update((await client.call("find_forgotten", body))["task_ids"])
     return ids

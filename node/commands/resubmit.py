@@ -96,9 +96,6 @@ _FORGOTTEN = (
     "that the cluster may have finished and forgotten, because it has removed tasks that ended as"
     " late. If you know that they have not run, --removed submits them:"
 )
-_MAY_BE_REMOVED = (
-    "a task that the cluster has finished and forgotten looks like a lost one, and runs again"
-)
 _UNFINISHED = "quorate: repeat this command: the cluster may have keys without tasks"
 _IN_MAINTENANCE = "that would run at once; repeat the command after `quorate maintenance off`"
 # With these, the exit status is 1.
@@ -240,8 +237,6 @@ async def _resubmit(
     if not is_dry_run and selection.unfinished:
         echo("To let the unfinished ones go on, when you have checked them:", err=True)
         print_commands(selection.unfinished, "resume {ids}")
-    if is_dry_run and counts["new"] and selection.is_unchecked and not is_same_cluster:
-        echo(_MAY_BE_REMOVED, err=True)
     # A cluster knows how the tasks in its own backups ended, unless it has lost its last entries.
     if from_index or not is_same_cluster:
         await _compare(selection, source, choice, is_visible, is_dry_run=is_dry_run)
@@ -380,7 +375,6 @@ class _Selection:
         self.unfinished: list[str] = []  # The selected workflows that had not ended.
         # Tasks by the verdict of `_classify`, and the further figures that `_report` prints.
         self.counts: Counter[str] = Counter()
-        self.is_unchecked = False  # Whether the cluster cannot tell what it has forgotten.
         self.client = client
         self.machine = machine
         self._flags = flags
@@ -436,11 +430,9 @@ class _Selection:
             return
         repeated = FINAL if self._flags.repeats_ended else SETTLED  # The user has asked for that.
         tasks = [task for task in absent if task.status not in repeated]
-        ids = await find_forgotten(
+        self._forgotten = await find_forgotten(
             self.client, self.machine.state, tasks, is_same_cluster=self._flags.is_same_cluster
         )
-        self.is_unchecked |= ids is None
-        self._forgotten = ids or set()
 
     async def _note_twin(self, task: Task) -> bool:
         """If *task* has a twin, add its line to the report. Return whether it has one."""

@@ -167,8 +167,7 @@ class _Resume:
 
     async def _resume_one(self, client: Client, task_id: str) -> Row:
         preview = await client.resume_preview(task_id, **self._options)
-        # A node of Quorate 0.9 sends no `children`.
-        details = [preview["warning"], preview.get("children"), preview["dependants"]]
+        details = [preview["warning"], preview["children"], preview["dependants"]]
         if self._is_dry or any(details) or any(map(_rows, preview["groups"])):
             self._show(preview, [task_id])
         if self._is_dry:
@@ -196,7 +195,7 @@ class _Resume:
             lines += ["", f"{preview['other_groups']:,} more groups are not shown: add a filter."]
         if any("--from STEP" in line for line in lines):
             lines += ["", "For STEP, name the first step that the compensations have undone."]
-        if children := preview.get("children", [])[:_CHILDREN_MAX]:
+        if children := preview["children"][:_CHILDREN_MAX]:
             lines += ["", *table_lines(children, _CHILD_COLUMNS, drop_first=(), width=None)]
         if preview["reason"]:
             lines += ["", f"Left out, for example: {preview['reason']}"]
@@ -210,8 +209,7 @@ class _Resume:
         self, selection: list[str], group: types.ResumeGroup, *, is_refused: bool
     ) -> Iterator[str]:
         """Yield other commands that repair *group*. Only the user knows which step was undone."""
-        # A node of Quorate 0.9 sends no `cancelled`.
-        to = "To DROP THE CANCEL and" if group.get("cancelled") else "To"
+        to = "To DROP THE CANCEL and" if group["cancelled"] else "To"
         words = [*selection, *self._flags]
         if self._selection:  # The tasks were chosen by filters, not by ids.
             words += ["--group", group["group"] or ""]

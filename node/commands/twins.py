@@ -25,7 +25,6 @@ from quorate.cluster.state_machine.new_task import DIGEST_BYTES, NO_EXTRAS
 from quorate.cluster.state_machine.records.tasks import Task, tenant_of
 from quorate.cluster.state_machine.resubmitting.exporting import RECORDS_MAX
 from quorate.cluster.state_machine.resubmitting.keys import SavedKey
-from quorate.cluster.state_machine.rule_versions import SCOPED_KEYS_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.protocol.wire.ids import wall_ms
 from quorate.protocol.wire.timestamps import format_ms
@@ -68,8 +67,7 @@ class Twins:
     async def copy_unique(self, tasks: list[Task], *, is_dry_run: bool = False) -> None:
         """Make *tasks* unique again, after their submission."""
         keys = list(self._unique_keys(tasks))
-        has_named = any(not key.in_queue for key in keys)
-        if not has_named or (await self._client.cluster())["rules"] < SCOPED_KEYS_FROM:
+        if all(key.in_queue for key in keys):
             await self._send(keys, is_dry_run=is_dry_run)
             return
         by_id = {task.id: task for task in tasks}

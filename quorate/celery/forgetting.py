@@ -50,5 +50,5 @@ async def _delete(client: Client, task_id: str) -> None:
     try:
         with suppress(TaskUnknown):
             await client.delete_task(task_id)
-    except Forbidden as error:  # The role `submit` does not suffice on older nodes.
+    except Forbidden as error:  # The role `submit` does not suffice for every task.
         _rarely.warn("forget() cannot delete the task with its arguments", error)

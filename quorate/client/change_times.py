@@ -28,7 +28,7 @@ PRECISE_US = 50_000  # If the cluster's time is known less exactly, the client a
 SET_BACK_US = 1_000_000  # A cluster's clock that is further behind the last time was set back.
 
 Body = Mapping[str, Any]
-ReadTime = Callable[[], Awaitable[int | None]]  # In Unix microseconds. None if the node is too old.
+ReadTime = Callable[[], Awaitable[int]]  # In Unix microseconds.
 
 
 @dataclass(slots=True)
@@ -108,8 +108,7 @@ class _ClusterClock:
         if not await self._measure(read_time):  # It may have had to connect, or wait for a leader.
             await self._measure(read_time)
         with self.lock:
-            if self.offset_us is None:
-                return
+            assert self.offset_us is not None
             if self._last_us > _uptime_us() + self.offset_us + SET_BACK_US:
                 self._last_us = 0
             while self.unconverted and self.unconverted[0].uptime_us <= began_us:
@@ -121,8 +120,6 @@ class _ClusterClock:
         """Update the offset. Return False if another reading may improve it much."""
         asked_us = _uptime_us()
         cluster_us = await read_time()
-        if cluster_us is None:
-            return True
         with self.lock:
             now_us, known_us = _uptime_us(), self.offset_us
             lowest_us, highest_us = cluster_us - now_us, cluster_us - asked_us

@@ -19,7 +19,7 @@ from quorate.client import change_times, large_values, read_only
 from quorate.client.blocking_submissions import DirectCall, submit_direct
 from quorate.client.connection import Connection, Reply, ReplyLost, Unreachable
 from quorate.client.credentials import Credentials
-from quorate.client.errors import RequestRefused, may_blame_value, refusal
+from quorate.client.errors import may_blame_value, refusal
 from quorate.client.leader_route import WRITES, LeaderRoute
 from quorate.client.long_fields import check_call_fields
 from quorate.client.pool import Connections
@@ -59,7 +59,6 @@ WAIT_SECONDS_MAX = 60.0
 # The pauses after each round through all URLs. The last value applies to all later rounds.
 _PAUSES_SECONDS = (0.05, 0.1, 0.2, 0.5, 1.0)
 _FULL = 429  # The status of a refusal for lack of capacity.
-_NOT_FOUND = 404
 _SUBMISSIONS = ("submit", "submit_batch")
 _OVERLOADED = "overloaded"
 # These errors are not retried, because the calling program must decide what to do.
@@ -247,13 +246,8 @@ class Caller:
         def left() -> float:
             return max(until - self._loop.time(), min(patience, ATTEMPT_SECONDS_MIN))
 
-        async def read_time() -> int | None:
-            try:
-                reply = await self.call("time", patience_seconds=left())
-            except RequestRefused as error:
-                if error.status != _NOT_FOUND:
-                    raise
-                return None  # A node of 0.9.0, during a rolling upgrade.
+        async def read_time() -> int:
+            reply = await self.call("time", patience_seconds=left())
             return int(reply.value["unix_microseconds"])
 
         return await change_times.converted(name, body, read_time), left()

@@ -128,7 +128,7 @@ def resume_fields(options: Mapping[str, Any]) -> dict[str, object]:
     """Return the options and filters of a resume as fields of a request body."""
     fields = as_fields(without_none({**options, "alone": options.get("alone") or None}))
     keeps_keys = fields.pop("keep_keys", True)
-    if "from" in fields:  # A node of Quorate 0.9 gives new keys unless it is told otherwise.
+    if "from" in fields:
         return {**fields, "keep_keys": keeps_keys}
     if not keeps_keys:
         raise ValueError("keep_keys=False needs from_step, the first step that gets a new key")

@@ -7,8 +7,7 @@ from typing import Any, Unpack
 
 from quorate.client.calls import Calls
 from quorate.client.declarations import LimitSettings, QueueSettings, parse_rate
-from quorate.client.errors import LimitUnknown, RequestRefused
-from quorate.client.submissions import requested, without_none
+from quorate.client.submissions import requested
 from quorate.protocol import types
 
 
@@ -34,18 +33,9 @@ class FlowControl(Calls):
         """
         changes = _requested(settings)
         keep = [setting for setting in QueueSettings.__annotations__ if setting not in changes]
-        if (weights := changes.get("tenant_weights")) is not None:
+        if changes.get("tenant_weights") is not None:
             keep.append("tenant_weights")
-        try:
-            return await self.call("set_queue", {"name": name, **changes, "keep": keep})
-        except RequestRefused as error:
-            if not _cannot_keep(error):
-                raise
-        stored = (await self.call("queue", {"name": name}))["settings"]
-        if isinstance(weights, Mapping):
-            merged = {**stored["tenant_weights"], **weights}
-            changes["tenant_weights"] = {tenant: n for tenant, n in merged.items() if n != 1}
-        return await self.call("set_queue", without_none({"name": name, **stored, **changes}))
+        return await self.call("set_queue", {"name": name, **changes, "keep": keep})
 
     async def set_limit(self, name: str, **settings: Unpack[LimitSettings]) -> types.Limit:
         """Create a limit, or change some of its settings. Tasks list it in their `limits`.
@@ -67,17 +57,7 @@ class FlowControl(Calls):
         """
         changes = _requested(settings)
         keep = [setting for setting in LimitSettings.__annotations__ if setting not in changes]
-        try:
-            return await self.call("set_limit", {"name": name, **changes, "keep": keep})
-        except RequestRefused as error:
-            if not _cannot_keep(error):
-                raise
-        try:
-            limit: Mapping[str, Any] = await self.limit(name)
-        except LimitUnknown:
-            limit = {}
-        stored = {setting: limit.get(setting) for setting in LimitSettings.__annotations__}
-        return await self.call("set_limit", without_none({"name": name, **stored, **changes}))
+        return await self.call("set_limit", {"name": name, **changes, "keep": keep})
 
     async def limits(self) -> list[types.Limit]:
         """Return every limit, sorted by name."""
@@ -118,11 +98,6 @@ class FlowControl(Calls):
         """
         body = {"name": name} if tenant is None else {"name": name, "tenant": tenant}
         return await self.call("resume_limit", body)
-
-
-def _cannot_keep(error: RequestRefused) -> bool:
-    """Whether a cluster of 0.9.0 has refused `keep`, so that the client must send all settings."""
-    return error.code == "upgrade_pending" or any(each["field"] == "keep" for each in error.errors)
 
 
 def _requested(settings: Mapping[str, Any]) -> dict[str, Any]:

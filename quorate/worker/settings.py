@@ -73,7 +73,6 @@ def describe(handlers: Mapping[str, Handler[..., Any]], settings: WorkerSettings
     """The worker's registration. Raises `ConfigurationError` if it exceeds a limit."""
     # A program declares no options, so its type keeps those that are stored.
     declaring = {type_: handler for type_, handler in handlers.items() if not handler.is_program}
-    programs = dict.fromkeys(handlers.keys() - declaring.keys())  # Older nodes need the null.
     return Description(
         name=settings.name,
         slots=settings.slots,
@@ -81,7 +80,7 @@ def describe(handlers: Mapping[str, Handler[..., Any]], settings: WorkerSettings
         types=tuple(sorted(handlers)),
         tags=tuple(settings.tags),
         code_version=settings.code_version,
-        options=options_of(declaring) | programs,
+        options=options_of(declaring),
         has_child_processes=all(h.in_process or h.is_program for h in handlers.values()),
         takes_large=True,
         lease_ahead=settings.lease_ahead,

@@ -106,16 +106,4 @@ async def test_a_stored_interval_keeps_its_times_until_they_are_changed(http, re
     _, new = await call(http, "PUT", "/schedules/new", **times)
 
     assert kept["next"][0].endswith("T00:00:00.000Z")
-    assert new["code"] == "upgrade_pending"
-
-
-async def test_an_action_by_error_takes_plain_tasks_and_is_refused_for_a_step(http):
-    run = await Run(http, "q").start()
-    await run.post("fail", error="HTTP 503", retry=False)
-
-    _, started = await call(http, "POST", "/tasks/delete", error_group="HTTP 503")
-    _, ended = await call(http, "GET", f"/operations/{started['operation']}")
-    status, refusal = await call(http, "POST", "/tasks/delete", error_variant="step pay: 503")
-
-    assert ended["done"] == 1
-    assert (status, refusal["code"]) == (409, "upgrade_pending")
+    assert new["next"][0].endswith("T15:00:00.000Z")

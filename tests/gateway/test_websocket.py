@@ -292,10 +292,9 @@ async def test_a_peer_that_goes_while_the_node_stops_is_no_trouble(
     await replica.stop()
 
 
-@pytest.mark.parametrize("protocol", ["quorate.1.4", "quorate.1.5"])
-async def test_the_subprotocols_of_the_last_release_are_accepted(http, protocol):
-    async with http.ws_connect("/connect", protocols=[protocol, "quorate.1.3"]) as socket:
-        assert socket.protocol == protocol
+async def test_the_subprotocol_of_the_last_release_is_accepted(http):
+    async with http.ws_connect("/connect", protocols=["quorate.1.5", "quorate.1.4"]) as socket:
+        assert socket.protocol == "quorate.1.5"
 
 
 async def test_a_client_with_only_older_subprotocols_is_told_to_upgrade(http):
@@ -304,7 +303,7 @@ async def test_a_client_with_only_older_subprotocols_is_told_to_upgrade(http):
         "Upgrade": "websocket",
         "Sec-WebSocket-Version": "13",
         "Sec-WebSocket-Key": "dGhlIHNhbXBsZSBub25jZQ==",
-        "Sec-WebSocket-Protocol": "quorate.1.3, quorate.1.2, quorate.1.1, quorate.1",
+        "Sec-WebSocket-Protocol": "quorate.1.4, quorate.1.3, quorate.1.2, quorate.1.1, quorate.1",
     }
 
     async with http.get("/connect", headers=handshake) as response:

@@ -1,12 +1,8 @@
 """The last debounced submission wins, whatever the clock of the TypeScript client says."""
 
-import asyncio
-
 import pytest
 
 from tests.typescript.project import Runtime
-from tests.upgrade.conftest import release, released_root  # noqa: F401 - Fixtures.
-from tests.upgrade.released import program
 
 pytestmark = pytest.mark.integration
 
@@ -29,16 +25,3 @@ def test_a_wrong_clock_changes_no_order(project, urls, client, error_ms):
     client.submit("reindex", "after", **options)
 
     assert (after_burst, client.data(task_id)) == ("19", "after")
-
-
-async def test_a_released_node_takes_submissions_without_telling_its_time(
-    project,
-    start_cluster,
-    released_root,  # noqa: F811
-):
-    cluster = await start_cluster(nodes=1, workers=0, node_program=program(released_root))
-    runtime = Runtime(project, "node", cluster.urls)
-
-    first, second = await asyncio.to_thread(runtime.evaluate, burst("page"), burst("page"))
-
-    assert (first, len(first)) == (second, 36)

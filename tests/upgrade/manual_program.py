@@ -9,6 +9,7 @@ import json
 import os
 import sys
 from collections import Counter
+from decimal import Decimal
 from pathlib import Path
 
 import quorate
@@ -23,6 +24,7 @@ from quorate import (
     StepFailed,
     Worker,
     WorkerSettings,
+    WriteConflict,
     batch_task,
     task,
 )
@@ -145,6 +147,19 @@ async def book(context: Context, guest: str) -> str:
     return await context.step("pay", charge)
 
 
+@task("quote")
+async def quote(context: Context) -> str:
+    price = await context.step("price", lambda: Decimal("9.90"))
+    await context.sleep("think", 0.01)
+    return repr(price)
+
+
+@task("approve", max_attempts=1)
+async def approve(context: Context) -> str:
+    await context.step("ask", pay, "di", 402)
+    return await context.signal("verdict", str)
+
+
 async def reach(handle, status):
     async for each in handle.watch():
         if each["status"] == status:
@@ -202,6 +217,19 @@ async def repair(client):
     }
 
 
+async def keep_what_was_sent(client):
+    failed = await client.submit(approve)
+    await reach(failed, "failed")
+    await failed.signal("verdict", "late")
+    await failed.resume()
+    await client.set_queue("mail", max_length=5)
+    return {
+        "signal of a failed task": await failed.result(30),
+        "undeclared type": await (await client.submit(quote)).result(30),
+        "kept setting": (await client.set_queue("mail", weight=2))["max_length"],
+    }
+
+
 async def take_locks(client):
     tokens = []
     for _ in range(2):
@@ -212,9 +240,10 @@ async def take_locks(client):
 
 async def is_first(bucket, holder):
     try:
-        return bool(await bucket.put("export", holder, if_version=0))
-    except quorate.QuorateError:  # The last release has no `WriteConflict`.
+        await bucket.put("export", holder, if_version=0)
+    except WriteConflict:
         return False
+    return True
 
 
 async def run_a_workflow(client):
@@ -291,10 +320,11 @@ def use_the_blocking_client(url):
 
 HANDLERS = (
     double, notify, fan_out, pay, bill, repeat, join, order, count, sign_up, chat, illustrate, add,
-    book,
+    book, quote, approve,
 )  # fmt: skip
 USES = (
     use_many, end_an_incident, repair, take_locks, run_a_workflow, send_messages, control_the_flow,
+    keep_what_was_sent,
 )  # fmt: skip
 
 

@@ -32,8 +32,8 @@ def function_with(parameters):
 
 
 @cache
-def handler_with(parameters, context=None):
-    return task("generated", context=context)(function_with(parameters))
+def handler_with(parameters):
+    return task("generated")(function_with(parameters))
 
 
 def called(function, arguments):
@@ -50,10 +50,10 @@ def sent(parameters, arguments):
     return made and json.dumps([kept(made.data), made.argument])
 
 
-def run(parameters, text, context=None):
+def run(parameters, text):
     """The arguments that the function gets for what was `sent`, or None if it is not started."""
     try:
-        handler = handler_with(parameters, context)
+        handler = handler_with(parameters)
     except TypeError:
         return None
     try:

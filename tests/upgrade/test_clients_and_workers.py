@@ -7,7 +7,6 @@ import re
 import sys
 import threading
 import time
-from decimal import Decimal
 from pathlib import Path
 from subprocess import PIPE, STDOUT
 from typing import Any
@@ -33,7 +32,7 @@ from tests.node.working import working
 from tests.upgrade.conftest import install
 from tests.upgrade.released import REPOSITORY, program
 from tests.waiting import wait_until
-from tests.worker.patch_handlers import Patch, rename
+from tests.worker.patch_handlers import rename
 from tests.worker.test_doubts import WRAPPED, plain
 
 
@@ -69,7 +68,7 @@ async def test_a_released_node_serves_a_new_worker_and_a_new_client(
             await failing.result(timeout=20)
 
 
-async def test_a_released_node_takes_debounced_submissions_without_telling_its_time(
+async def test_a_released_node_takes_debounced_submissions(
     start_cluster: StartCluster, released_root: Path
 ) -> None:
     cluster = await start_cluster(nodes=1, workers=0, node_program=program(released_root))
@@ -80,7 +79,7 @@ async def test_a_released_node_takes_debounced_submissions_without_telling_its_t
         assert [await client.data(handle.id) for handle in handles] == ["b", "b"]
 
 
-async def test_results_with_unset_fields_complete_during_a_rolling_upgrade(
+async def test_the_fields_of_results_stay_unset_during_a_rolling_upgrade(
     start_cluster: StartCluster, released_root: Path
 ) -> None:
     cluster = await start_cluster(nodes=1, workers=0, node_program=program(released_root))
@@ -91,10 +90,10 @@ async def test_results_with_unset_fields_complete_during_a_rolling_upgrade(
             assert {each.name for each in patches} == {"Ann"}
             return [each.model_fields_set for each in patches]
 
-    assert await fields_that_arrive_set() == [set(Patch.model_fields)] * 40
+    assert await fields_that_arrive_set() == [{"name"}] * 40
     await install(cluster, program(REPOSITORY), *cluster.places)
     await cluster.wait_ready()  # It keeps the old rules, as if it still had an old node.
-    assert await fields_that_arrive_set() == [set(Patch.model_fields)] * 40
+    assert await fields_that_arrive_set() == [{"name"}] * 40
 
 
 @task("hand_on", max_attempts=1)
@@ -157,21 +156,6 @@ async def test_a_task_with_a_warning_completes_on_a_released_node(
 
     assert (ended["status"], ended["deliveries"]) == ("completed", 1)
     assert ended["warnings"]
-
-
-@task("bill")
-async def bill(context: Context) -> list[Any]:
-    price = Decimal("9.90")
-    steps = [context.step("price", lambda: price), context.step("path", lambda: Path("a"))]
-    return [repr(each) for each in await context.all([*steps, context.step("echo", echo, price)])]
-
-
-async def test_a_workflow_under_the_released_rules_still_gets_its_values_as_json(
-    start_cluster: StartCluster, released_root: Path
-) -> None:
-    cluster = await start_cluster(nodes=1, workers=0, node_program=program(released_root))
-    async with working(cluster.urls[0], bill, echo), Client(cluster.urls) as client:
-        assert await (await client.submit(bill)).result(timeout=60) == ["'9.90'", "'a'", "'9.90'"]
 
 
 @task("doze", process=True, queue="money")

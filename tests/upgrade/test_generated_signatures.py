@@ -7,15 +7,13 @@ import random
 import subprocess
 import sys
 from collections import Counter
-from itertools import product
 from typing import NamedTuple
 
 import pytest
 
-from quorate import BlockingClient, task
 from tests.upgrade import signature_calls
 from tests.upgrade.released import REPOSITORY, program
-from tests.upgrade.signature_calls import NotStarted, called, function_with, handler_with, run, sent
+from tests.upgrade.signature_calls import called, function_with, run, sent
 
 pytestmark = pytest.mark.slow
 
@@ -81,11 +79,11 @@ class Generated:
         texts["*"] += ["*"] if texts["keyword"] and not texts["*"] else []
         return ", ".join(text for each in texts.values() for text in each)
 
-    def call(self, skipped=0):
+    def call(self):
         """The text of a call. Each value has the type of the parameter that it is meant for."""
         rng, args, kwargs = self.rng, [], {}
         is_positional = True
-        for name, kind, hint, default in self.data_parts[skipped:]:
+        for name, kind, hint, default in self.data_parts:
             values = rng.choices(VALUES[hint], k=rng.choice([1, 2]))
             if rng.random() < (0.4 if default or "*" in kind else 0.05):
                 is_positional = False
@@ -142,54 +140,14 @@ def test_a_task_gets_the_arguments_of_a_direct_call(calls):
 
 def test_a_worker_of_the_last_release_runs_what_is_submitted_now(calls, released):
     for each, call in calls:
-        if (text := sent(each.text, call)) is None or (each.parts and each.parts[0].default):
-            continue  # That release passed the context in place of a default of None.
+        if (text := sent(each.text, call)) is None:
+            continue
 
         assert released(run, each.text, text) == each.direct(call), f"def f({each.text}); f({call})"
 
 
-def test_a_task_of_the_last_release_runs_unchanged_or_once_the_remedy_is_applied(
-    signatures, released
-):
-    seen = Counter()
-    for each, skipped in product(signatures, (0, 0, 1, 1)):
-        # That release let a call leave out a first parameter for data, and passed the context.
-        text = released(sent, each.text, call := each.call(skipped and each.role == "data"))
-        if text is None or (expected := released(run, each.text, text)) is None:
-            continue
-        if skipped and expected.get("a") != "context":  # The call has left out an argument.
-            continue
-        case = f"def f({each.text}); f({call})"
-        got_context = each.role == "data" and expected.get("a") == "context"
+def test_a_task_of_the_last_release_runs_unchanged(calls, released):
+    for each, call in calls:
+        text, expected = released(sent, each.text, call), each.direct(call)
 
-        seen[got_context] += 1
-        if not got_context:
-            assert run(each.text, text) == expected, case
-        elif not each.parts[0].default:
-            with pytest.raises(NotStarted, match=r"If 'a' is for .* @task\(context=True\)"):
-                handler_with(each.text).bind(*json.loads(text))
-            assert run(each.text, text, True) in (expected, None), case
-            seen["remedied"] += run(each.text, text, True) == expected
-    assert min(seen[True], seen[False], seen["remedied"]) > 20
-
-
-def test_a_waiting_task_of_the_last_release_is_rejected_until_the_remedy_is_applied(
-    quorate_cluster, released
-):
-    def fetch(job, url):
-        return [job.attempt, url]
-
-    data, argument = json.loads(released(sent, "job, url", "'a'"))
-    with BlockingClient(quorate_cluster.url) as client:
-        body = {"type": "generated", "data": data, "argument": argument}
-        handle = client.handle(client.call("submit", body)["id"])
-        quorate_cluster.serve(task("generated")(fetch))
-        quorate_cluster.advance(10)
-        rejected = handle.task()
-        quorate_cluster.stop_workers()
-        quorate_cluster.serve(task("generated", context=True)(fetch))
-        quorate_cluster.advance(120)
-
-        assert (rejected["status"], rejected["attempts"]) == ("retrying", 0)
-        assert "If 'job' is for the context, write @task(context=True)" in rejected["error"]
-        assert handle.result(timeout=60) == [1, "a"]
+        assert (text and run(each.text, text)) == expected, f"def f({each.text}); f({call})"

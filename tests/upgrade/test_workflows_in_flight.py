@@ -10,7 +10,6 @@ from quorate.runtime.child_process import QUORATE
 from tests.upgrade import workflow_groups, workflow_trees
 from tests.upgrade import workflows_of_0_3_0 as workflows
 from tests.upgrade.conftest import install, with_releases
-from tests.upgrade.pauses import LOOPS
 from tests.upgrade.released import output_of, program
 from tests.upgrade.workflow_groups import Groups
 from tests.upgrade.workflow_trees import TREES
@@ -60,7 +59,8 @@ async def check(groups, trees, *, earlier, later):
             assert (status, result) == ("completed", effects), (group, type_)
             assert sorted(effects) == sorted(items), (group, type_)
     assert (await groups.tree_outcomes("before")).keys() == trees.keys()
-    assert all(effects_of(f"before/{each}", worker=by) for each in LOOPS for by in ("old", "new"))
+    loops = await groups.outcomes("before")
+    assert all(effects_of(f"before/{each}", worker=by) for each in loops for by in ("old", "new"))
 
 
 async def test_workflows_go_on_through_a_rolling_upgrade_on_both_workers(begin, trees):
@@ -93,7 +93,7 @@ async def test_workflows_go_on_through_a_rolling_upgrade_on_both_workers(begin, 
 
 
 # The first release with each version of replays, and the last that needs all nodes stopped.
-@with_releases("0.3.0", "0.4.0", "0.5.0", "0.8.0")
+@with_releases("0.3.0", "0.4.0", "0.5.0", "0.9.0")
 async def test_workflows_go_on_after_all_processes_were_stopped_and_upgraded(begin, trees):
     cluster = await begin()
     await cluster.stop()

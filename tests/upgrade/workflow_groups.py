@@ -29,8 +29,9 @@ class Groups:
                     handles[name.partition("/")[0], type_] = self.client.handle(task["id"])
 
     async def begin(self, group):
+        rules = (await self.client.cluster()).get("rules", 0)  # Early releases do not tell them.
         for type_ in LOOPS:
-            if type_ == "changing_arguments" and group.endswith("-new"):
+            if type_ == "changing_arguments" and rules >= 11:
                 continue  # A workflow that begins now stops at its fresh ids.
             self.handles[group, type_] = await submit(self.client, type_, f"{group}/{type_}")
         for type_ in self.tree_types:

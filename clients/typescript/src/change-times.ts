@@ -1,7 +1,6 @@
 // The times of debounced submissions, converted from this host's clock to the cluster's.
 // The rules and their reasons are those of quorate/client/change_times.py.
 
-import { RequestRefused } from "./errors.js";
 import type { Caller } from "./failover.js";
 import { newMicroseconds } from "./ids.js";
 import { nowSeconds } from "./waiting.js";
@@ -9,11 +8,10 @@ import { nowSeconds } from "./waiting.js";
 const DRIFT = 0.0001;
 const PRECISE_US = 50_000;
 const SET_BACK_US = 1_000_000;
-const UNKNOWN_ROUTE = 404;
 
 const unconverted: Change[] = [];
 /** An upper bound of the cluster's time minus `uptimeUs()`. */
-let offsetUs: number | undefined;
+let offsetUs = -Infinity;
 let readUs = 0;
 let lastUs = 0;
 
@@ -40,7 +38,6 @@ export async function convertTimes(caller: Caller, signal?: AbortSignal): Promis
 	if (!(await measure(caller, signal))) await measure(caller, signal);
 	const later = unconverted.findIndex((change) => change.uptimeUs > beganUs);
 	const changes = unconverted.splice(0, later < 0 ? unconverted.length : later);
-	if (offsetUs === undefined) return;
 	if (lastUs > uptimeUs() + offsetUs + SET_BACK_US) lastUs = 0;
 	for (const change of changes) {
 		lastUs = Math.max(change.uptimeUs + offsetUs, lastUs + 1);
@@ -51,25 +48,14 @@ export async function convertTimes(caller: Caller, signal?: AbortSignal): Promis
 /** Update the offset. Returns false if another reading may improve it much. */
 async function measure(caller: Caller, signal?: AbortSignal): Promise<boolean> {
 	const askedUs = uptimeUs();
-	const clusterUs = await readTime(caller, signal);
-	if (clusterUs === undefined) return true;
+	const request = { name: "time", parameters: {}, signal } as const;
+	const clusterUs = (await caller.call<{ unix_microseconds: number }>(request)).unix_microseconds;
 	const nowUs = uptimeUs();
 	const [lowestUs, highestUs] = [clusterUs - nowUs, clusterUs - askedUs];
-	const knownUs = (offsetUs ?? -Infinity) + Math.round((nowUs - readUs) * DRIFT);
+	const knownUs = offsetUs + Math.round((nowUs - readUs) * DRIFT);
 	readUs = nowUs;
 	offsetUs = knownUs < lowestUs ? highestUs : Math.min(knownUs, highestUs);
 	return knownUs >= lowestUs && offsetUs - lowestUs <= PRECISE_US;
-}
-
-async function readTime(caller: Caller, signal?: AbortSignal): Promise<number | undefined> {
-	try {
-		const request = { name: "time", parameters: {}, signal } as const;
-		return (await caller.call<{ unix_microseconds: number }>(request)).unix_microseconds;
-	} catch (error) {
-		// A node of 0.9.0, during a rolling upgrade.
-		if (error instanceof RequestRefused && error.status === UNKNOWN_ROUTE) return undefined;
-		throw error;
-	}
 }
 
 function uptimeUs(): number {

@@ -200,7 +200,6 @@ export class Handle<T extends TaskTypes = AnyTask> {
 			throw new TypeError("`keep_keys: false` needs `from`, the first step that gets a new key");
 		}
 		const body: Members = {};
-		// A node of Quorate 0.9 gives new keys unless it is told otherwise.
 		if (from != null) Object.assign(body, { from, keep_keys: keep_keys ?? true });
 		if (signals != null) body.signals = signals;
 		if (alone) body.alone = alone;

@@ -15,7 +15,6 @@ import {
 	type Start,
 	type ToSession,
 } from "./messages.js";
-import type { Members } from "./msgpack.js";
 import { Reports } from "./reports.js";
 import type { Request } from "./requests.js";
 import { Stalls } from "./stalls.js";
@@ -203,17 +202,7 @@ class Session {
 		if (orders.drain) this.#drain();
 	}
 
-	async #heartbeat(session: Registered, signal: AbortSignal): Promise<Orders> {
-		try {
-			return await this.#sendHeartbeat(session, signal, { overrun_seconds: OVERRUN_SECONDS });
-		} catch (error) {
-			// A node of the last release does not know that field.
-			if (!(error instanceof RequestRefused && error.status === 422)) throw error;
-			return this.#sendHeartbeat(session, signal, {});
-		}
-	}
-
-	#sendHeartbeat(session: Registered, signal: AbortSignal, fields: Members): Promise<Orders> {
+	#heartbeat(session: Registered, signal: AbortSignal): Promise<Orders> {
 		return this.#call({
 			name: "heartbeat",
 			// A repetition with the earlier tokens would give up the leases since then.
@@ -221,7 +210,7 @@ class Session {
 				id: session.worker_id,
 				lease_tokens: [...this.#runs.keys()],
 				blocked_slots: [...this.#runs.values()].filter((run) => run.isLost).length,
-				...(this.#runs.size > 0 && fields),
+				...(this.#runs.size > 0 && { overrun_seconds: OVERRUN_SECONDS }),
 				...(nowSeconds() < (this.#arrivingUntil ?? 0) && { arriving_after: 0 }),
 			}),
 			signal,

@@ -64,7 +64,7 @@ class Session(TypedDict):
     worker_id: Id
     lease_seconds: Seconds
     heartbeat_seconds: Seconds
-    ahead_types: NotRequired[Annotated[Count, "How many types `ahead` may name, if not 100."]]
+    ahead_types: Annotated[Count, "How many types `ahead` may name."]
     ignored_options: NotRequired[
         Annotated[
             list[str],

@@ -23,8 +23,7 @@ from quorate.protocol.wire.encoding import Format, Undecodable, decode, pack
 EXPIRING = "the connection's token is about to expire: connect again"  # A reason for leaving.
 PATH = "/connect"
 NEWEST_PROTOCOL = "quorate.1.5"  # The WebSocket's subprotocol.
-# Those that a node accepts, in order of preference. The TypeScript client of 0.9.0 requests 1.4.
-PROTOCOLS = (NEWEST_PROTOCOL, "quorate.1.4")
+PROTOCOLS = (NEWEST_PROTOCOL,)  # Those that a node accepts, in order of preference.
 WATCH_LEADER = "Quorate-Watch-Leader"  # A handshake with this header asks for `leader` frames.
 # The content of the pongs that a node sends while a large message is still on its way, to the node
 # or to the client. Clients accept pongs without a ping (RFC 6455, §5.5.3).

@@ -22,7 +22,7 @@ class Description:
     types: tuple[str, ...]
     tags: tuple[str, ...] = ()
     code_version: str | None = None
-    options: Mapping[str, Object | None] | None = None  # By type. None keeps the stored ones.
+    options: Mapping[str, Object] | None = None  # By type.
     has_child_processes: bool = False  # Whether all handlers run in child processes.
     takes_large: bool = False  # Whether the worker fetches data over 1 MiB.
     is_round_robin: bool = False  # Whether its queues take turns.
@@ -72,14 +72,14 @@ class Description:
         """
         return replace(self, options=self._options_without(field or ""))
 
-    def _options_without(self, field: str) -> Mapping[str, Object | None] | None:
+    def _options_without(self, field: str) -> Mapping[str, Object] | None:
         options = self.options or {}
         types = [type_ for type_ in options if field.startswith(f"options.{type_}.")]
         if not types:
             return None
         type_ = max(types, key=len)  # The name of a type may have dots, so several may match.
         name = re.split(r"[.[]", field.removeprefix(f"options.{type_}."))[0]
-        of_type = options[type_] or {}
+        of_type = options[type_]
         rest = {other: value for other, value in of_type.items() if other != name}
         is_found = len(rest) < len(of_type)
         others = {other: value for other, value in options.items() if other != type_}

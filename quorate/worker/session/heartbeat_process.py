@@ -43,10 +43,8 @@ _CLUSTER_ID = "Quorate-Cluster-Id"
 _CHUNK_BYTES = 64 * 1024
 _ACCEPTED = 200
 _REFUSED = (401, 403)
-_INVALID = 422
 _FULL = 429
 _FAILED = 500
-_NEW_FIELDS = frozenset({"overrun_seconds", "places"})  # The last release refuses them.
 _SESSION_OVER = frozenset({"worker_unknown", "worker_lost"})
 
 
@@ -211,11 +209,7 @@ class HeartbeatLoop:
 
     def _send(self, url: str, session: Any, body: dict[str, object]) -> tuple[int, Any]:
         endpoint = f"{url}/workers/{session['worker_id']}/heartbeat"
-        status, reply = self._node.request(endpoint, body, seconds=session["answer_seconds"])
-        if status == _INVALID and not _NEW_FIELDS.isdisjoint(body):
-            known = {name: value for name, value in body.items() if name not in _NEW_FIELDS}
-            return self._send(url, session, known)
-        return status, reply
+        return self._node.request(endpoint, body, seconds=session["answer_seconds"])
 
     def _handle_reply(self, session: Any, status: int, reply: Any) -> bool:
         """Handle a response. Return False if the heartbeat must be sent to another node."""

@@ -143,7 +143,6 @@ class HeldLeases:
         self._by_token: dict[int, HeldLease] = {}
         self._results: list[tuple[Any, ...]] = []  # Task id, token and result, unsent.
         self._results_bytes = 0
-        self._sends_unset = True  # Until this connection's node refuses it, as those of 0.9.0 do.
         self._arriving: HeldBatch | None = None  # The batch of which more leases are expected.
         self._batches = 0  # How many batches of results wait for their response.
         self._may_collect = True  # Whether the results may wait for more.
@@ -385,7 +384,6 @@ class HeldLeases:
         """Repeat the unanswered reports on a new connection."""
         self._results = []
         self._batches = self._results_bytes = 0
-        self._sends_unset = True
         for held in self._by_token.values():
             held.is_reporting = False
             self._report(held)
@@ -436,10 +434,6 @@ class HeldLeases:
             return
         held.is_reporting = False
         held.failures = 0
-        if status >= 400 and any(error["field"] == "unset" for error in value.get("errors", ())):
-            self._sends_unset = False
-            self._report(held)
-            return
         if status >= 400 and ask.name != "release":
             detail = value.get("detail", f"HTTP {status}")
             code = value.get("code")
@@ -500,8 +494,7 @@ class HeldLeases:
             if held.batch is not None:  # The items of a batch handler are many already.
                 self._may_collect = False
             item = (held.task_id, held.token, outcome.result)
-            has_unset = outcome.unset is not None and self._sends_unset
-            self._results.append((*item, outcome.unset) if has_unset else item)
+            self._results.append(item if outcome.unset is None else (*item, outcome.unset))
             if len(self._results) == BATCH_RESULTS_MAX:
                 self.send_batch()
         else:
@@ -516,7 +509,7 @@ class HeldLeases:
             name, body["progress"] = "progress", held.progress[0]
         elif isinstance(outcome, Completed):
             name, body["result"] = "complete", outcome.result
-            if outcome.unset is not None and self._sends_unset:
+            if outcome.unset is not None:
                 body["unset"] = outcome.unset
             if outcome.upload is not None:
                 body["upload"] = outcome.upload

@@ -8,8 +8,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.cluster.state_machine.model import PREFETCH_TYPES_MAX
-
 # These bounds hold for short types.
 WORK_SECONDS: Final = 0.05  # The worker asks for as many tasks as it can start in this time.
 # If a prefetched task has waited this long, all prefetched tasks go back to the cluster.
@@ -45,7 +43,6 @@ class Prefetcher:
         self.counts: dict[str, int] = {}
         # Whether `counts` has changed since it was last sent to the cluster.
         self.has_changed = False
-        self.types_max = PREFETCH_TYPES_MAX
         self._is_enabled = is_enabled
         self._measured = 0  # The runs of all types.
         self._slow: set[str] = set()  # The types whose last runs were too long to prefetch.
@@ -78,7 +75,7 @@ class Prefetcher:
         if not tasks:
             self.counts.pop(type_, None)
             self._slow.add(type_)
-        elif before or len(self.counts) < self.types_max:
+        else:
             self.counts[type_] = tasks
             self._slow.discard(type_)
         self.has_changed |= self.counts.get(type_, 0) != before

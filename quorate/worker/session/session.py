@@ -329,7 +329,6 @@ class Session:
                     ", ".join(ignored),
                 )
             self.heartbeat_seconds = value["heartbeat_seconds"]
-            self._prefetch.types_max = value.get("ahead_types", self._prefetch.types_max)
             self.calls.actions.append(Joined(self.worker_id, value["heartbeat_seconds"]))
             self._epoch = 0
             self._offer()

@@ -126,7 +126,7 @@ def test_the_options_that_a_submission_omits_are_marked() -> None:
 
 def test_a_worker_states_the_limits_of_a_type() -> None:
     body = {"types": ["ask"], "options": {"ask": {"limits": {"openai": 1}}}}
-    stated = worker_requests.registration_of(body, PLAIN, node="n", rules=11).options
+    stated = worker_requests.registration_of(body, PLAIN, node="n").options
 
     assert stated is not None
     assert stated.options == (TypeOptions("ask", limits=(("openai", 1),)),)

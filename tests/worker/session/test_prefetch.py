@@ -75,12 +75,11 @@ def test_one_short_run_is_enough_for_a_further_type_unless_it_was_slow():
     assert set(ahead.counts) == {"t", "new"}
 
 
-@pytest.mark.parametrize(("session", "count"), [({}, 100), ({"ahead_types": 1_000}, 300)])
-def test_a_worker_prefetches_as_many_types_as_the_cluster_takes(session, count):
+def test_a_worker_prefetches_each_of_its_types():
     wire = Wire(slots=1)
     wire.session.connected()
     wire.actions()
-    wire.answer("register", 201, {"worker_id": "w1", "heartbeat_seconds": 5, **session})
+    wire.answer("register", 201, {"worker_id": "w1", "heartbeat_seconds": 5})
     wire.actions()
     for token in range(600):
         lease = {"id": f"t{token}", "lease_token": token, "cancel_requested": False}
@@ -90,7 +89,7 @@ def test_a_worker_prefetches_as_many_types_as_the_cluster_takes(session, count):
 
     wire.answer("offer")
 
-    assert len(wire.actions()[0].body["ahead"]) == count
+    assert len(wire.actions()[0].body["ahead"]) == 300
 
 
 @pytest.fixture
