@@ -65,7 +65,7 @@ WORKER_LAYERS = {
         "steps.errors", "steps.interpreter.blocks", "steps.interpreter.compensation", "steps.step",
         "resources", "retry",
         "batch_item", "kept_values", "cancellation", "task_log", "context", "batch_order",
-        "signatures", "progress", "renames", "inbox",
+        "signatures", "progress", "renames", "inbox", "notifications",
         "readings", "other_verbs", "outcome_options", "many_items", "handler", "typed_handlers",
         "tasks", "schedules", "middleware",
         "webhook_pace", "webhook_requests", "webhooks", "builtin_tasks",

@@ -318,6 +318,8 @@ PROTECTED_FROM: Final = 11
 FOURTH_REPLAY_FROM: Final = 11
 # Workflows can have the fifth version of replays.
 FIFTH_REPLAY_FROM: Final = 12
+# A notification names the unset fields of its result (`notifications.py`).
+NOTIFIED_UNSET_FROM: Final = 12
 # A timeout counts only once the worker has confirmed it (`tasks/timeouts.py`). However short the
 # leases are, one has three seconds to reach its worker (`scheduling/dropped_leases.py`).
 OVERDUE_FROM: Final = 11

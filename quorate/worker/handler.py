@@ -59,6 +59,7 @@ from quorate.worker.context import Context, GiveUp, NotStarted, as_current
 from quorate.worker.inbox import Inbox
 from quorate.worker.kept_values import marked
 from quorate.worker.many_items import ManyItems
+from quorate.worker.notifications import CallbackArguments, bound_callback, has_unset
 from quorate.worker.other_verbs import explain_missing
 from quorate.worker.outcome_options import OutcomeOptions, RetryOn
 from quorate.worker.readings import Mismatch, Reading
@@ -395,6 +396,8 @@ class Handler(ManyItems[R], Generic[P, R]):
         Raises:
             NotStarted: the data does not match the parameters of this version.
         """
+        if argument is None and has_unset(payload):
+            return bound_callback(payload, self.bind)
         try:
             has_mark = argument in (ALL_ARGUMENTS, None) and is_marked(payload)
             if has_mark and child_data.is_sealed(payload):
@@ -448,6 +451,8 @@ class Handler(ManyItems[R], Generic[P, R]):
                 raise NotStarted(f"{self.name}: {name} {error}") from error.__cause__
             except EncryptionError as error:
                 raise NotStarted(f"{self.name}: {name} cannot be decrypted: {error}") from None
+        if type(arguments) is CallbackArguments:
+            arguments.unset_in(converted)
         return converted
 
     def read_unsent(self, arguments: dict[str, Any]) -> dict[str, Any]:

@@ -18,7 +18,7 @@ from quorate.cluster.state_machine.new_task import (
 )
 from quorate.cluster.state_machine.payloads import Payload
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun, tenant_of
-from quorate.cluster.state_machine.rule_versions import ERASING_FROM
+from quorate.cluster.state_machine.rule_versions import ERASING_FROM, NOTIFIED_UNSET_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.submitting import adding, origins
 from quorate.cluster.state_machine.tasks import steps, transitions
@@ -72,9 +72,13 @@ def submit(state: State, task: Task, notify: Notify) -> None:
 def _payload(state: State, fields: dict[str, Any], run: TaskRun) -> tuple[Payload, str]:
     """The data of a notification, and its content type. It shares a stored result."""
     size = payloads.size_of(run.result)
-    if size > RESULT_BYTES_MAX or payloads.is_large(run.result):
+    names_unset = state.machine_version >= NOTIFIED_UNSET_FROM
+    unset = payloads.unset_of(run.result_content_type) if names_unset else ""
+    if size + len(unset) > RESULT_BYTES_MAX or payloads.is_large(run.result):
         content, content_type = payloads.of_fields({**fields, "result_bytes": size})
         return state.store(content), content_type
+    if unset:
+        fields = {**fields, "result_unset": unset}
     before, after, content_type = payloads.around(
         fields, "result", run.result, payloads.format_of(run.result_content_type)
     )

@@ -13,7 +13,7 @@ from quorate.cluster.state_machine.commands import SetCalendar
 from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS, Notify, TypeOptions
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm, SetTypeOptions
 from quorate.cluster.state_machine.tasks.commands import Cancel, Complete, Retry
-from tests.cluster.state_machine.workflows.conftest import JSON, LargeDriver
+from tests.cluster.state_machine.workflows.conftest import JSON, LargeDriver, WorkflowDriver
 
 HOOK = Notify("hook")
 ENDS = {
@@ -125,3 +125,23 @@ def test_the_time_is_that_of_the_calendar(moment):
 
     expected = moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
     assert sent(driver)[0]["finished_at"] == expected
+
+
+@pytest.mark.parametrize(
+    ("version", "unset", "expected"),
+    [
+        (12, b"abc", {"result": 1, "result_unset": "abc"}),
+        (12, b"a" * (64 << 10), {"result_bytes": 1}),
+        (11, b"abc", {"result": 1}),
+    ],
+    ids=["named", "too large", "older rules"],
+)
+def test_a_notification_names_the_unset_fields_of_its_result(version, unset, expected):
+    driver = WorkflowDriver(version)
+    driver.put("a", notify=HOOK)
+    driver.worker(types=("a",))
+
+    driver.do(Complete("a", driver.token("a"), b"1", JSON, unset=unset))
+
+    (data,) = sent(driver)
+    assert {key: part for key, part in data.items() if key.startswith("result")} == expected
