@@ -140,11 +140,11 @@ class Annotation:
             return value
         return self.read_clear(value)
 
-    def read_result(self, value: Any, unset: str | None = None) -> Any:
+    def read_result(self, value: Any, unset: str | None = None, *, checks: bool = True) -> Any:
         """Like `read`, with `as_returned` and `with_unset`."""
         if not self.may_change:
             return self.with_unset(self.read(value), unset)
-        read = partial(self.as_returned, self.read_clear)
+        read = partial(self.as_returned, self.read_clear, checks=checks)
         result = self.privately(read, self.decrypted(value)) if self.is_encrypted else read(value)
         return self.with_unset(result, unset)
 
@@ -180,10 +180,10 @@ class Annotation:
         """Whether what `read` returns may contain a pydantic model."""
         return self.shape is not None and self.shape.has_models
 
-    def as_returned(self, read: Callable[[Any], Any], form: Any) -> Any:
+    def as_returned(self, read: Callable[[Any], Any], form: Any, *, checks: bool = True) -> Any:
         """Convert the clear *form* of a result with *read*, for a type that `may_change` it.
 
-        The reader checks this, because the stored form is right, and the work must not fail.
+        The reader *checks* this, because the stored form is right, and the work must not fail.
 
         Raises:
             Misfit: it does not fit, or its class has changed it.
@@ -194,7 +194,7 @@ class Annotation:
             conversion.completed(form, value)
         except ValueError as error:
             raise Misfit(f"must be {self!r}, not {short_repr(form)}: {error}") from None
-        if changed := conversion.drift(form, value):
+        if checks and (changed := conversion.drift(form, value)):
             where = f" in {place_of(changed.path)}" if changed.path else ""
             raise Misfit(f"changes{where} whenever it is read as {self!r}: {_DRIFTS}")
         return value
@@ -208,6 +208,18 @@ class Annotation:
     def mute_reading(self) -> None:
         """Stop `read` from warning about a clear value, which the caller is about to encrypt."""
         self._warned.add(_READING)
+
+    def mute_results(self) -> None:
+        """Stop the warnings about results without an owner, because the caller asks `loses`."""
+        self._warned.add(None)
+
+    def loses(self, value: Any, arrived: Any) -> bool:
+        """Whether a part of *value* has *arrived* changed, and the annotation does not ask that."""
+        conversion = None if self._is_of_json else self._conversion
+        if conversion is not None and conversion.change(value, arrived):
+            return True
+        is_converted = type(arrived) in self._scalars
+        return not (is_converted or self._losses is None or self._losses.first_in(value) is None)
 
     def note(self, text: str) -> str:
         """Return a warning about data, and log it once. *text* continues the parameter's name."""
@@ -260,6 +272,8 @@ class Annotation:
         """What to store for a result, which need not fit. Usually that is *value* itself."""
         if self._is_of_json or (conversion := self._conversion) is None:
             return value
+        if conversion.may_refuse_defaults and (form := conversion.without_defaults(value)):
+            return form[0]
         if not conversion.needs_reading_back:
             if self._is_result and owner not in self._warned:
                 self._spot_check(conversion, value, owner)
@@ -289,7 +303,7 @@ class Annotation:
         """Warn if one of the first results of its kind changes. To check all is too slow."""
         key = (owner, conversion.kind_of(value))
         if (key, READ_BACK_MAX) in self._read_back:  # The last spot check of this kind is done.
-            if self._losses is None:
+            if self._losses is None and not conversion.may_refuse_defaults:
                 once.mark(self.checked, key)
             return
         number = 1  # Claim the first number that is still free.

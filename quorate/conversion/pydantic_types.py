@@ -121,13 +121,17 @@ def dump_by_class(value: Any) -> Any:
         ValueError: there is none, or pydantic does not read it back equal.
     """
     try:
-        adapter = _adapter_of_class(value.__class__)
-        data = json_form(adapter, value)
-        if value == converter(adapter)(data):
+        data = json_form(_adapter_of_class(value.__class__), value)
+        if value == read_by_class(value.__class__, data):
             return data
     except Exception as error:  # The user's class may raise any error.
         raise ValueError("pydantic cannot write it") from error
     raise ValueError("pydantic does not read it back")
+
+
+def read_by_class(kind: type, data: Any) -> Any:
+    """Undo `dump_by_class`. It may raise any error."""
+    return converter(_adapter_of_class(kind))(data)
 
 
 @lru_cache(maxsize=1024)

@@ -20,7 +20,10 @@ from quorate.conversion.annotations import (
     short_repr,
     signature_of,
 )
+from quorate.conversion.classes import name_of
 from quorate.conversion.encryption.envelopes import is_envelope
+from quorate.conversion.shapes.base import Shape
+from quorate.conversion.shapes.making import shape_of
 
 _CACHED_MAX = 4_096
 _SCALARS = (bool, int, float, str, NoneType)
@@ -36,12 +39,24 @@ class ResultType:
         is_untyped = self._hint in (Any, inspect.Parameter.empty)
         # Whether it names no types but containers, as `list[dict]` does.
         self.is_loose = _is_loose(self._hint) and not annotation.is_encrypted
-        self._is_open = is_untyped or (self._hint is NoneType and not is_exact)  # All fit.
+        self.is_none = self._hint is NoneType and not is_exact
+        self._is_open = is_untyped or self.is_none  # All fit.
         self._fitting: set[type] = set()  # The classes whose values have passed the check.
 
     @cached_property
     def has_sets(self) -> bool:
         return self.annotation.has_sets
+
+    @cached_property
+    def shape(self) -> Shape:
+        """The structure of the type, which says nothing if the type is not known."""
+        return shape_of(self._hint if self.annotation.is_known else Any)
+
+    @cached_property
+    def classes(self) -> dict[str, type]:
+        """The classes in the type, by name. They need not be at the top of a module."""
+        kinds = (getattr(part, "kind", part.hint) for part in self.shape.walk())
+        return {name_of(kind): kind for kind in kinds if isinstance(kind, type)}
 
     def read(self, value: Any) -> Any:
         """Convert a plain value. Raises `Misfit` if it does not fit, or `EncryptionError`."""

@@ -24,8 +24,8 @@ PART_CHARACTERS = 12  # A part of a value is masked from this length.
 _PARTS_MAX = 100_000
 _END_CHARACTERS = 8_000  # Parts are taken from this much of each end of a value.
 _DEPTH_MAX = 100
-# A shorter text, or a single word, may be in the name of a step by chance.
-_DISTINCT = re.compile(r"(?![A-Za-z_-]+$).{8,200}")
+# A single word, or a shorter text such as an item's index, may be in a step's name by chance.
+_DISTINCT = re.compile(r"(?![A-Za-z_-]+$).{6,200}")
 _SEARCHED_FORMS_MAX = 256  # Up to here, searching for each form is quicker than the index.
 # A *form* is a way to quote a secret, and its *heads* are its prefixes of these lengths. The index
 # leads from each head to the next longer ones, and from the last head to the form.

@@ -1,13 +1,17 @@
-"""Saves the classes in a step's result beside it, if no annotation would bring them back.
+"""The forms in which the result of a step's function is saved, if its plain form says too little.
 
-Such a result is saved as `{"$value": plain form, "$types": types}`. The *types* mirror the value:
+Since version 5 of replays, it is `{"$value": plain form, "$classes": classes}`, as `classes.py`
+makes them. A result that cannot be saved is `{"$placeholder": its class's name, "$reason": text}`,
+which is never encrypted.
+
+Version 4 has `{"$value": plain form, "$types": types}`. The *types* mirror the value:
 
 - for a single value, the name of its class;
 - for a list or a dict, an object with the types of those parts that need any, by index or key;
 - for a dict whose keys are not strings, a list of their class's name and that object.
 
-A result with an annotation has that form if its models have unset fields. It then has no *types*,
-and `"$unset"` has the marks of `unset_fields.py`.
+In both versions, a result that its annotation converts has that form without *types* if it looks
+like one of these forms, or has unset fields. `"$unset"` has the marks of `unset_fields.py`.
 
 Workflows in flight depend on this format, so it must never change.
 """
@@ -24,14 +28,14 @@ from types import NoneType
 from typing import Any
 from uuid import UUID
 
-from quorate.conversion import non_finite, unset_fields
-from quorate.conversion.annotations import Misfit
+from quorate.conversion import classes, non_finite, unset_fields
 from quorate.conversion.encryption.envelopes import encrypt
 from quorate.conversion.results import ResultType, of_hint
 from quorate.conversion.sizes import check_size
 from quorate.conversion.values import plain
 
 _VALUE, _TYPES, _UNSET = "$value", "$types", "$unset"
+_CLASSES, _PLACEHOLDER, _REASON = "$classes", "$placeholder", "$reason"
 _UNCHANGED = frozenset({NoneType, bool, int, str, bytes})
 _KEPT = (Decimal, UUID, datetime, date, time, timedelta)  # A datetime is a date too.
 _READERS: dict[str, Callable[[Any], Any]] = {
@@ -47,6 +51,51 @@ _READERS: dict[str, Callable[[Any], Any]] = {
 }
 
 
+class Lost(Exception):
+    """A saved step has no result to give. The arguments are the name of its class, and why."""
+
+
+def placeholder(result: Any, reason: str) -> dict[str, str]:
+    """What to save for a *result* that cannot be saved."""
+    return {_PLACEHOLDER: classes.name_of(type(result)), _REASON: reason}
+
+
+def check_present(saved: Any) -> None:
+    """Raise `Lost` if a result that is *saved* since version 5 is a placeholder."""
+    if type(saved) is dict and _PLACEHOLDER in saved:
+        raise Lost(saved[_PLACEHOLDER], saved[_REASON])
+
+
+def looks_saved(form: Any) -> bool:
+    """Whether a plain *form* would be mistaken for one of these."""
+    return type(form) is dict and (_TYPES in form or _CLASSES in form or _PLACEHOLDER in form)
+
+
+def escaped(form: Any) -> Any:
+    """A plain *form* that is not mistaken for one of these."""
+    return {_VALUE: form, _TYPES: {}} if looks_saved(form) else form
+
+
+def with_classes(result: Any) -> dict[str, Any]:
+    """The form that brings *result* back without an annotation. Raises `Unsavable`."""
+    check_size(result)
+    form, names = classes.taken_apart(result)
+    marks = unset_fields.marks_of(result)
+    return {_VALUE: form, _CLASSES: names} | ({_UNSET: marks} if marks else {})
+
+
+def has_classes(saved: Any) -> bool:
+    """Whether `with_classes` has made a result that is *saved* since version 5."""
+    return type(saved) is dict and _CLASSES in saved
+
+
+def of_classes(saved: dict[str, Any], returns: ResultType) -> Any:
+    """Undo `with_classes`. Raises `Misfit` if a class is missing, or has changed too much."""
+    value = classes.put_together(saved[_VALUE], saved[_CLASSES], returns.classes)
+    unset_fields.unset(value, saved.get(_UNSET))
+    return value
+
+
 def with_types(result: Any, returns: ResultType) -> dict[str, Any] | None:
     """The form in which to save *result*, or None if its plain form says enough.
 
@@ -55,8 +104,8 @@ def with_types(result: Any, returns: ResultType) -> dict[str, Any] | None:
     Raises:
         ValueError, OverflowError: a part of *result* exceeds a limit.
     """
-    looks_saved = isinstance(result, dict) and _TYPES in result
-    if type(result) in _UNCHANGED or not (returns.is_loose or looks_saved):
+    is_alike = isinstance(result, dict) and _TYPES in result
+    if type(result) in _UNCHANGED or not (returns.is_loose or is_alike):
         return None
     check_size(result)
     try:
@@ -66,7 +115,7 @@ def with_types(result: Any, returns: ResultType) -> dict[str, Any] | None:
             raise
         return {_TYPES: _name(type(result))}
     types = _types_of(result, form) if returns.is_loose else None
-    if types is None and not looks_saved:
+    if types is None and not is_alike:
         return None
     return {_VALUE: non_finite.as_text(form), _TYPES: types or {}}
 
@@ -81,19 +130,15 @@ def with_unset(form: Any, result: Any, returns: ResultType) -> dict[str, Any] | 
 
 def without_types(saved: Any) -> Any:
     """The plain form of a *saved* result."""
-    return saved.get(_VALUE) if _has_types(saved) else saved
+    return saved.get(_VALUE) if _has_types(saved) or has_classes(saved) else saved
 
 
 def restored(saved: Any, returns: ResultType, read: Callable[[Any], Any]) -> Any:
-    """Convert a *saved* result, whose plain form *read* converts. Errors quote no value."""
+    """Convert a *saved* result, whose plain form *read* converts. Raises `Lost` too."""
     if not _has_types(saved):
         return read(saved)
     if _VALUE not in saved and returns.annotation.hint is not NoneType:
-        raise Misfit(
-            f"lacks its value, because this {saved[_TYPES]} had no form in JSON. The step has"
-            " completed: to go on without its result, give it a `def` that is annotated `-> None`."
-            " For new workflows, let the step return an id"
-        )
+        raise Lost(saved[_TYPES], "it has no form in JSON")
     value = read(saved.get(_VALUE))
     if _UNSET in saved:
         unset_fields.unset(value, saved[_UNSET])
@@ -141,10 +186,7 @@ def _name(kind: type) -> str:
 def _of_types(form: Any, types: Any) -> Any:
     if type(types) is str:
         if types not in _READERS:
-            raise Misfit(
-                f"needs an annotation to bring back the type {types}. The step has completed: give"
-                " it a `def` with that return annotation, or with None if you need no result"
-            )
+            raise Lost("", f"only a `def` with a return annotation brings back the type {types}")
         return _READERS[types](form)
     if type(types) is list:
         name, parts = types

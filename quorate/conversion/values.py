@@ -36,6 +36,7 @@ import msgpack
 
 from quorate.cluster.constants import LARGE_BYTES_MAX
 from quorate.conversion.encryption.places import NOWHERE, encrypted_fields, is_in_use
+from quorate.conversion.placeholders import Placeholder
 from quorate.conversion.shapes.members import has_members
 from quorate.conversion.sizes import check_size
 
@@ -98,6 +99,8 @@ def simplified(value: Any) -> Any:
     Raises:
         TypeError: there is no obvious form in JSON.
     """
+    if type(value) is Placeholder:
+        value._stop()
     steps = 0
     while (simplify := _simplifier(value.__class__)) is not None:
         steps += 1
@@ -132,7 +135,7 @@ def _simplifier(kind: type) -> Callable[[Any], Any] | None:
         return _listed
     if issubclass(kind, Mapping):
         return dict
-    if _is_of_numpy(kind):
+    if is_of_numpy(kind):
         return _without_numpy
     # Pydantic's URLs and secrets have a serializer too, but no fields.
     is_model = hasattr(kind, "__pydantic_serializer__") and has_members(kind)
@@ -244,7 +247,8 @@ def advice_for(value: object) -> str:
     return next((text for text, fits in advice.items() if fits), usual)
 
 
-def _is_of_numpy(kind: type) -> bool:
+def is_of_numpy(kind: type) -> bool:
+    """Whether *kind* is a class of numpy's arrays or single values."""
     numpy = sys.modules.get("numpy")  # Without an import of numpy, no numpy value can exist.
     return numpy is not None and issubclass(kind, numpy.generic | numpy.ndarray)
 
@@ -255,7 +259,7 @@ def _without_numpy(value: Any) -> Any:
         value = value.astype(f"{value.dtype.kind}8[us]")
     simple = value.tolist()
     # `tolist` does not convert a longdouble.
-    return float(simple) if _is_of_numpy(type(simple)) else simple
+    return float(simple) if is_of_numpy(type(simple)) else simple
 
 
 def _tagged(value: object) -> dict[str, str]:

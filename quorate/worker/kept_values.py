@@ -72,6 +72,20 @@ def kept_with_size(value: Any, bytes_max: int = PAYLOAD_BYTES_MAX) -> tuple[Any,
     raise Oversized(f"the value has {len(packed):,} bytes, the limit is {bytes_max:,}")
 
 
+def kept_plain(value: Any, bytes_max: int) -> tuple[Any, int] | None:
+    """Like `kept_with_size`, or None unless *value* has only JSON's exact types, and fits."""
+    if value is None or (type(value) is int and INTEGER_MIN <= value <= INTEGER_MAX):
+        return value, 0
+    try:
+        check_size(value, bytes_max)
+        packed = OWN.overwritten(msgpack.packb(value, strict_types=True))
+        if len(packed) <= bytes_max:
+            return decode(packed, Format.MSGPACK, around=-1), len(packed)
+    except (*UNSENDABLE, RecursionError):
+        pass
+    return None
+
+
 def kept_encrypted(copy: Any, secrets: RunSecrets, bytes_max: int) -> tuple[Any, int]:
     """Encrypt a *copy* that `kept` has made, as a whole. None stays, because it shows nothing."""
     return kept_with_size(None if copy is None else secrets.run(encrypt, copy), bytes_max)

@@ -109,7 +109,7 @@ def test_an_annotation_may_filter_and_normalize_a_result(result):
     assert (type(user), user.name) == (User, "ann")
 
 
-@pytest.mark.parametrize(("kind", "version"), [("function", 3), ("task", 3), ("signal", 4)])
+@pytest.mark.parametrize(("kind", "version"), [("function", 4), ("task", 4), ("signal", 5)])
 def test_older_workflows_and_signals_keep_the_rule_of_pydantic(kind, version):
     step = {"kind": kind, "added": 1, "position": 1, "status": "completed"}
     saved = Saved({**step, "result": {"cents": 5}})
@@ -118,8 +118,7 @@ def test_older_workflows_and_signals_keep_the_rule_of_pydantic(kind, version):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("is_child", [False, True])
-def test_a_changed_result_stops_the_replay_and_its_work_is_not_repeated(quorate_cluster, is_child):
+def test_the_changed_result_of_a_child_stops_the_replay_and_is_not_made_again(quorate_cluster):
     effects = []
 
     def serve(kind):
@@ -131,7 +130,7 @@ def test_a_changed_result_stops_the_replay_and_its_work_is_not_repeated(quorate_
 
         @task("flow")
         def flow(context: Context) -> int:
-            return context.step("charge", child if is_child else charge).result().cents
+            return context.step("charge", child).result().cents
 
         quorate_cluster.serve(flow, child)
         return flow

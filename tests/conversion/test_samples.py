@@ -101,7 +101,9 @@ def ways_of(case):
         return value
 
     async def steps(context: Context):
-        seen.append(await context.step("the_place", gives))
+        arrived = await context.step("the_place", gives)
+        str(arrived)  # For a placeholder, this fails the task.
+        seen.append(arrived)
 
     async def waits(context: Context):
         seen.append(await context.signal(signal))

@@ -10,6 +10,7 @@ from inspect import Parameter
 from pathlib import Path
 from typing import Any, TypedDict
 from uuid import UUID
+from zoneinfo import ZoneInfo
 
 import pydantic
 import pytest
@@ -37,7 +38,7 @@ class Order(pydantic.BaseModel):
 
 
 OF_JSON = [True, 7, -(2**63), 1.5, "", "5", "9.90", "2030-01-31", b"\xff"]
-KEPT_BY_STEPS = [
+OF_LIBRARY = [
     *(PRICE, Decimal("1E+30"), UUID(int=7), date(2030, 1, 31), time(12, 30, 0, 5)),
     *(time(1, tzinfo=UTC), timedelta(days=800), timedelta(microseconds=-1)),
     datetime(2030, 1, 31),  # noqa: DTZ001 - It must stay naive.
@@ -48,20 +49,20 @@ KEYS = ["a", "$types", "$value", "0", 7, True, PRICE, UUID(int=7), date(2030, 1,
 
 
 def generated(rng, depth=3):
-    """A value, its exact annotation, and whether a step without an annotation must keep it."""
+    """A value, and its exact annotation."""
     kind = rng.choice(["single", "single", "list", "dict", "set"] if depth else ["single"])
     if kind == "single":
-        group = rng.choice([OF_JSON, KEPT_BY_STEPS, KEPT_BY_STEPS, OTHERS])
+        group = rng.choice([OF_JSON, OF_LIBRARY, OF_LIBRARY, OTHERS])
         value = rng.choice(group)
-        return value, Path if isinstance(value, Path) else type(value), group is not OTHERS
+        return value, Path if isinstance(value, Path) else type(value)
     if kind == "set":
         value = rng.choice(KEYS)
-        return {value}, set[type(value)], False
-    value, hint, is_kept = generated(rng, depth - 1)
+        return {value}, set[type(value)]
+    value, hint = generated(rng, depth - 1)
     if kind == "list":
-        return [value, None], list[hint | None], is_kept
+        return [value, None], list[hint | None]
     key = rng.choice(KEYS)
-    return {key: value}, dict[type(key), hint], is_kept
+    return {key: value}, dict[type(key), hint]
 
 
 def described(value):
@@ -89,25 +90,23 @@ def through_step(value, hint):
     def give() -> hint:
         return value
 
-    try:
-        return [Context().step("give", give).result()]
-    except NotStarted:
-        return []
+    return [Context().step("give", give).result()]
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("send", [as_argument, through_step])
 def test_a_value_arrives_equal_and_with_its_type_or_not_at_all(send):
     rng, seen = random.Random(1), Counter()
-    for value, exact, is_kept in (generated(rng) for _ in range(VALUES)):
+    for value, exact in (generated(rng) for _ in range(VALUES)):
         loose = [type(value)] if type(value) in (list, dict) else []
         for hint in (exact, Parameter.empty, Any, *loose):
             arrived = send(value, hint)
 
             seen[bool(arrived)] += 1
             assert described(arrived) in (described([value]), described([])), (value, hint)
-            assert arrived or not (hint is exact or (is_kept and send is through_step)), value
-    assert min(seen[True], seen[False]) > 50
+            assert arrived or not (hint is exact or send is through_step), value
+    assert seen[True] > 50
+    assert seen[False] > 50 or send is through_step
 
 
 def test_a_lambda_gives_back_its_types_in_each_replay(quorate_cluster):
@@ -126,70 +125,6 @@ def test_a_lambda_gives_back_its_types_in_each_replay(quorate_cluster):
     assert handle.ended(timeout=60)["status"] == "completed"
     assert len(seen) > 1
     assert set(seen) == {(Decimal("19.80"), float("inf"))}
-
-
-def test_tuples_and_subclasses_of_json_types_pass_a_step_in_their_plain_form():
-    value = (Counter("a"), enum.StrEnum("Status", "PAID").PAID, PRICE)
-
-    assert repr(Context().step("give", lambda: value).result()) == repr([{"a": 1}, "paid", PRICE])
-
-
-@pytest.mark.parametrize(
-    ("value", "hint", "expected"), [(Line(PRICE), Line, Line(PRICE)), (object(), None, None)]
-)
-def test_another_class_stops_the_replay_until_the_step_has_an_annotation(
-    quorate_cluster, value, hint, expected
-):
-    effects, seen = [], []
-
-    def charge():
-        effects.append("charged")
-        return value
-
-    def annotated() -> hint:
-        return charge()
-
-    def flow_with(function):
-        return task("flow")(lambda context: seen.append(context.step("charge", function).result()))
-
-    quorate_cluster.serve(flow := flow_with(charge))
-    handle = flow.submit()
-    quorate_cluster.advance(3_600)
-    stopped = handle.ended(timeout=60)
-    quorate_cluster.stop_workers()
-    quorate_cluster.serve(flow_with(annotated))
-    handle.resume()
-    handle.result(timeout=60)
-
-    assert "steps_changed: step 'charge#1'" in stopped["error"]
-    assert type(value).__name__ in stopped["error"]
-    assert (effects, seen) == (["charged"], [expected])
-
-
-def test_a_run_with_a_secret_keeps_the_types_and_names_the_remedy(quorate_cluster, monkeypatch):
-    monkeypatch.setenv(VARIABLE, KEY)
-    seen = []
-
-    def annotated() -> Encrypted[Line]: ...
-
-    def flow_with(function):
-        def flow(context, _iban: Encrypted[str]):
-            seen.append(context.step("price", lambda: [PRICE]).result())
-            seen.append(context.step("line", function).result())
-
-        return task("flow")(flow)
-
-    quorate_cluster.serve(flow := flow_with(lambda: Line(PRICE)))
-    handle = flow.submit("DE89")
-    quorate_cluster.advance(3_600)
-    stopped = handle.ended(timeout=60)
-    quorate_cluster.stop_workers()
-    quorate_cluster.serve(flow_with(annotated))
-    handle.resume()
-    handle.result(timeout=60)
-
-    assert "needs an annotation to bring back the type" in stopped["error"]
-    assert seen[-2:] == [[PRICE], Line(PRICE)]
 
 
 class Reviewed(pydantic.BaseModel):
@@ -292,3 +227,40 @@ def test_the_unset_fields_in_the_result_of_a_step_stay_unset(quorate_cluster, mo
 
     assert handle.result(timeout=60) == [{"email": None}, {"address": {"zip_code": "1"}}, {}]
     assert ("plan" in str(list(handle.steps()))) == (hint is Patches)
+
+
+@dataclasses.dataclass
+class Ended:
+    result: list[Patch]
+
+
+@pytest.mark.slow
+def test_a_callback_gets_the_unset_fields_of_a_result_unset(quorate_cluster):
+    seen = []
+
+    @task("whole")
+    def whole(ended: Ended) -> None:
+        seen.append(ended.result[0].model_dump(exclude_unset=True))
+
+    @task("by name")
+    def by_name(result: list[Patch], **others: Any) -> None:
+        seen.append((result[0].model_dump(exclude_unset=True), "result_unset" in others))
+
+    @task("read")
+    def read() -> list[Patch]:
+        return [Patch(email=None)]
+
+    quorate_cluster.serve(read, whole, by_name)
+    for callback in (whole, by_name):
+        read.using(notify=callback).submit()
+        quorate_cluster.run_until_idle()
+
+    assert seen == [{"email": None}, ({"email": None}, False)]
+
+
+def test_the_datetime_of_an_argument_keeps_its_moment_and_offset_but_not_its_zone():
+    nine = datetime(2030, 3, 30, 9, tzinfo=ZoneInfo("Europe/Berlin"))
+
+    (arrived,) = as_argument(nine, datetime)
+
+    assert (arrived, arrived.tzinfo.utcoffset(None)) == (nine, timedelta(hours=1))

@@ -5,7 +5,7 @@ from django.utils import translation
 from shop import tasks
 from shop.models import Order
 
-from quorate import BlockingClient, webhook
+from quorate import BlockingClient, Context, GiveUp, webhook
 from quorate.django import current_context
 from quorate.django.handlers import own_connections, project_handlers
 from quorate.django.interface import task_started
@@ -48,6 +48,15 @@ def test_a_replay_stops_at_the_row_of_another_order(shop, work):
     error = error_after_a_signal(shop, tasks.remind_each.enqueue(False), first.delete)
 
     assert "step 'remind#1' has other inputs" in error
+
+
+@pytest.mark.usefixtures("shop")
+def test_a_step_that_creates_a_row_completes_and_gives_a_placeholder():
+    order = Context().step("create", Order.objects.create).result()
+
+    with pytest.raises(GiveUp, match=r"has completed.*Order has no form in JSON.*such as an id"):
+        Order.objects.get(pk=order.pk)
+    assert Order.objects.count() == 1
 
 
 @pytest.mark.parametrize("enqueues", [False, True])

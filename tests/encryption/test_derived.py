@@ -1,19 +1,19 @@
 """A secret stays one as an object in a message, in a step's name, and behind a lambda."""
 
-import asyncio
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum, IntEnum
-from functools import partial
 from typing import TypedDict
 from uuid import UUID
 
 import pytest
 
 from quorate import Context, Encrypted, Signal, task
+from quorate.cluster.state_machine.step_values import NEWEST_REPLAY
 from quorate.conversion.annotations import Annotation
 from quorate.conversion.scrubbing import RunSecrets
+from quorate.worker.steps import versions
 from tests.encryption.judge import opened
 
 IBAN = "DE89370400440532013000"
@@ -37,11 +37,6 @@ class Person:
 
 class Account(TypedDict):
     iban: Encrypted[str]
-
-
-class Bank:
-    def iban(self) -> Encrypted[str]:
-        return IBAN
 
 
 def iban() -> Encrypted[str]:
@@ -101,28 +96,19 @@ def test_the_result_of_a_step_is_masked_as_an_object(quorate_cluster, function):
 
 
 @pytest.mark.slow
-def test_a_function_that_calls_one_with_an_encrypted_result_is_encrypted(quorate_cluster):
-    bank = Bank()
-    calls = [
-        (lambda: iban().lower().upper(),),
-        (lambda: asyncio.to_thread(iban),),
-        (lambda: str(bank.iban()),),
-        (lambda bank=bank: bank.iban(),),
-        (lambda: Account(iban=IBAN)["iban"],),
-        (asyncio.to_thread, iban),
-        (partial(asyncio.to_thread, bank.iban),),
-        (lambda: country().upper(),),
-    ]
+@pytest.mark.parametrize("version", [4, 5])
+def test_a_result_without_a_type_is_always_encrypted(quorate_cluster, monkeypatch, version):
+    monkeypatch.setitem(versions._RULES, NEWEST_REPLAY, versions.Rules(version))
 
     @task("flow")
-    async def flow(context: Context, number: int) -> None:
-        await context.step("fetch", *calls[number])
+    async def flow(context: Context) -> None:
+        await context.step("fetch", lambda: iban().lower())
 
     quorate_cluster.serve(flow, replay=True)
-    handles = [flow.submit(number) for number in range(len(calls))]
+    handle = flow.submit()
+    handle.result(timeout=60)
 
-    *secret, plain = (each.result(timeout=60) or each.steps()[0]["result"] for each in handles)
-    assert (list(map(opened, secret)), plain) == ([IBAN] * len(secret), "DE")
+    assert opened(handle.steps()[0]["result"]) == IBAN.lower()
 
 
 async def in_scope(context, name):
@@ -154,6 +140,21 @@ def test_a_name_with_a_secret_is_refused_before_it_is_stored(quorate_cluster, cl
     assert "'mail ***" in ended["error"]
     assert "has an Encrypted value" in ended["error"]
     assert secret not in str([ended, handle.steps(), client.task_events(handle.id)])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", [str, int])
+@pytest.mark.parametrize(("name", "status"), [("check{}", "failed"), ("item 1{}", "completed")])
+def test_a_secret_of_six_digits_is_refused_as_a_whole_number(quorate_cluster, kind, name, status):
+    @task("flow")
+    async def flow(context: Context, code: Encrypted[kind]) -> None:
+        await context.step(name.format(code), country)
+
+    quorate_cluster.serve(flow)
+    handle = flow.submit(kind(7**7))
+
+    assert handle.ended(timeout=60)["status"] == status
+    assert len(handle.steps()) == (status == "completed")
 
 
 @pytest.mark.slow

@@ -53,7 +53,7 @@ def test_reports_and_the_result_are_encrypted_and_the_handle_reads_them(quorate_
         (Encrypted[str], Any, None, True),
         (Encrypted[str], int, 7, True),
         (Encrypted[str], object, 7, True),
-        (str, Any, 7, True),
+        (str, int, 7, True),
     ],
 )
 def test_the_declaration_decides_and_not_the_value(
@@ -96,7 +96,7 @@ def test_steps_and_children_are_encrypted_in_every_replay(quorate_cluster, clien
     results = [True, len(MARKER), ["label", MARKER], [MARKER, MARKER], MARKER]
     assert handle.result(timeout=60) == results
     steps = {each["name"]: each.get("result") for each in handle.steps()}
-    assert (steps["before#1"], steps["typed#1"]) == ("plain", len(MARKER))
+    assert (opened(steps["before#1"]), steps["typed#1"]) == ("plain", len(MARKER))
     assert not shows([steps, list(client.tasks())])
     assert "label" in [each["data"].get("label") for each in client.tasks(type="pair")]
     assert "in clear" not in caplog.text

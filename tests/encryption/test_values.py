@@ -297,7 +297,8 @@ asyncio.run(main())
 
 
 @pytest.mark.slow
-def test_a_program_without_encrypted_values_does_not_import_cryptography(quorate_cluster):
+def test_a_program_without_keys_does_not_import_cryptography(quorate_cluster, use_keys):
+    use_keys()
     command = [sys.executable, "-c", PLAIN, quorate_cluster.url]
 
     assert subprocess.check_output(command, text=True) == "A False\n"

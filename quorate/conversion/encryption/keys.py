@@ -19,6 +19,7 @@ VARIABLE = "QUORATE_ENCRYPTION_KEYS"
 NONCE_BYTES = 12
 
 _KEY = re.compile(r"([0-9a-z]{1,8}):([0-9a-fA-F]{64})")
+_OF_TEST = "fixture:"  # The id of the key that `key_of_test` makes.
 _ADVICE = "`quorate encryption-key` prints one"
 
 
@@ -77,6 +78,12 @@ def secrets_of_keys() -> list[str]:
     ]
 
 
+def has_keys() -> bool:
+    """Whether somebody has given this process a key. That of `key_of_test` does not count."""
+    text = os.environ.get(VARIABLE, "").strip()
+    return bool(text) and not text.startswith(_OF_TEST)
+
+
 def first_key() -> Key:
     """The key that encrypts. Raises `EncryptionError` if there is none."""
     for key in _parsed(os.environ.get(VARIABLE, "")).values():
@@ -106,7 +113,7 @@ def key_of(key_id: str) -> Key:
 @contextmanager
 def key_of_test() -> Iterator[None]:
     """Set the variable to a new key for a while, unless it is set."""
-    test_key = new_key()
+    test_key = _OF_TEST + os.urandom(32).hex()
     os.environ.setdefault(VARIABLE, test_key)
     try:
         yield

@@ -202,6 +202,29 @@ class Conversion:
         return self.has_serializers or any(map(_may_not_round_trip, self.shape.walk()))
 
     @cached_property
+    def may_refuse_defaults(self) -> bool:
+        """Whether a model may not take the default of a field, which pydantic never validates."""
+        models = (part for part in self.shape.walk() if isinstance(part, Record) and part.is_model)
+        return any(
+            self.may_change or member.field.metadata or not shape.holds(member.field.default)
+            for model in models
+            for member, shape in model.members
+            if not (member.is_required or member.field.default_factory)
+        )
+
+    def without_defaults(self, value: Any) -> list[Any]:
+        """The form of a result without its unset defaults, if only that is read back. Or none."""
+        with suppress(*UNSENDABLE):
+            data = plain(value)
+            try:
+                self.read(data)
+            except ValueError:
+                form = self.shape.trimmed(value, data, keeps_unset=False)
+                self.read(form)
+                return [form]
+        return []
+
+    @cached_property
     def _one_pass_writer(self) -> tuple[Writer, bool]:
         return writer_of(self.shape), equality_suffices(self.shape)
 

@@ -19,6 +19,7 @@ from quorate.cluster.state_machine.step_values import (
     SIGNAL_PREFIX,
     signal_of,
 )
+from quorate.conversion import step_results
 from quorate.conversion.annotations import Annotation
 from quorate.conversion.encryption.annotation import Encrypted
 from quorate.conversion.encryption.envelopes import decrypt
@@ -207,7 +208,10 @@ class Steps:
     def read(self, name: str) -> Any:
         """The decrypted result of a completed step, without marking it as reached."""
         try:
-            return self._replay.secrets.run(decrypt, self.saved[name].result())
+            step_results.check_present(result := self.saved[name].result())
+            return step_results.without_types(self._replay.secrets.run(decrypt, result))
+        except step_results.Lost as lost:
+            return self._workflow.placeholder(name, lost)
         except EncryptionError as error:
             self._workflow.reject(NotStarted(f"step {name!r}: {error}"))
 

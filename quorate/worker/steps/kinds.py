@@ -17,6 +17,7 @@ from quorate.cluster.frozen_texts import REJECTED
 from quorate.cluster.state_machine.step_values import CLEANUP, SIGNAL_PREFIX, signal_step
 from quorate.conversion.annotations import Misfit
 from quorate.conversion.results import ANYTHING, ResultType
+from quorate.conversion.step_results import Lost
 from quorate.worker.context import NotStarted
 from quorate.worker.session.actions import Object
 from quorate.worker.steps.core.journal import Saved
@@ -206,6 +207,8 @@ class Single(Part):
         elif saved.status == "completed":
             try:
                 self.value = replay.result_of(self.name, self.returns)
+            except Lost as lost:
+                self.value = self.workflow.placeholder(self.name, lost)
             except Misfit as error:
                 raise StepsChanged(self.name, f"has a saved result that {error}") from None
         else:

@@ -5,10 +5,11 @@ It must not refuse a name that has such a text by chance, or one that reveals no
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING
 
-from quorate.conversion.scrubbing import MASK
+from quorate.conversion.scrubbing import MASK, WORD_CHARACTERS_MAX
 from quorate.worker.context import GiveUp
 from quorate.worker.steps.interpreter import blocks
 
@@ -22,6 +23,10 @@ def mistake_in(name: str, workflow: Workflow, earlier: Iterable[str]) -> GiveUp 
     if not workflow.replay.rules.refuses_secret_names or workflow.of_adapters is not None:
         return None
     for secret in workflow.replay.secrets.declared_in(name):
+        if len(secret) <= WORD_CHARACTERS_MAX:  # It may be a part of another number by chance.
+            is_whole = re.search(rf"(?<!\d){re.escape(secret)}(?!\d)", name)
+            if not (is_whole and workflow.replay.rules.refuses_short_secrets):
+                continue
         if not any(secret in text for text in _public_texts(workflow, earlier)):
             return GiveUp(
                 f"the name {name.replace(secret, MASK)!r} has an Encrypted value, but the names of"

@@ -42,7 +42,10 @@ class Rules:
         self.keeps_types = fourth  # Of a function's result, where its annotation names none.
         self.keeps_unset = fourth  # The fields of a child's result. They affect later inputs.
         self.refuses_changes = fourth  # Of a child's argument, and of a restart's checkpoint.
-        self.checks_results = fourth  # Otherwise a result's class may change it when it is read.
+        self.sets_late_fields = fourth  # Those of a dataclass in a result that have `init=False`.
+        self.checks_results = fifth  # Otherwise its class may change a child's result in reading.
+        self.keeps_classes = fifth  # A function that has returned completes: `saved_results.py`.
+        self.refuses_short_secrets = fifth  # In names, also those of six or seven characters.
         self.ends_cancelled = fourth  # If it has compensated for a failure, and was cancelled too.
         self.reports_reads = fourth  # Of signals, when a run suspends or completes.
         self.marks_steps = fourth  # A step that is renamed, or has other values, stops the replay.

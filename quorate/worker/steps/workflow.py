@@ -28,11 +28,12 @@ from quorate.cluster.state_machine.step_values import (
     PATCH_PREFIX,
     STEPS_MAX,
 )
-from quorate.conversion import results
+from quorate.conversion import classes, placeholders, results
 from quorate.conversion.annotations import short_repr, tolerates_changes
 from quorate.conversion.encryption import child_data
 from quorate.conversion.encryption.places import is_in_use
 from quorate.conversion.scrubbing import NO_RUN
+from quorate.conversion.step_results import Lost
 from quorate.protocol.validation.field_types import Invalid
 from quorate.protocol.validation.task_options import OPTIONS
 from quorate.protocol.wire import timestamps
@@ -141,6 +142,7 @@ class Workflow:
         self.lock = threading.RLock() if engine is None else engine.lock
         self._branches = Branches(None) if engine is None else engine.branches
         self._depends_on = depends_on
+        self._has_placeholders = False
         self._patches: dict[str, Patch] = {}
         # By id: a step, and a value that it has changed and returned. Only its result has that
         # change in a replay, so no later step may get the value itself.
@@ -162,6 +164,26 @@ class Workflow:
             raise mistake
         self.engine.unwind(mistake)
 
+    def placeholder(self, name: str, lost: Lost) -> Any:
+        """What the handler gets from the completed step *name*, whose result is *lost*."""
+
+        def stop() -> NoReturn:
+            mistake = GiveUp(
+                f"the handler uses the result of step {name!r}, which has completed, but its result"
+                f" cannot be restored: {lost.args[1]}. Let the step return only the data that you"
+                " need, such as an id. To repeat the step, resume the workflow with --from"
+            )
+            # Unlike `reject`, this still saves the steps of other branches that have returned.
+            with self.lock:
+                self.replay.fail(mistake)
+                if self.engine is None or self.replay.phases.handler == "finished":
+                    raise mistake
+                self.engine.schedule()
+            raise asyncio.CancelledError
+
+        self._has_placeholders = True
+        return placeholders.Placeholder(classes.find(lost.args[0]), stop)
+
     def on_effect(self, effect: Effect) -> None:
         """Stop a replay before an effect of the handler's own code, or else the next step."""
         if self.is_in_step or self.replay.phases.handler != "running":
@@ -181,6 +203,8 @@ class Workflow:
 
     def step(self, name: str, work: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Part:
         """Create the step of a function or a child."""
+        if self._has_placeholders:
+            placeholders.refuse_in((name, work, args, kwargs))
         name = self.scoped(name)
         for check in step_checks:
             if self.engine is not None and not self.is_in_step and (mistake := check()):

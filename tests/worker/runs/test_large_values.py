@@ -60,13 +60,14 @@ def test_a_function_may_return_a_large_value(quorate_cluster, size):
 
 
 @pytest.mark.slow
-def test_a_result_over_the_limit_fails_its_step_at_once(quorate_cluster):
+def test_a_result_over_the_limit_completes_its_step_and_cannot_be_used(quorate_cluster):
     @task("flow")
     def flow(context):
-        context.step("draw", bytes, LARGE_BYTES_MAX).result()
+        return len(context.step("draw", bytes, LARGE_BYTES_MAX).result())
 
     handle = started(quorate_cluster, flow)
 
     assert handle.status() == "failed"
+    assert handle.steps()[0]["status"] == "completed"
     assert "draw#1" in handle.task()["error"]
-    assert "has 67,108,869 bytes, the limit is 67,108,864" in handle.task()["error"]
+    assert "bytes, the limit is 67,108,864" in handle.task()["error"]

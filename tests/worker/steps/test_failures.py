@@ -145,14 +145,14 @@ async def returns_a_lock(context):
     def lock() -> int:
         return threading.Lock()
 
-    await context.step("lock", lock)
+    return await context.step("lock", lock)
 
 
 async def breaks_its_annotation(context):
     def count() -> int:
         return "many"
 
-    await context.step("count", count)
+    return await context.step("count", count) + 1
 
 
 async def has_an_invalid_child(context):
@@ -161,7 +161,7 @@ async def has_an_invalid_child(context):
 
 async def fails_in_a_group(context):
     async with asyncio.TaskGroup() as group:
-        group.create_task(returns_a_lock(context))
+        group.create_task(context.step("parse", int, "many").using(max_attempts=1))
         group.create_task(context.sleep("rest", 60))
 
 
@@ -173,10 +173,10 @@ async def fails_in_a_group(context):
         (nests, "step 'outer#1' uses the step 'inner'"),
         (blocks, "await <step rest#1>"),
         (reuses, "'deadline#1' has lost a race"),
-        (returns_a_lock, "'lock#1' failed: the result cannot be reported"),
+        (returns_a_lock, "uses the result of step 'lock#1'"),
         (breaks_its_annotation, "must be int, not 'many'"),
         (has_an_invalid_child, "priority"),
-        (fails_in_a_group, "sub-exception): StepFailed: step 'lock#1' failed"),
+        (fails_in_a_group, "sub-exception): StepFailed: step 'parse#1' failed"),
     ],
 )
 def test_a_mistake_fails_the_task_without_a_retry(quorate_cluster, function, error):

@@ -179,7 +179,7 @@ def test_a_replay_sees_the_same_values_and_failures(quorate_cluster):
     quorate_cluster.advance(11)
 
     failure = ["refuse#1", "failed", "OSError: [Errno 5] no", "OSError", 5]
-    assert seen == 2 * [[price("1.10"), [1], *failure]]
+    assert seen == 2 * [[price("1.10"), (1,), *failure]]
 
 
 @pytest.mark.slow

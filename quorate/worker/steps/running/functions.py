@@ -15,15 +15,15 @@ from typing import Any, Protocol
 
 from quorate.cluster.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
 from quorate.conversion import step_results
-from quorate.conversion.encryption.callees import calls_encrypted
 from quorate.conversion.encryption.envelopes import is_envelope
-from quorate.conversion.encryption.places import is_in_use
+from quorate.conversion.encryption.keys import has_keys
 from quorate.worker.cancellation import Cancellation, StopReason
 from quorate.worker.context import Context, GiveUp
 from quorate.worker.kept_values import Marked, kept_encrypted, kept_result, kept_with_size
 from quorate.worker.loading import flask_context
 from quorate.worker.outcomes import Completed, UnreportableError, exited, failure
 from quorate.worker.session.actions import Object
+from quorate.worker.steps.core import saved_results
 from quorate.worker.steps.core.replay import Replay
 from quorate.worker.steps.kinds import Single
 
@@ -259,6 +259,9 @@ def _completed(step: Single, result: Any) -> Ended:
     replay, annotation = step.workflow.replay, step.returns.annotation
     if (snapshot := step.snapshot) is not None:
         snapshot.result = result
+    if replay.rules.keeps_classes and step.kind == "function":
+        owner, is_secret = partial(_owner, step), _must_encrypt(step, result)
+        return Completed(*saved_results.to_save(result, step.returns, owner, is_secret=is_secret))
     may_be_large = step.kind == "task" or replay.rules.saves_large_results
     bytes_max = LARGE_BYTES_MAX if may_be_large else PAYLOAD_BYTES_MAX
     keeps_types = step.kind == "function" and replay.rules.keeps_types
@@ -290,8 +293,7 @@ def _must_encrypt(step: Single, result: Any) -> bool:
     is_untyped = step.returns.annotation.is_untyped and step.kind == "function"
     if result is None or not (is_untyped and replay.rules.encrypts_untyped):
         return False
-    is_secret = replay.secrets.has_values or is_envelope(result)
-    return is_secret or (is_in_use() and calls_encrypted(*step.call))
+    return replay.secrets.has_values or is_envelope(result) or has_keys()
 
 
 def _owner(step: Single) -> str:
