@@ -56,3 +56,5 @@ EVENT_KINDS: Final = (
     "debounced", "submission_outdated", "overdue",
     *KEY_EVENT_KINDS,
 )  # fmt: skip
+# Workers whose ids end with the same so many characters count as one: see `last_attempts.py`.
+WORKER_TAIL = 12

@@ -53,12 +53,12 @@ async def run_backlog(start_cluster, submissions, watch):
 
 
 @pytest.mark.timeout(180)
-async def test_one_broken_worker_of_three_makes_few_dead_letters(start_cluster, tmp_path):
+async def test_one_broken_worker_of_three_makes_no_dead_letters(start_cluster, tmp_path):
     backlog = [Submission("resize", str(tmp_path))] * BACKLOG
 
     kinds, workers, problems = await run_backlog(start_cluster, backlog, lambda _: None)
 
-    assert kinds["failed"] <= 8
+    assert kinds["failed"] == 0
     assert sorted(worker["held_back"] for worker in workers) == [[], [], ["resize"]]
     assert "failing_worker" in [each["kind"] for each in problems["problems"]]
 

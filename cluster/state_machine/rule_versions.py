@@ -353,3 +353,6 @@ FINAL_BATCHES_FROM: Final = 11
 # A new step or checkpoint resets the count of lost workers that makes a dead letter, and does not
 # end a task's isolation (`tasks/suspects.py`).
 ADVANCING_FROM: Final = 12
+# One worker alone makes no dead letter (`tasks/last_attempts.py`), and an error that is final by
+# the handler's choice does not count against its worker (`tasks/outcomes.py`).
+LAST_ATTEMPTS_FROM: Final = 12

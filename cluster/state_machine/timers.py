@@ -98,9 +98,9 @@ def _apply(state: State, rules: tuple[_Rule, ...], units_max: int) -> None:
 
 
 def _continue_isolation(state: State) -> None:
-    """Leave the suspects to the next entry. Work in `fresh` makes the leader propose one."""
+    """Leave suspects and tasks aside to the next entry. `fresh` makes the leader propose one."""
     is_due = state.machine_version >= ONE_ORDER_FROM and state.of(Maintenance).mode is None
-    if is_due and (state.ready.suspects or state.groups.reserved):
+    if is_due and (state.ready.suspects or state.groups.reserved or state.ready.aside.lines):
         state.groups.mark_groups(state.groups.by_profile.values())
 
 

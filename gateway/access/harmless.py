@@ -104,8 +104,8 @@ LABELS = frozenset({
 
 # For these values of `waiting_for`, a task's `waiting_detail` has only names and numbers.
 _PLAIN_WAITS = frozenset({
-    "batch", "earlier_run", "free_worker", "limit", "notifications", "paused", "queue", "rate",
-    "slot", "tenant", "worker",
+    "batch", "earlier_run", "free_worker", "limit", "notifications", "other_worker", "paused",
+    "queue", "rate", "slot", "tenant", "worker",
 })  # fmt: skip
 _OTHER_WAITS = {
     "": "the task waits for steps or signals",

@@ -55,7 +55,10 @@ _check_options = field_types.object_of(
 )
 
 WORKER_ID = Field(
-    "id", field_types.uuid, "A UUID of your choice; with it, the request can be repeated safely."
+    "id",
+    field_types.uuid,
+    "A UUID of your choice; with it, the request can be repeated safely. Workers whose ids have "
+    "the same last 12 digits count as one when a last attempt waits for another worker.",
 )
 QUEUES = Field("queues", _check_names, "Queues that the worker serves.", default=[DEFAULT_QUEUE])
 TYPES = Field(

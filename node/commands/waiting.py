@@ -62,12 +62,7 @@ async def _reason(client: Client, task: types.Task) -> str:
     match task["status"], task["waiting_for"]:
         case "pending", "worker":
             return _describe_unserved(task)
-        case (
-            "pending",
-            "key" | "earlier_run" | "queue" | "tenant" | "rate" | "free_worker" | "batch",
-        ):
-            return str(task["waiting_detail"])
-        case "pending", str(reason) if reason == "notifications" or reason.startswith("limit:"):
+        case "pending", str(reason) if reason not in ("paused", "slot"):
             return str(task["waiting_detail"])
         case "pending", _:
             is_paused = (await client.queue(task["queue"]))["paused"]

@@ -55,6 +55,7 @@ class Session {
 	#draining = new AbortController();
 	#leaving = new AbortController();
 	#session: Registered | undefined;
+	#tail = newId().slice(-12);
 	#mayLease = () => {};
 	/** For each message `run` that the program's thread has not dealt with: when to give up. */
 	#starting: ReturnType<typeof setTimeout>[] = [];
@@ -157,15 +158,20 @@ class Session {
 		}
 	}
 
+	/** All sessions of a worker have ids with one tail, so the cluster counts them as one. */
+	#newId(): string {
+		return newId().slice(0, -this.#tail.length) + this.#tail;
+	}
+
 	async #register(): Promise<Registered | undefined> {
 		const { signal } = this.#draining;
-		let id = newId();
+		let id = this.#newId();
 		while (!signal.aborted) {
 			try {
 				const parameters = { ...this.#registration, id };
 				return await this.#call({ name: "register", parameters, signal });
 			} catch (error) {
-				if (hasSessionEnded(error)) id = newId();
+				if (hasSessionEnded(error)) id = this.#newId();
 				else if (isFinal(error)) throw error;
 				else if (!signal.aborted) warn(`registration failed, trying again: ${messageOf(error)}`);
 				await sleep(PAUSE_SECONDS, signal).catch(() => {});

@@ -79,6 +79,7 @@ def count(view: Viewpoint, problems: Problems, judge: Judge) -> Work:
     for queue in [queue for queue in state.tables.queues if view.sees(queue.name)]:
         yield from _in_queue(view, problems, judge, queue)
     _dead_letter_space(view, problems)
+    yield from _aside(view, problems, judge)
     yield from _held_keys(view, problems)
     yield from _crashing_tasks(view, problems)
     yield from _functions_without_limit(view, problems)
@@ -115,13 +116,30 @@ def _in_queue(view: Viewpoint, problems: Problems, judge: Judge, queue: Queue) -
             if (first := task_list.tasks.first) is not None:
                 if first.spec.type not in served:
                     served[first.spec.type] = is_served(state, first.spec)
-                tally = _tally_for(view, problems, judge, first, has_worker=served[first.spec.type])
-                if isinstance(tally, Backlog):
-                    limit = _bottleneck(view, first)
-                    tally.causes[limit.key[:2] if limit else (SLOTS, "")] += len(task_list.tasks)
-                if tally is not None:
-                    yield from _add_list(view, tally, first, task_list.tasks)
+                has_worker = served[first.spec.type]
+                yield from _count_list(view, problems, judge, task_list.tasks, has_worker)
             yield judge.work
+
+
+def _aside(view: Viewpoint, problems: Problems, judge: Judge) -> Work:
+    """Count the tasks that have stepped aside like those that wait for a slot."""
+    for line in list(view.state.ready.aside.lines.values()):
+        first = line.first
+        if first and view.sees(first.spec.queue) and view.may_start(first.spec.queue_record):
+            yield from _count_list(view, problems, judge, line, is_served(view.state, first.spec))
+        yield _LIST_WORK
+
+
+def _count_list(
+    view: Viewpoint, problems: Problems, judge: Judge, tasks: Ordered[Task], has_worker: bool
+) -> Work:
+    first = next(iter(tasks))
+    tally = _tally_for(view, problems, judge, first, has_worker=has_worker)
+    if isinstance(tally, Backlog):
+        limit = _bottleneck(view, first)
+        tally.causes[limit.key[:2] if limit else (SLOTS, "")] += len(tasks)
+    if tally is not None:
+        yield from _add_list(view, tally, first, tasks)
 
 
 def _tally_for(

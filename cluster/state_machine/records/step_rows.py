@@ -34,6 +34,7 @@ _HEAD_FIELDS: Final = (
 _ROW_FIELDS: Final = (
     "finished_ms", "shared", "added", "changed", "position", "task_id", "is_dated", "code_version",
     "inputs", "compensates", "attempts", "stake", "is_uncertain", "is_message", "fate",
+    "failed_only_on",
 )  # fmt: skip
 _values_of_steps: Final = attrgetter(*_HEAD_FIELDS)
 _values_of_step: Final = attrgetter(*_ROW_FIELDS)

@@ -155,6 +155,7 @@ class Step:
         "code_version",
         "compensates",
         "created_ms",
+        "failed_only_on",
         "fate",
         "finished_ms",
         "inputs",
@@ -195,6 +196,7 @@ class Step:
         self.inputs: str | None = None  # A digest of the inputs, which only workers interpret.
         self.compensates: str | None = None  # `AFTER_FAILURE`, `AFTER_EXCEPTION` or `CLEANUP`.
         self.attempts: Attempts | None = None  # Only for a function.
+        self.failed_only_on: str | None = None  # For a function: see `tasks/last_attempts.py`.
         self.stake = NO_STAKE  # This and `fate` describe the step's child: see the constants above.
         self.fate = NO_FATE
         self.is_uncertain = False  # Whether an attempt that has failed may have had its effect.

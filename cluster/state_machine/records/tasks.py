@@ -258,6 +258,9 @@ class TaskRun:
     awaits_start: bool = False
     is_overdue: bool = False  # Whether the running task is past its timeout: see `timeouts.py`.
     checkpoint_digest: bytes | None = None  # As in the newest `Report` of an unfinished task.
+    failed_only_on: str | None = None  # Of an unfinished task: see `last_attempts.py`.
+    # If the task has stepped aside: the tail that it shuns, and its `unstarted_by` at that time.
+    aside: tuple[str, tuple[int, ...]] | None = None
     steps: Steps | None = None
     timeout: int | None = None  # The cluster time at which the run times out, encoded by `due_key`.
 
@@ -314,7 +317,7 @@ def blank_run() -> TaskRun:
     run.attempts = run.deliveries = run.killed = run.stepped_at_ms = run.kept_until_ms = 0
     run.losses = run.suspects_max = run.killed_in_company = 0
     run.cancel_requested = run.is_suspect = run.is_kept = run.other_code_was_cut_off = False
-    run.output = run.logs = run.steps = run.item = run.drops = None
+    run.output = run.logs = run.steps = run.item = run.drops = run.failed_only_on = run.aside = None
     run.timeline, run.awaits_start, run.is_overdue = (0,), False, False
     run.unstarted_by = run.exceptions = run.failed_on = ()
     return run

@@ -7,15 +7,15 @@ from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGrou
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.rule_versions import HALVING_FROM
-from quorate.cluster.state_machine.scheduling import batches, isolation
+from quorate.cluster.state_machine.scheduling import batches, isolation, stepping_aside
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import leases, transitions
+from quorate.cluster.state_machine.tasks import last_attempts, leases, transitions
 
 
 def assign(state: State, task: Task, sub_queue: SubQueue, worker: Worker) -> bool:
-    """Lease *task*, or end it if it has expired. *worker* is the sub-queue's `least_loaded`.
+    """Lease *task*, unless it has expired or steps aside. *worker* is the `least_loaded` one.
 
-    An expiry costs one unit of the log entry's work budget. Returns False if none is left.
+    Either costs one unit of the log entry's work budget. Returns False if none is left.
     """
     if is_expired(state, task):
         if not state.units_left:
@@ -35,6 +35,12 @@ def assign(state: State, task: Task, sub_queue: SubQueue, worker: Worker) -> boo
     if run is not None and worker.number in run.failed_on:
         excluded = run.unstarted_by + run.failed_on
         worker = _least_loaded_other(isolation.groups_of(sub_queue), excluded) or worker
+    tail = None if run is None else last_attempts.shunned(state, task)
+    if tail is not None and not last_attempts.may_take(worker, task, tail):
+        other = min(last_attempts.free_workers(state, task, tail), key=by_load, default=None)
+        if other is None:
+            return stepping_aside.step_aside(state, task, tail)
+        worker = other
     suspect = suspect_before(state, task, worker)
     if suspect is not None:
         isolation.grant(state, suspect, worker)
@@ -48,9 +54,10 @@ def assign(state: State, task: Task, sub_queue: SubQueue, worker: Worker) -> boo
 def may_begin_batch(task: Task, worker: Worker) -> bool:
     """Whether `assign` may lease other tasks with *task*. It may also choose another worker."""
     run = task.run
-    return task.spec.type in worker.batching or (
-        run is not None and (bool(run.unstarted_by) or worker.number in run.failed_on)
-    )
+    if task.spec.type in worker.batching or run is None:
+        return task.spec.type in worker.batching
+    is_avoided = bool(run.unstarted_by) or worker.number in run.failed_on
+    return is_avoided or last_attempts.sole_tail(task) is not None
 
 
 def is_expired(state: State, task: Task) -> bool:

@@ -29,7 +29,7 @@ from quorate.cluster.state_machine.records.ready.sub_queues import QueuePartitio
 from quorate.cluster.state_machine.records.tasks import Task, item_of
 from quorate.cluster.state_machine.records.workers import Worker, ability_tags
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import leases, transitions
+from quorate.cluster.state_machine.tasks import last_attempts, leases, transitions
 
 BYTES_MAX = 16 << 20  # The most data that a batch with several items may have.
 # The items of a batch return one by one, so each waits at least this long for the others.
@@ -103,7 +103,7 @@ def lease(
             size_with_task = min(size, item_of(task).size_max)
             if len(tasks) >= size_with_task or payloads.size_of(task.payload) > bytes_left:
                 break
-            if not _may_ride(state, task, batching):
+            if not _may_ride(state, task, batching) or _shuns(state, task, worker):
                 break
             if is_suitable is not None and not is_suitable(state, task):
                 break
@@ -224,6 +224,11 @@ def _next_lists(
 
 def _order(task_list: TaskList) -> int:
     return task_list.order_of(savings.first_of(task_list).sort_key)
+
+
+def _shuns(state: State, task: Task, worker: Worker) -> bool:
+    tail = None if task.run is None else last_attempts.shunned(state, task)
+    return tail is not None and not last_attempts.may_take(worker, task, tail)
 
 
 def _may_ride(state: State, task: Task, batching: Batching) -> bool:

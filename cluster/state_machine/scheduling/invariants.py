@@ -49,6 +49,7 @@ def _check_pending(state: State) -> Iterator[str]:
     """Each pending task is in exactly one sub-queue, unless its key or an overrun holds it back."""
     groups = state.ready.gathering.groups.values()
     waiting = Counter(task.number for group in groups for task in group)
+    waiting.update(task.number for line in state.ready.aside.lines.values() for task in line)
     for partition in state.ready.partitions.values():
         for task_list in (*partition.task_lists(), *partition.suspects.values()):
             waiting.update(task.number for task in task_list.tasks)

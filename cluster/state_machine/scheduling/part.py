@@ -286,6 +286,8 @@ def _source_of_row(state: State, source: Row | None) -> SubQueue | WorkerGroup:
 
 def _free_sub_queues(state: State) -> Iterator[None]:
     """Break the reference cycles between sub-queues, partitions, worker groups and limiters."""
+    for line in state.ready.aside.lines.values():
+        yield from line.drain()
     for partition in state.ready.partitions.values():
         for task_list in (
             *partition.task_lists(),

@@ -27,12 +27,17 @@ from quorate.cluster.state_machine.rule_versions import (
     ONE_ORDER_FROM,
     URGENCY_FROM,
 )
-from quorate.cluster.state_machine.scheduling import assignments, batches, former_passes
+from quorate.cluster.state_machine.scheduling import (
+    assignments,
+    batches,
+    former_passes,
+    stepping_aside,
+)
 from quorate.cluster.state_machine.scheduling.agenda import Agenda
 from quorate.cluster.state_machine.scheduling.assignments import suspect_before
 from quorate.cluster.state_machine.scheduling.hidden_lists import task_to_lease
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import leases, transitions
+from quorate.cluster.state_machine.tasks import last_attempts, leases, transitions
 
 # The maximum number of leases per scheduler pass. It is reached only if one command frees slots on
 # many workers.
@@ -58,11 +63,16 @@ def match(state: State) -> None:
     if groups.yielded:
         groups.fresh.update(groups.yielded)
         groups.yielded.clear()
+    lines = state.ready.aside.lines
+    if lines:
+        stepping_aside.recall(state)
     while groups.fresh or state.flow.opening:
         if not _serve_next(state, token_max):
             _skip_pass(state)
             groups.mark_groups(groups.by_profile.values())
             return
+        if lines:
+            stepping_aside.recall(state)
 
 
 def _skip_pass(state: State) -> None:
@@ -175,6 +185,12 @@ def _prefetch_one(state: State, worker: Worker, counts: dict[str, int]) -> bool:
         return False
     task = sub_queue.next_task()
     assert task is not None, "a sub-queue that is ready to be served must have a task"
+    # A last attempt that needs another worker waits for a free slot, and is not overtaken there.
+    if state.ready.aside.lines and stepping_aside.goes_first(state, task, worker):
+        return False
+    if task.run is not None and (tail := last_attempts.shunned(state, task)) is not None:
+        is_fit = last_attempts.may_take(worker, task, tail)
+        return not is_fit and stepping_aside.step_aside(state, task, tail)
     batching = worker.batching.get(sub_queue.type) if worker.batching else None
     takes_timeouts = worker.ahead_timeouts and batching is None
     # Suspects are not prefetched, so they would never find a free slot behind prefetched tasks.

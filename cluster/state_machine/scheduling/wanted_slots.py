@@ -111,7 +111,9 @@ class _SlotCounter:
 
     def missing_slots(self) -> int:
         partitions = self._partitions if self._may_start() else []
-        return sum(map(self._starts_in, self._visit(partitions)))
+        lines = self._state.ready.aside.lines.items() if self._may_start() else ()
+        aside = sum([len(line) for key, line in lines if key[0] == self._queue.name])
+        return aside + sum(map(self._starts_in, self._visit(partitions)))
 
     def _may_start(self) -> bool:
         is_stopped = self._queue.is_paused or self._state.of(Maintenance).mode is not None

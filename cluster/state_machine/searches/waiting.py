@@ -26,6 +26,7 @@ from quorate.cluster.state_machine.step_values import (
     SIGNAL_PREFIX,
     THIRD_REPLAY,
 )
+from quorate.cluster.state_machine.tasks import last_attempts
 
 
 class Waiting(NamedTuple):
@@ -50,8 +51,8 @@ def waiting(state: State, task: Task) -> Waiting:
     """Return the first reason that explains why *task* is waiting.
 
     The reason is one of `paused`, `worker`, `key`, `earlier_run`, `limit:NAME`, `queue`, `tenant`,
-    `rate`, `notifications`, `batch`, `free_worker` or `slot` for a pending task, and `snooze` for
-    a task that is retried without having failed.
+    `rate`, `notifications`, `batch`, `other_worker`, `free_worker` or `slot` for a pending task,
+    and `snooze` for a task that is retried without having failed.
     """
     if task.status is BLOCKED:
         return _for_steps(state, task)
@@ -74,6 +75,7 @@ def waiting(state: State, task: Task) -> Waiting:
         or _for_pause(state, spec)
         or _for_limiter(state, spec)
         or _for_notifications(state, task)
+        or _for_other_worker(state, task)
         or _for_saving(state, task)
         or _for_reports(state, task)
         or _for_slot(state, task, groups)
@@ -271,6 +273,14 @@ def _why_closed(limiter: Limiter, units: int, now_ms: int) -> str:
         return f"the task needs {units} units of {subject}, which has only {limiter.concurrency}"
     in_use = f"{limiter.used} of {limiter.concurrency} units of {subject}"
     return f"{in_use} are in use, and the task needs {units}"
+
+
+def _for_other_worker(state: State, task: Task) -> Waiting | None:
+    is_aside = task.run is not None and task.run.aside is not None
+    if not is_aside and last_attempts.shunned(state, task) is None:
+        return None
+    detail = "all attempts so far have failed on one worker, so the last one waits for another"
+    return Waiting("other_worker", detail)
 
 
 def _for_reports(state: State, task: Task) -> Waiting | None:

@@ -31,6 +31,7 @@ from quorate.cluster.state_machine.rule_versions import (
     EXCEPTIONS_KEPT_FROM,
     FAILURES_COUNTED_FROM,
     FINAL_BATCHES_FROM,
+    LAST_ATTEMPTS_FROM,
     OTHER_WORKER_FROM,
     UNSTARTED_RETRIED_FROM,
     WHOLE_LEASES_FROM,
@@ -41,6 +42,7 @@ from quorate.cluster.state_machine.statistics import counting
 from quorate.cluster.state_machine.tasks import (
     durations,
     exceptions,
+    last_attempts,
     leases,
     overruns,
     signal_reads,
@@ -88,7 +90,11 @@ def fail_attempt(
     if ends_cancelled(task, run):
         transitions.finish(state, task, TaskStatus.CANCELLED, worker_id=worker_id, error=error)
         return
-    _count_failure(state, task, run, worker_id)
+    # If the handler has refused a retry that the task would get, the cause is not its worker.
+    is_chosen = not may_retry and task.spec.policy.max_attempts > 1
+    blames_worker = not is_chosen or state.machine_version < LAST_ATTEMPTS_FROM
+    _count_failure(state, task, run, worker_id, blames_worker=blames_worker)
+    run.failed_only_on = last_attempts.after_failure(state, run.failed_only_on, worker_id)
     is_last = not may_retry or run.attempts >= task.spec.policy.max_attempts
     if is_last and run.cancel_requested and step_retries.overtakes_failures(state, task):
         run.attempts, chosen_ms = run.attempts - 1, 0  # The next run gets the cancel instead.
@@ -135,11 +141,14 @@ def fail_with_batch(
     return True
 
 
-def _count_failure(state: State, task: Task, run: TaskRun, worker_id: str | None) -> None:
+def _count_failure(
+    state: State, task: Task, run: TaskRun, worker_id: str | None, *, blames_worker: bool = True
+) -> None:
     forget_unstarted(state, run)
     run.attempts += 1
     durations.add_run(state, task, run, has_failed=True)
-    streaks.failed(state, task, run, worker_id)
+    if blames_worker:
+        streaks.failed(state, task, run, worker_id)
     if worker_id is not None and state.machine_version >= FAILURES_COUNTED_FROM:
         task.spec.tables.workers[worker_id].attempts_failed += 1
 
@@ -170,6 +179,7 @@ def _fail_functions(
     run = transitions.run_of(state, task)
     suspects.forget_losses(run)
     _count_failure(state, task, run, worker_id)
+    run.failed_only_on = last_attempts.after_failure(state, run.failed_only_on, worker_id)
     attempt = run.attempts
     run.attempts = min(attempt, task.spec.policy.max_attempts - 1)
     transitions.set_error(state, run, error)

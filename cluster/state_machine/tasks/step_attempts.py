@@ -6,8 +6,11 @@ off, and then fails the step and not the task, so that the handler can compensat
 
 from __future__ import annotations
 
+from typing import Final
+
+from quorate.cluster.constants import WORKER_TAIL
 from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
-from quorate.cluster.state_machine.model import BLOCKED, due_key
+from quorate.cluster.state_machine.model import BLOCKED, PROCESSING, due_key
 from quorate.cluster.state_machine.records.steps import (
     NO_ATTEMPTS,
     Attempts,
@@ -18,9 +21,11 @@ from quorate.cluster.state_machine.records.steps import (
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import FIRST_REPLAY, THIRD_REPLAY, StepStatus
-from quorate.cluster.state_machine.tasks import step_limits, steps
+from quorate.cluster.state_machine.tasks import last_attempts, step_limits, steps, transitions
 from quorate.cluster.state_machine.tasks.backoff import backoff_ms
 from quorate.cluster.state_machine.workflows.records import Workflows
+
+SHUNNING_MS: Final = 1_000  # How often a function looks whether its task has left the worker.
 
 
 def attempts_max(task: Task, attempts: Attempts) -> int:
@@ -43,6 +48,9 @@ def back_off(
     """Let a function wait for its next attempt. Until then, it shows the start of its *error*."""
     order = due_key(attempts.ended_ms + wait_ms, state.of(Workflows).next_order())
     outcome = StepOutcome(error=error[:EVENT_ERROR_MAX])
+    if attempts.has_counted:
+        worker_id = transitions.run_of(state, task).worker_id
+        step.failed_only_on = last_attempts.after_failure(state, step.failed_only_on, worker_id)
     steps.change(state, task, step, attempts, outcome, order)
 
 
@@ -51,6 +59,12 @@ def end_backoff(state: State, task: Task, step: Step) -> None:
     attempts = step.attempts or NO_ATTEMPTS
     if attempts.waits_for_limit and step_limits.postpone(state, task, step, attempts):
         return  # Its turn has not come, and `postpone` has set a new timer.
+    if _shuns_its_run(state, task, step):
+        workflows = state.of(Workflows)
+        workflows.unwatch(step)
+        step.order = due_key(state.now.wall_ms + SHUNNING_MS, workflows.next_order())
+        workflows.watch(task, step)
+        return
     steps.change(state, task, step, attempts, step.outcome, order=0)  # It has no timer any more.
     wait = steps.of(state, task).wait
     is_awaited = wait is not None and step.name in wait.lists
@@ -91,6 +105,14 @@ def may_have_missed_changes(run: TaskRun) -> bool:
     # Whether the last change of any step was that of a function which this run has begun.
     is_newest = any(step.changed == len(task_steps.changes) for step in _begun(task_steps, run))
     return task_steps.cancel_token == run.lease_token or not is_newest
+
+
+def _shuns_its_run(state: State, task: Task, step: Step) -> bool:
+    """Whether the last attempt of a function must wait until the task has left its worker."""
+    if task.status is not PROCESSING or not last_attempts.is_last_of(task, step):
+        return False
+    tail, worker_id = step.failed_only_on or "", transitions.run_of(state, task).worker_id or ""
+    return worker_id[-WORKER_TAIL:] == tail and last_attempts.has_other(state, task, tail)
 
 
 def _begun(task_steps: Steps, run: TaskRun) -> list[Step]:

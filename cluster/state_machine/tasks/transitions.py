@@ -49,7 +49,7 @@ from quorate.cluster.state_machine.sorted_records import Ordered
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics import counting, lapses
 from quorate.cluster.state_machine.step_values import StepStatus
-from quorate.cluster.state_machine.tasks import forgetting
+from quorate.cluster.state_machine.tasks import forgetting, last_attempts
 from quorate.cluster.state_machine.workflows.records import KEEPS_DEPENDANT, KeptChildren, Release
 
 
@@ -140,12 +140,20 @@ def offer_to_scheduler(state: State, task: Task) -> None:
     if keys.is_held_back(task):
         return
     run = task.run
-    if run is not None and run.is_suspect:
+    if run is not None and run.aside is not None:  # It is being loaded.
+        state.ready.aside.add(task)
+    elif run is not None and run.is_suspect:
         state.groups.wait_as_suspect(task, state.ready)
     elif run is not None and is_gathering(task):
         state.ready.gathering.add(task)
     else:
         state.groups.wait(task.spec, [task], state.ready)
+
+
+def return_to_line(state: State, task: Task) -> None:
+    """Give a task that has stepped aside its place again."""
+    state.ready.aside.remove(task)
+    offer_to_scheduler(state, task)
 
 
 def release_key(state: State, task: Task) -> None:
@@ -274,7 +282,7 @@ def finish(
     state.bytes_used += sizes.ENDED_BYTES
     move(state, task, status, next_sort_key(state))
     run.is_suspect = False
-    run.item = run.drops = run.checkpoint_digest = None
+    run.item = run.drops = run.checkpoint_digest = run.failed_only_on = None
     run.failed_on = ()
     state.emit_event(status, task, worker_id, attempt, error)
     state.count_ended(task, sizes.task_bytes(task))
@@ -295,7 +303,10 @@ def set_error(state: State, run: TaskRun, error: str | None) -> None:
 
 
 def expire(state: State, task: Task) -> None:
-    """End a task whose TTL has run out."""
+    """End a task whose TTL has run out. One that waits for another worker becomes a dead letter."""
+    if task.status is PENDING and last_attempts.shunned(state, task) is not None:
+        finish(state, task, FAILED, error=run_of(state, task).error)
+        return
     counting.lapsed(state, lapses.Group(lapses.EXPIRED, task.spec.queue, task.spec.type), 1)
     finish(state, task, TaskStatus.EXPIRED)
 

@@ -75,7 +75,7 @@ def advance(state: State, task: Task, run: TaskRun, *, goes_on: bool = False) ->
 
 def reset_attempts(state: State, run: TaskRun) -> None:
     """Give the next step all the task's attempts."""
-    run.attempts = 0
+    run.attempts, run.failed_only_on = 0, None
     if run.error is not None:
         transitions.set_error(state, run, None)
     if run.exceptions:

@@ -52,7 +52,8 @@ export const queuePage = {
 	view({ queue, serving, flow, runs, waits }, route) {
 		const [filter, marks] = [{ queue: queue.name }, marksOf(runs.types)];
 		const has = (...reasons) => waits.reasons.some(({ reason }) => reasons.includes(reason));
-		const lacksSlots = has("slot", "free_worker") || (has("worker") && !serving.length);
+		const lacksSlots =
+			has("slot", "free_worker", "other_worker") || (has("worker") && !serving.length);
 		return [
 			crumbs(link(["queues"], "Queues")),
 			titled(

@@ -19,6 +19,7 @@ from quorate.runtime import systemd
 from quorate.runtime.child_process import Child, announce, hold_on_to_parent
 from quorate.runtime.event_loop import unless_set
 from quorate.runtime.signals import forward_user_signals, stop_signals
+from quorate.worker.session.description import TAIL_VARIABLE, new_tail
 
 NUMBER_VARIABLE = "QUORATE_WORKER_NUMBER"  # From 1. The user's code may read it.
 RELOADER_VARIABLE = "QUORATE_RELOADER"  # The process id of the parent that watches the files.
@@ -76,6 +77,7 @@ class _Supervisor:
         self._children: dict[int, Child] = {}
         self._starting = asyncio.Lock()
         self._status = 0
+        self._tail = new_tail()
 
     async def run(self, workers: int) -> int:
         forward_user_signals(self._signal_all)
@@ -113,6 +115,7 @@ class _Supervisor:
 
     async def _start(self, number: int) -> Child:
         variables = {_SUPERVISED_VARIABLE: "yes", NUMBER_VARIABLE: str(number)}
+        variables[TAIL_VARIABLE] = self._tail
         async with self._starting:  # A worker that is not listed yet would look like an orphan.
             if os.getpid() == 1:
                 self._reap_orphans()

@@ -2,14 +2,30 @@
 
 from __future__ import annotations
 
+import os
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 
-from quorate.cluster.constants import WORKER_QUEUES_MAX, WORKER_TYPES_MAX
+from quorate.cluster.constants import WORKER_QUEUES_MAX, WORKER_TAIL, WORKER_TYPES_MAX
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.state_machine.step_values import NEWEST_REPLAY
+from quorate.protocol.wire.ids import new_id, random_bits, uuid7, wall_ms
 from quorate.worker.session.actions import Object
+
+TAIL_VARIABLE = "QUORATE_WORKER_TAIL"  # The supervisor of `--workers` sets it.
+
+
+def worker_ids() -> Callable[[], str]:
+    """Makes ids for sessions. They have one tail, so the cluster knows that they fail alike."""
+    tail = os.environ.get(TAIL_VARIABLE) or new_tail()
+    # The rest is drawn anew, because `new_id` changes only the tail within a millisecond.
+    return lambda: uuid7(wall_ms(), random_bits(74))[:-WORKER_TAIL] + tail
+
+
+def new_tail() -> str:
+    """The end of the ids of one command's workers."""
+    return new_id()[-WORKER_TAIL:]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -16,7 +16,6 @@ from quorate.client.credentials import Credentials
 from quorate.client.errors import refusal
 from quorate.cluster.system.clocks import uptime_seconds
 from quorate.protocol.wire.frames import PushFrame
-from quorate.protocol.wire.ids import new_id
 from quorate.runtime.child_process import announce
 from quorate.worker.outcomes import Outcome
 from quorate.worker.session.actions import (
@@ -30,7 +29,7 @@ from quorate.worker.session.actions import (
     TimeOut,
 )
 from quorate.worker.session.connection import WorkerConnection
-from quorate.worker.session.description import Description
+from quorate.worker.session.description import Description, worker_ids
 from quorate.worker.session.heartbeat import Beat, HeartbeatSender
 from quorate.worker.session.session import TICK_SECONDS, Session
 
@@ -54,7 +53,7 @@ class SessionDriver(ABC):
         self._urls = urls
         self._credentials = credentials
         self._slots = description.slots
-        self._session = Session(description, new_id, uptime_seconds)
+        self._session = Session(description, worker_ids(), uptime_seconds)
         self._lock = RLock()
         self._link = WorkerConnection(
             urls, name=description.name, listener=self, credentials=credentials

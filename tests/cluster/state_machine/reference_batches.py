@@ -34,7 +34,7 @@ def ends_gathering(cluster, first, batching):
     )
 
 
-def batch_of(cluster, first, batching):
+def batch_of(cluster, first, batching, worker_id):
     """The tasks of the batch whose *first* has just started, in order. This starts the others."""
     lanes = {lane_of(first): []}
     others = [each for each in in_line(cluster) if may_share(first, each, batching)]
@@ -44,7 +44,8 @@ def batch_of(cluster, first, batching):
     batch = [first]
     for lane in lanes.values():
         for task in lane:
-            if not may_ride(cluster, [*batch, task], batching):
+            is_unfit = task.needs_one_of and worker_id not in task.needs_one_of
+            if is_unfit or not may_ride(cluster, [*batch, task], batching):
                 break
             batch.append(task)
             cluster.tasks.remove(task)

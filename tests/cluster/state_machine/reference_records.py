@@ -49,6 +49,7 @@ class KnownTask:
     unstarted_by: list[KnownWorker | None] = field(default_factory=list)
     overdue: tuple | None = None  # Its token and the end of the last maintenance at that time.
     failed_on: list[KnownWorker] = field(default_factory=list)
+    attempts_failed_on: set[str] = field(default_factory=set)
     worker_id: str | None = None
     token: int | None = None
     accepted: int | None = None

@@ -240,10 +240,28 @@ class Rules(Suspects):
         if task.status in ENDED:
             self.remove(task)
         elif self.is_expired(task):
-            self.finish(task, "expired")
+            self.expire(task)
         else:
             self.make_ready(task)
         return True
+
+    def expire(self, task):
+        is_waiting = task.status == "pending" and self.others_for(task)
+        self.finish(task, "failed" if is_waiting else "expired")
+
+    def others_for(self, task):
+        """The workers that may run a last attempt, if all others have failed on one worker."""
+        is_last = task.attempts + 1 == task.spec.policy.max_attempts
+        return [
+            each.id
+            for each in self.workers.values()
+            if is_last and len(task.attempts_failed_on) == 1
+            if each.status == "active" and each.serves(task) and each not in task.unstarted_by
+            if each.id not in task.attempts_failed_on
+        ]
+
+    def may_run(self, task, worker_ids):
+        return not (others := self.others_for(task)) or bool(set(others) & set(worker_ids))
 
     def due_ms(self, task):
         expires = [] if task.expires_ms is None else [task.expires_ms]
@@ -261,7 +279,7 @@ class Rules(Suspects):
         while not self.is_held and (found := self.next_pair()) is not None:
             task, worker = found
             if self.is_expired(task):
-                self.finish(task, "expired")
+                self.expire(task)
             else:
                 self.lease(self.suspect_before(task, worker) or task, worker)
 
@@ -282,9 +300,11 @@ class Rules(Suspects):
                 requires=task.spec.requires,
                 avoids=[each.id for each in self.workers.values() if each in task.unstarted_by],
                 failed_on=[each.id for each in self.workers.values() if each in task.failed_on],
+                needs_one_of=self.others_for(task),
             )
             for task in (self.tasks.values() if workers else ())
             if task.status == "pending" and not task.is_suspect and not self.lacks_limit(task)
+            if self.may_run(task, [each.id for each in workers])
         ]
         found = rule.next_lease(rule.Cluster(tasks, workers, paused_queues=self.paused))
         return found and (self.tasks[found[0].id], self.workers[found[1].id])
@@ -301,6 +321,7 @@ class Rules(Suspects):
         pending = [task for task in pending if task.spec.queue not in self.paused]
         pending = [task for task in pending if not self.lacks_limit(task)]
         pending = [task for task in pending if worker in self.serving(task) and not task.is_suspect]
+        pending = [task for task in pending if self.may_run(task, [worker.id])]
         slots = min(worker.slots - worker.blocked, worker.asked)
         if self.is_held or not pending or not slots or worker.is_reserved or worker.is_silent:
             return False
@@ -308,7 +329,7 @@ class Rules(Suspects):
         expires = task.expires_ms is not None and task.expires_ms <= self.wall_ms + 1_000
         if expires or task.late or task.unstarted_by or task.spec.policy.timeout_ms is not None:
             return False
-        if self.suspect_before(task, worker):
+        if self.suspect_before(task, worker) or self.others_for(task):
             return False
         if len(worker.held) >= slots + worker.ahead.get(task.spec.type, 0):
             return False
@@ -396,6 +417,8 @@ class Rules(Suspects):
             self.finish(task, "cancelled")
             return
         task.attempts += 1
+        if worker is not None and self.version >= 12:
+            task.attempts_failed_on.add(worker.id)
         if worker is not None and self.version >= 3:
             worker.failed += 1
         task.unstarted_by = []
@@ -439,7 +462,7 @@ class Rules(Suspects):
         task.status = status
         task.late = task.retry_ms = None
         task.finished_ms = self.wall_ms
-        task.failed_on = []
+        task.failed_on, task.attempts_failed_on = [], set()
         task.is_suspect, task.dropped = False, []
         task.came = self.moment()
         self.tell_of(task, status)

@@ -54,6 +54,7 @@ class Task:
     lacks_room: bool = False  # Whether the cluster has no room for its notification.
     avoids: tuple[str, ...] = ()  # The workers that could not start it.
     failed_on: tuple[str, ...] = ()  # The last three on which it has failed, unless by its choice.
+    needs_one_of: tuple[str, ...] = ()  # The workers for a last attempt that needs another one.
     # For `reference_batches.py`.
     waited_ms: int = 0
     ttl_left_ms: int | None = None
@@ -167,7 +168,11 @@ def next_lease(cluster):
     fresh = [worker for worker in fit if worker.id not in task.failed_on]
     able = [worker for worker in cluster.workers if worker.has_free_slot and worker.could_run(task)]
     held_back = [worker for worker in able if worker.id not in task.avoids]
-    return task, min(fresh or fit or held_back or free, key=lambda worker: worker.load)
+    worker = min(fresh or fit or held_back or free, key=lambda worker: worker.load)
+    if task.needs_one_of and worker.id not in task.needs_one_of:  # Without one, it steps aside.
+        others = [each for each in free if each.id in task.needs_one_of]
+        worker = min(others, key=lambda each: each.load, default=None)
+    return task, worker
 
 
 def next_prefetch(cluster, worker):

@@ -8,9 +8,11 @@ from typing import Any
 
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace, wrap
 from quorate.chaos.simulation.workloads.broken_workers import workload
+from quorate.chaos.simulation.workloads.broken_workers.last_attempts import OTHER_WORKER
 from quorate.cluster.state_machine.holding_back import streaks
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.tasks import last_attempts
 
 _planted = partial(planted, profile="broken-workers")
 
@@ -43,3 +45,8 @@ def _mended_workers_held(stack: ExitStack) -> None:
             original(state, task, worker_id)
 
     wrap(stack, streaks, "succeeded", succeeded)
+
+
+@_planted("last-attempts-anywhere", OTHER_WORKER)
+def _last_attempts_anywhere(stack: ExitStack) -> None:
+    replace(stack, last_attempts, "has_other", constant(False))

@@ -12,12 +12,13 @@ from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.faults import generators
 from quorate.chaos.simulation.history import Outcome
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
+from quorate.chaos.simulation.workloads.broken_workers.last_attempts import LastAttempts
 from quorate.chaos.simulation.workloads.workload import NO_COMMON_CLIENTS, Workload, WorkloadProfile
 from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import HeldLease
-from quorate.cluster.state_machine.new_task import NewTask, Policy
+from quorate.cluster.state_machine.new_task import Backoff, NewTask, Policy
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Leave, Offer, Register
 from quorate.cluster.state_machine.scheduling.queries import HeldLeases
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Submit
@@ -29,6 +30,7 @@ MENDED = "a worker is held back only until it succeeds"
 
 QUEUE = "fleet"
 MAIL, BANK = "mail", "bank"  # The types, with which the ids begin. `BANK` fails on all workers.
+POLICIES = {MAIL: Policy(max_attempts=1), BANK: Policy(max_attempts=2, backoff=Backoff(50, 50))}
 MENDED_SECONDS = 7.0
 SOUND_SECONDS = 12.0
 
@@ -42,10 +44,13 @@ class FleetUser(Client):
             await self.write_until_known(partial(self._submission, number))
 
     def _submission(self, number: int, tag: str) -> Submit:
-        new = partial(NewTask.of, queue=QUEUE, policy=Policy(max_attempts=1), submitted_by=tag)
+        new = partial(NewTask.of, queue=QUEUE, submitted_by=tag)
         types = enumerate((MAIL,) * 6 + (BANK,) * 2)
         return Submit(
-            tuple(new(f"{type_}-{number}-{at}", type_, b"", "text/plain") for at, type_ in types)
+            tuple(
+                new(f"{type_}-{number}-{at}", type_, b"", "text/plain", policy=POLICIES[type_])
+                for at, type_ in types
+            )
         )
 
 
@@ -187,5 +192,5 @@ WORKLOAD = Workload(
     clients=lambda plan: dict.fromkeys(
         (FleetUser, SoundWorker, BrokenWorker, MendedWorker), int(plan.knobs["fleets"])
     ),
-    invariants=(HoldPromises,),
+    invariants=(HoldPromises, LastAttempts),
 )

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from quorate.cluster.state_machine.records.limit_registry import FlowControl
 from quorate.cluster.state_machine.records.queues import Queue
+from quorate.cluster.state_machine.records.ready.aside import Aside
 from quorate.cluster.state_machine.records.ready.gathering import Gathering, is_gathering
 from quorate.cluster.state_machine.records.ready.sub_queues import (
     Lane,
@@ -38,7 +39,9 @@ def _suspects_key(task: Task) -> SuspectsKey:
 class Ready:
     """Holds each pending task in exactly one sub-queue, unless another task has locked its key."""
 
-    __slots__ = ("by_queue", "flow", "gathering", "partitions", "started", "suspects", "version")
+    __slots__ = (
+        "aside", "by_queue", "flow", "gathering", "partitions", "started", "suspects", "version",
+    )  # fmt: skip
 
     def __init__(self, flow: FlowControl) -> None:
         self.flow = flow
@@ -49,6 +52,7 @@ class Ready:
         # All sub-queues that hold suspects, across all queue partitions.
         self.suspects: dict[SubQueue, None] = {}
         self.gathering = Gathering()  # These tasks are in no sub-queue.
+        self.aside = Aside()  # Nor are these.
 
     def open(self, key: PartitionKey, queue: Queue) -> QueuePartition:
         """Create a queue partition. The caller must add the worker groups that serve it."""
@@ -100,6 +104,9 @@ class Ready:
     def remove(self, task: Task) -> None:
         """Remove *task*, which is no longer pending."""
         run = task.run
+        if run is not None and run.aside is not None:
+            self.aside.remove(task)
+            return
         if run is not None and run.is_suspect:
             self._remove_suspect(task)
             return

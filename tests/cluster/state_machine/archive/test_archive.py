@@ -86,6 +86,7 @@ def test_a_row_has_every_field_that_an_ended_task_can_have(driver):
     task = driver.machine.state.task("a")
     never_set = {"has_key", "timer", "late_token", "retry_at_ms", "timeout", "item", "failed_on"}
     never_set |= {"drops", "awaits_start", "is_overdue", "checkpoint_digest"}
+    never_set |= {"failed_only_on", "aside"}
     records = {"spec", "extras", "created", "status", "run", "output", "logs", "steps"}
     plain = [
         (of, f) for of in (Task, TaskRun) for f in fields(of) if f.name not in never_set | records

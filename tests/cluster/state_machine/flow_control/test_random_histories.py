@@ -39,6 +39,7 @@ from quorate.cluster.state_machine.tasks.commands import (
 )
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
+from tests.cluster.state_machine.scheduling.judging import others_for
 
 EXAMPLES = max(1, int(os.environ.get("QUORATE_TEST_EXAMPLES", "100")) // 10)
 STEPS = 60
@@ -304,6 +305,7 @@ class History:
                 for worker in group.available
                 if group.serves(task.spec.type)
                 and all(tag in group.tags for tag in task.spec.requires)
+                and (not (others := others_for(state, task)) or worker.id in others)
             ]
             assert not free, f"{task.id} waits, but {free} are free"
 

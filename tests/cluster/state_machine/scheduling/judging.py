@@ -15,6 +15,7 @@ from quorate.cluster.state_machine.records.tasks import batch_of, item_of, key_o
 from quorate.cluster.state_machine.records.workers import ability_tags
 from quorate.cluster.state_machine.rule_versions import ONE_ORDER_FROM
 from quorate.cluster.state_machine.scheduling import assignments, batches, scheduler
+from quorate.cluster.state_machine.tasks import last_attempts
 from tests.cluster.state_machine import reference_batches
 from tests.cluster.state_machine import reference_scheduler as model
 
@@ -86,6 +87,7 @@ def cluster_of(state):
             task.status == "pending"
             and not keys.is_held_back(task)
             and item_of(task).until_ms is None
+            and not (task.run and task.run.aside)
         ):
             is_suspect = task.run is not None and task.run.is_suspect
             found = cluster.suspects if is_suspect else cluster.tasks
@@ -127,6 +129,7 @@ def task_of(state, task, limits, worker_ids):
         lacks_room=notification_space.holds_back(state, task),
         avoids=tuple(worker_ids.get(each) for each in task.run.unstarted_by) if task.run else (),
         failed_on=tuple(map(worker_ids.get, task.run.failed_on)) if task.run else (),
+        needs_one_of=others_for(state, task),
         waited_ms=state.now.cluster_ms
         - arrival_of(task.sort_key, spec.priority) // ARRIVALS_PER_MS,
         ttl_left_ms=task.expires_at_ms and task.expires_at_ms - state.now.wall_ms,
@@ -134,6 +137,18 @@ def task_of(state, task, limits, worker_ids):
         batch_max=item_of(task).size_max,
         was_in_batch=item_of(task).size > 1,
         has_gathered=item_of(task).has_gathered,
+    )
+
+
+def others_for(state, task):
+    tail, spec = last_attempts.sole_tail(task), task.spec
+    wanted = model.Task(task.id, spec.queue, spec.type, 0, 0, spec.requires)
+    return tuple(
+        each.id
+        for each in (state.sessions.values() if tail else ())
+        if each.status == "active" and worker_of(each).could_run(wanted)
+        if (spec.queue, spec.type, spec.plain.requires) not in each.barred + each.probes
+        if each.id[-12:] != tail and each.number not in task.run.unstarted_by
     )
 
 
@@ -175,16 +190,21 @@ class Judge:
         assert task.id == (expected and expected.id)
         token = state.newest_token
         is_done = self._assign(state, task, sub_queue, worker)
+        if its_worker is None:
+            assert state.newest_token == token
+            assert not is_done or task.status != "pending" or task.run.aside
+            return is_done
         if state.newest_token > token:
             assert state.newest_token in state.tables.workers[its_worker.id].leases
             self.note(cluster, expected)
         chosen = state.tables.workers[its_worker.id]
         leased = [each for at, each in chosen.leases.items() if at > token]
-        is_replaced = task.status == "expired" or leased[:1] not in ([], [task.id])
+        is_replaced = task.status in ("expired", "failed") or leased[:1] not in ([], [task.id])
         if is_done and not is_replaced and (batching := chosen.batching.get(expected.type)):
             wait_ms = reference_batches.wait_ms(cluster, expected, batching)
             is_later = wait_ms or reference_batches.ends_gathering(cluster, expected, batching)
-            batch = [] if is_later else reference_batches.batch_of(self._begun, expected, batching)
+            begun = self._begun, expected, batching, chosen.id
+            batch = [] if is_later else reference_batches.batch_of(*begun)
             assert leased == [each.id for each in batch]
             assert item_of(task).until_ms in (None, state.now.wall_ms + wait_ms)
             self.seen["gathering"] += wait_ms > 0
@@ -195,7 +215,7 @@ class Judge:
         expected = model.next_prefetch(cluster_of(state), worker_of(worker))
         token = state.newest_token + 1
         is_leased = self._prefetch(state, worker, wanted)
-        if is_leased and state.machine_version >= ONE_ORDER_FROM:
+        if state.newest_token >= token and state.machine_version >= ONE_ORDER_FROM:
             assert worker.leases[token] == expected.id
             self.seen["prefetch"] += 1
         return is_leased

@@ -100,7 +100,7 @@ def test_no_worker_is_held_back_if_all_fail_alike(share):
     ("version", "options", "types"),
     [
         (NEWEST_VERSION, {}, ("mail",)),
-        (NEWEST_VERSION, {"retry": False}, ("mail",)),
+        (NEWEST_VERSION, {"retry": False}, ()),
         (NEWEST_VERSION, {"started": False}, ("mail",)),
         (NEWEST_VERSION, {"counts": False}, ()),
         (NEWEST_VERSION, {"seconds": 0.999}, ()),

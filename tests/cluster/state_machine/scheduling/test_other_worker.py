@@ -1,4 +1,4 @@
-"""A retry prefers a worker on which its task has not failed, and never waits for one."""
+"""A retry prefers a worker on which its task has not failed. Only a last attempt waits for one."""
 
 import random
 

@@ -99,7 +99,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
         "types", "pool_key", "barred",
     }  # fmt: skip
     assert set(Ready.__slots__) == {
-        "partitions", "by_queue", "flow", "version", "started", "suspects", "gathering",
+        "partitions", "by_queue", "flow", "version", "started", "suspects", "gathering", "aside",
     }  # fmt: skip
     assert set(QueuePartition.__slots__) == {
         "bundles", "outdated", "pools",
