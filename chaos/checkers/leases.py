@@ -16,7 +16,7 @@ from quorate.chaos.checkers.evidence import Evidence
 from quorate.chaos.checkers.verdicts import Verdict, broken, held, inconclusive
 from quorate.chaos.lab.history import Type
 from quorate.cluster.state_machine.events import Event
-from quorate.cluster.state_machine.model import AGEING_MS
+from quorate.cluster.state_machine.model import AGEING_MS, FINAL
 from quorate.cluster.state_machine.new_task import PRIORITY_NORMAL
 
 _OUTCOME_VERBS = frozenset({"complete", "fail", "release"})
@@ -163,6 +163,8 @@ class _Queues:
         self._waiting: set[str] = set()  # The pending tasks, except for the suspects.
         self._suspects = _Suspects()
         self._with_steps: set[str] = set()
+        self._failed_on: dict[str, set[str]] = defaultdict(set)  # The ends of the workers' ids.
+        self._with_retried_steps: set[str] = set()
 
     def record(self, event: Event) -> None:
         """Update the positions with the next event."""
@@ -176,6 +178,12 @@ class _Queues:
             self._replay_of[task_id] = self._replays.get(event.lease_token or 0)
         elif event.kind == "removed":
             self._with_steps.discard(task_id)
+        if event.kind == "retrying":
+            self._failed_on[task_id].add((event.worker_id or "")[-12:])
+        elif event.kind == "step" or event.status in FINAL:  # The attempts count anew.
+            self._failed_on.pop(task_id, None)
+        if event.kind == "step" and (event.attempt or 0) > 1:
+            self._with_retried_steps.add(task_id)
         if event.kind in KEEPS_STATUS:
             return
         if event.status != "pending" or event.kind == "removed":
@@ -212,7 +220,9 @@ class _Queues:
             self._earliest[task_id] = self._latest[task_id] = back
         elif event.error == WORKER_LOST and task_id in self._suspects:
             self._latest[task_id] = back
-        if task_id not in self._suspects:
+        has_failed_on_one = len(self._failed_on.get(task_id, set()) - {""}) == 1
+        may_step_aside = has_failed_on_one or task_id in self._with_retried_steps
+        if task_id not in self._suspects and not may_step_aside:
             self._waiting.add(task_id)
             heapq.heappush(self._heaps[sub_queue], self._latest[task_id])
 
@@ -228,7 +238,9 @@ def order(evidence: Evidence) -> Verdict:
     them. A task keeps its position when it loses a worker. After a second loss in a row, or one
     beside a suspect, it may have to wait for a suitable worker, so it is not checked until a worker
     reports on it or it is cancelled. A task with an ordering key is not checked, because no event
-    says when it gets the key. An urgent workflow may overtake the others.
+    says when it gets the key. An urgent workflow may overtake the others. A last attempt may wait
+    for another worker, so a task whose attempts have all failed on one is not checked, nor is a
+    workflow that has retried a step.
     """
     submitted = _submitted_tasks(evidence)
     queues = _Queues(submitted, evidence.workflows.replays)

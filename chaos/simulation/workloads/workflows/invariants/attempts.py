@@ -14,6 +14,7 @@ from quorate.chaos.simulation.workloads.workflows.invariants.changes import Chan
 from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.model import RETRYING
+from quorate.cluster.state_machine.rule_versions import LAST_ATTEMPTS_FROM
 from quorate.cluster.state_machine.step_values import FIRST_REPLAY, StepStatus
 from quorate.cluster.state_machine.tasks.commands import Fail
 from quorate.cluster.state_machine.workflows.commands import (
@@ -36,6 +37,7 @@ class AttemptPromises:
         self._begun: defaultdict[int | None, dict[str, NewAttempt]] = defaultdict(dict)  # By lease.
         # The leases under which another step has changed since their newest function began.
         self._missed: set[int | None] = set()
+        self._may_wait: dict[str, set[str]] = {}  # By task: the backoffs that may last longer.
         self._backoffs: dict[str, dict[str, int]] = {}  # When each ends, by task and step.
         self._unexplained: set[str] = set()  # The tasks that were cut off outside a known function.
         # The tasks that are retrying because of a function, and whether they must run at once.
@@ -144,8 +146,12 @@ class AttemptPromises:
                 yield "the functions of a task end with it", task.id
             if ends := {step.name: step.until_ms - offset_ms for step in steps if step.until_ms}:
                 self._backoffs[task.id] = ends
+                # A last attempt does not begin in a run on the worker where the others have failed.
+                may_wait = task.status == "processing" and change.rules >= LAST_ATTEMPTS_FROM
+                self._may_wait[task.id] = {s.name for s in steps if may_wait and s.failed_attempts}
         for task_id, ends in self._backoffs.items():
-            if change.is_settled and min(ends.values()) <= change.wall_ms:
+            due = {name for name, end_ms in ends.items() if end_ms <= change.wall_ms}
+            if change.is_settled and due - self._may_wait[task_id]:
                 yield "a backoff ends on time", f"{task_id}: {ends}"
 
 
