@@ -1,8 +1,12 @@
 """Moves the workflows of this folder from pause to pause. It judges nothing."""
 
 import asyncio
+import os
+from unittest.mock import patch
 
+from quorate.conversion.encryption.envelopes import opened
 from tests.upgrade.workflows_of_0_3_0 import LETTERS
+from tests.upgrade.workflows_of_0_4_0 import ENCRYPTION
 from tests.waiting import wait_until
 
 ENDS = ("completed", "failed", "cancelled", "expired")
@@ -73,4 +77,7 @@ async def finish(handles):
 async def end_of(handle):
     """The status of a task after its end, and its result or its error."""
     task = await handle.ended(timeout=60)
-    return task["status"], task["error"] if task["status"] == "failed" else task.get("result")
+    # On a worker with keys, a step without a type makes its run encrypt an untyped result too.
+    with patch.dict(os.environ, ENCRYPTION):
+        result = opened(task.get("result"))
+    return task["status"], task["error"] if task["status"] == "failed" else result

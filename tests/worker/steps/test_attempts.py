@@ -169,12 +169,12 @@ def test_a_sleep_takes_no_options():
 
 
 @pytest.mark.slow
-def test_a_function_whose_result_cannot_be_stored_keeps_its_key_for_a_retry(quorate_cluster):
+def test_a_function_whose_result_cannot_be_stored_is_not_repeated_by_a_retry(quorate_cluster):
     keys = []
 
     def charge(context) -> str:
         keys.append(context.step_key)
-        return object() if len(keys) == 1 else "receipt"
+        return object()
 
     @task("flow")
     async def flow(context):
@@ -183,4 +183,5 @@ def test_a_function_whose_result_cannot_be_stored_keeps_its_key_for_a_retry(quor
     handle = started(quorate_cluster, flow)
     handle.retry()
 
-    assert (handle.result(timeout=30), keys[0]) == ("receipt", keys[1])
+    assert "uses the result of step 'charge#1'" in handle.ended(timeout=30)["error"]
+    assert len(keys) == 1
