@@ -388,10 +388,10 @@ def test_the_worker_has_layers() -> None:
     ("folder", "allowed"),
     [
         ("worker/steps/core", "core matching errors kinds step versions"),
-        ("worker/steps/matching", "core matching kinds patches versions"),
+        ("worker/steps/matching", "core matching kinds patches plain_data versions"),
         (
             "worker/steps/running",
-            "core matching running interpreter errors kinds patches step versions",
+            "core matching running interpreter errors kinds patches plain_data step versions",
         ),
         *((each, "adapters errors step") for each in INTEGRATIONS),
     ],

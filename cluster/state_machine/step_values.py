@@ -19,6 +19,7 @@ STEPS_MAX: Final = 20_000  # For each task.
 STEPS_BYTES_MAX: Final = 16 << 20  # The names and outcomes of a task's steps.
 # A stored body counts with this part of its size, so a worker loads at most 1 GiB for a task.
 LARGE_DIVISOR: Final = 64
+COPIES_BYTES_MAX: Final = 256 << 20  # In a worker, of the data of a run's unended functions.
 ANCESTORS_MAX: Final = 32
 BATCH_STEPS_MAX: Final = 1_000  # In one command, and on one page.
 DEPENDENCIES_MAX: Final = 10_000
@@ -40,6 +41,8 @@ THIRD_REPLAY: Final = 3  # That of Quorate 0.5.0 to 0.9.0.
 # With this version, workers let a step keep its key through a resume that goes back: see
 # `RETRIES_FROM`. A step that completes in spite of a cancel returns its result.
 FOURTH_REPLAY: Final = 4  # That of Quorate 0.10.0.
+# With this version, a run must make each saved step. So the trace of a step that a retry discards
+# shows the digest of its inputs, and the count of read signals is dropped if a step opens again.
 FIFTH_REPLAY: Final = 5
 NEWEST_REPLAY: Final = FIFTH_REPLAY
 

@@ -6,7 +6,6 @@ what the cluster has saved. It does no I/O.
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterable, Iterator
 from itertools import islice
 
@@ -23,15 +22,15 @@ from quorate.cluster.state_machine.step_values import (
 from quorate.conversion.annotations import Annotation
 from quorate.conversion.dropped_fields import dropped_fields
 from quorate.conversion.step_results import without_types
-from quorate.node.checking.findings import LEVELS, Finding
+from quorate.node.checking.findings import Finding
 from quorate.node.checking.local_run import LocalRun, Program, Start
 from quorate.node.checking.saved_tasks import SavedTask
-from quorate.node.checking.step_use import calls_of, may_use_steps
+from quorate.node.checking.step_use import may_use_steps
 from quorate.worker.context import NotStarted
 from quorate.worker.outcomes import CANCELLED, Completed, Failed, Suspended
 from quorate.worker.progress import Progress
 from quorate.worker.session.actions import Object
-from quorate.worker.steps.core.journal import base_of, is_explicit_step, is_handler_step
+from quorate.worker.steps.core.journal import Saved, base_of, is_explicit_step, is_handler_step
 from quorate.worker.steps.errors import INVALID_PREFIX, is_saved
 
 RUN_SECONDS_MAX = 30.0
@@ -79,10 +78,7 @@ async def judge_steps(program: Program, saved: SavedTask) -> tuple[list[Finding]
     if is_plain and isinstance(run.outcome, Completed) and any(map(_is_work, saved.steps)):
         text = "the handler makes no steps now, so it repeats its work"
         return [Finding("repeats", f"{text}: put the change behind context.patched")], run
-    findings = judge_run(saved, run)
-    if handler.match_steps is None and all(LEVELS[each.kind] == "note" for each in findings):
-        findings = list(_reused_names(saved, run, calls_of(handler))) or findings
-    return findings, run
+    return judge_run(saved, run), run
 
 
 def judge_run(saved: SavedTask, run: LocalRun) -> list[Finding]:
@@ -115,27 +111,6 @@ def format_names(names: Iterable[str]) -> str:
     first = list(islice(names, _NAMES_MAX + 1))
     is_cut = len(first) > _NAMES_MAX
     return ", ".join(map(repr, first[:_NAMES_MAX])) + (" and more" if is_cut else "")
-
-
-def _reused_names(
-    saved: SavedTask, run: LocalRun, calls: set[tuple[str, object]]
-) -> Iterator[Finding]:
-    """Report what the run has passed by, if code beyond the dry run's end may ask for its name."""
-    # Unchanged code passes by the steps that it has made for a failure in `compensating(False)`.
-    if not isinstance(run.outcome, Suspended) or ("compensating", False) in calls:
-        return
-    read = (saved.page or {}).get("read", ())
-    reached = math.inf if saved.task["status"] == "blocked" else run.seen
-    for step in saved.steps:
-        name, kind = step["name"], step["kind"]
-        base = base_of(name).removeprefix(SIGNAL_PREFIX)
-        method = kind if kind in (StepKind.SLEEP, StepKind.SIGNAL) else "step"
-        is_first = name.endswith("#1") and (kind != StepKind.SIGNAL or base in read)
-        is_used = name in run.made or name in run.results or step.get("compensates")
-        is_passed = 0 < (step["position"] or 0) <= reached
-        if is_first and is_passed and not is_used and (method, base) in calls:
-            text = f"passes by the saved {method} {base!r}, but still has a {method} of that name"
-            yield Finding("stops", f"{text}, which would stop, or get the saved outcome")
 
 
 def _format_bases(names: Iterable[str]) -> str:
@@ -271,7 +246,7 @@ class _Comparison:
         step = start.step
         new = f"{_KINDS[step.kind]} {base_of(step.name)!r}"
         # A new step without a digest of its inputs must not match a saved one that has None.
-        same = (old for old in self._unused if old.get("inputs") == (step.sent_inputs or ""))
+        same = (old for old in self._unused if Saved(old).inputs == (step.inputs or ""))
         if (former := next(filter(_has_effect, same), None)) is not None:
             name = base_of(former["name"])
             text = f"would repeat the saved step {name!r} as the {new}: add it to renamed_steps"

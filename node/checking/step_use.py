@@ -1,17 +1,15 @@
-"""Reads from a handler's code whether it may still use steps, and which names it gives them.
+"""Reads from a handler's code whether it may still use steps.
 
 A dry run only holds back steps. A handler without any would do all its real work.
 """
 
 from __future__ import annotations
 
-import dis
 import gc
 import inspect
 import re
 from collections.abc import Iterator
 from functools import cache
-from itertools import pairwise
 from types import CodeType, FunctionType, MethodType, ModuleType
 from typing import Any
 
@@ -29,23 +27,6 @@ def may_use_steps(handler: Handler[..., Any], saved: SavedTask) -> bool:
     if (function := getattr(handler, "task_function", None)) is not None:
         return _leads_to_current(function)  # The handler of a Django task always takes a context.
     return handler.has_context or _leads_to_current(handler.function)
-
-
-def calls_of(handler: Handler[..., Any]) -> set[tuple[str, object]]:
-    """The calls in the handler's own function: `("step", "mail")` for `context.step("mail", …)`."""
-    function = inspect.unwrap(getattr(handler, "task_function", None) or handler.function)
-    return _calls_in(function.__code__) if type(function) is FunctionType else set()
-
-
-@cache
-def _calls_in(code: CodeType) -> set[tuple[str, object]]:
-    loads = (each for each in dis.get_instructions(code) if each.opname != "EXTENDED_ARG")
-    calls = {
-        (method.argval, name.argval)
-        for method, name in pairwise(loads)
-        if method.opname in ("LOAD_METHOD", "LOAD_ATTR") and name.opname == "LOAD_CONST"
-    }
-    return calls.union(*(_calls_in(inner) for inner in code.co_consts if type(inner) is CodeType))
 
 
 @cache

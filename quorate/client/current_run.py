@@ -10,7 +10,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
 from typing import Literal, Protocol
 
-EffectKind = Literal["task", "signal", "message", "webhook"]
+EffectKind = Literal["task", "signal", "message", "webhook", "call"]
 Effect = tuple[EffectKind, str]  # What is sent, and its name.
 
 

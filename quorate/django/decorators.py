@@ -30,7 +30,7 @@ def options(
     new_thread: bool | None = None,
     match_steps: MatchSteps | None = None,
     former_names: Sequence[str] | None = None,
-    renamed_steps: Mapping[str, str] | None = None,
+    renamed_steps: Mapping[str, str | None] | None = None,
     output: object = None,
     progress: object = None,
     checkpoint: object = None,

@@ -13,6 +13,7 @@ from uuid import UUID
 
 from django.utils import timezone
 
+from quorate.client.current_run import begin_effect
 from quorate.client.declarations import LimitUnits, with_limits
 from quorate.client.submissions import (
     ALL_ARGUMENTS,
@@ -91,7 +92,7 @@ class QuorateTask(Task):  # type: ignore[type-arg]  # Django's own class has no 
     new_thread: bool = False
     match_steps: Literal["inputs", "number"] | None = None
     former_names: Sequence[str] = field(default=(), hash=False)
-    renamed_steps: Mapping[str, str] = field(default_factory=dict, hash=False)
+    renamed_steps: Mapping[str, str | None] = field(default_factory=dict, hash=False)
     output: object = field(default=None, hash=False)
     progress: object = field(default=None, hash=False)
     checkpoint: object = field(default=None, hash=False)
@@ -113,6 +114,20 @@ class QuorateTask(Task):  # type: ignore[type-arg]  # Django's own class has no 
             own = self.get_backend().options.get("limits") if self.limits is None else self.limits
             changes["limits"] = with_limits(own, changes["limits"])
         return replace(self, **changes, _chosen=tuple({*self._chosen, *changes}))
+
+    def call(self, *args: Any, **kwargs: Any) -> Any:
+        """Run the function here. In a workflow, that belongs into a step, like `enqueue`."""
+        self._begin_call()
+        return super().call(*args, **kwargs)
+
+    async def acall(self, *args: Any, **kwargs: Any) -> Any:
+        """Like `call`, for async code."""
+        self._begin_call()
+        return await super().acall(*args, **kwargs)
+
+    def _begin_call(self) -> None:
+        if not self.takes_context:  # With its caller's context, it may make steps.
+            begin_effect("call", self.module_path)
 
     @property
     def reports(self) -> ReportTypes:

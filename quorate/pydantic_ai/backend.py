@@ -106,6 +106,7 @@ class _BoundOperation:
             options=options,
             inputs=(None,) if run is None else _inputs_of(params, run),
             usage=params.ctx.usage if is_tool else None,
+            is_required=run is not None,
             may_have_steps=getattr(kind, "toolset_id", None) == RELAY_ID,
             awaits_thread=timed is not None,
         )

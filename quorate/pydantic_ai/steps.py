@@ -105,12 +105,14 @@ async def run_step(
     usage: RunUsage | None = None,
     may_have_steps: bool = False,
     awaits_thread: bool = False,
+    is_required: bool = False,
 ) -> Saved:
     """Return what *function* gives, or gave in an earlier run.
 
     A replay compares *inputs* with those of the saved step, and adds to *usage* what the function
     has added. If it *may_have_steps*, its first one raises `HasOwnSteps` here, in each replay.
     If it *awaits_thread*, it is not cancelled, and the rules for plain functions apply to it.
+    If it *is_required*, a replay that passes it by stops, also one that leaves out the whole agent.
     """
     context = running_context()
     call = _Call(function, encrypt=encrypt, is_trial=may_have_steps)
@@ -118,7 +120,11 @@ async def run_step(
     call.name = step.name
     # New code must know of a tool that a crash has cut off. Otherwise it could use another key.
     adapters.prepare(
-        step, is_announced=usage is not None, awaits_thread=awaits_thread, remedy=_REMEDY
+        step,
+        is_announced=usage is not None,
+        awaits_thread=awaits_thread,
+        remedy=_REMEDY,
+        is_required=is_required,
     )
     if usage is not None:
         steps = steps_of(context)

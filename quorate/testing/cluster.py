@@ -63,6 +63,7 @@ R = TypeVar("R")
 
 HOST = "127.0.0.1"
 PORT = 0  # Any free one.
+REPLAYED_STEPS = 50  # The time for the replays grows with the square of this.
 DRAIN_SECONDS = 1.0  # How long the end of a test waits for running handlers.
 LEAVE_SECONDS = 0.1  # How long the end of a test waits for clients to disconnect.
 IDLE_SECONDS = 60.0  # How long a test waits for an idle cluster.
@@ -126,7 +127,7 @@ class MemoryCluster:
         resources: Resources = (),
         middleware: Iterable[RunMiddleware] | None = None,
         processes: bool = IS_POSIX,
-        replay: bool = False,
+        replay: bool | None = None,
     ) -> None:
         """Start a worker for these handlers, and for those of these modules.
 
@@ -134,8 +135,10 @@ class MemoryCluster:
 
         It serves the default queue and the handlers' queues. Without a *name*, workers are called
         `worker1`, `worker2` and so on. Without *processes*, which is true by default except on
-        Windows, all plain handlers run on threads. With *replay*, a handler starts again after each
-        step, and must reach its saved steps.
+        Windows, all plain handlers run on threads.
+
+        A workflow is replayed after each of its first 50 steps, except in a crash test. If *replay*
+        is true, it is replayed after every step. If it is false, only where any worker would.
 
         The worker has the resources and the middleware of the handlers' modules. *resources* lists
         further ones, or maps resources to their replacements. *middleware* replaces the modules'.
@@ -150,7 +153,7 @@ class MemoryCluster:
             slots=slots,
             tags=tags,
             drain_seconds=DRAIN_SECONDS,
-            replay=replay,
+            replay=(0 if Trial.current else REPLAYED_STEPS) if replay is None else replay,
         )
         modules = [item for item in served if isinstance(item, ModuleType | str)]
         named = [item for item in served if not isinstance(item, ModuleType | str)]

@@ -245,7 +245,8 @@ def _refuse(_value: object) -> NoReturn:
 class _NoSteps:
     """The `WorkflowSource` of a batch's context, which refuses all steps."""
 
-    is_resumed = sorts_sets = stops_at_effects = False
+    is_resumed = sorts_sets = False
+    refused_effects = ()
 
     def open_workflow(self, context: Context) -> NoReturn:
         _refuse(context)

@@ -538,7 +538,7 @@ class Context:
         self._require_step(_REPEATED_LOCK.format(name))
 
     def _begin_effect(self, effect: Effect) -> None:
-        if self._source is None or not self._source.stops_at_effects:
+        if self._source is None or effect[0] not in self._source.refused_effects:
             return
         if self._workflow is not None or self._source.is_resumed:
             self._open_workflow().on_effect(effect)

@@ -221,9 +221,9 @@ class HandlerRun:
         return self._has_called and is_resumed(self._lease.get("steps"))
 
     @property
-    def stops_at_effects(self) -> bool:
-        """Whether the handler has been called here, and must not submit between its steps."""
-        return self._has_called and rules_of(self._lease).stops_at_effects
+    def refused_effects(self) -> Sequence[str]:
+        """What the handler must not send between its steps, once it has been called here."""
+        return rules_of(self._lease).refused_effects if self._has_called else ()
 
     @property
     def _has_called(self) -> bool:
@@ -303,7 +303,7 @@ class HandlerRun:
         if isinstance(root, asyncio.Task) and self._orders_branches:
             link.shared.uses_steps[self._handler.name] = True
             activity = self._activity = self._activity or self._new_activity(is_late=True)
-            shell: Shell = AsyncioShell(engine, root, activity, self._lease)
+            shell: Shell = AsyncioShell(engine, root, activity)
         else:
             shell = ThreadShell(engine)
         workflow = Workflow(context, shell, engine, self._lease.get("depends_on") or ())
@@ -557,7 +557,8 @@ class HandlerRun:
 class _EndedRun:
     """Stops the threads and asyncio tasks that outlive their run at their next step."""
 
-    is_resumed = sorts_sets = stops_at_effects = False
+    is_resumed = sorts_sets = False
+    refused_effects = ()
 
     def open_workflow(self, context: Context) -> NoReturn:
         raise asyncio.CancelledError(f"the run of task {context.task_id} has ended")

@@ -27,6 +27,7 @@ from typing import (
     get_args,
 )
 
+from quorate.client.current_run import begin_effect
 from quorate.client.declarations import with_limits
 from quorate.client.other_options import our_options
 from quorate.client.submissions import (
@@ -87,7 +88,12 @@ new_handlers: ContextVar[list[Handler[..., Any]]] = ContextVar("new_handlers")
 
 
 class Handler(ManyItems[R], Generic[P, R]):
-    """A function that runs tasks of one type. Calling the handler only calls the function."""
+    """A function that runs tasks of one type. Calling the handler only calls the function.
+
+    Attributes:
+        function: the function without `@task`. A workflow may call it between its steps, if it has
+            no side effect.
+    """
 
     batching: dict[str, Any] | None = None  # For a batch handler: `size`, `wait` and `per_tenant`.
     is_program = False  # Whether it runs a command of `quorate worker --exec`.
@@ -104,7 +110,7 @@ class Handler(ManyItems[R], Generic[P, R]):
         has_context: bool | None = True,
         match_steps: MatchSteps | None = None,
         former_names: Sequence[str] = (),
-        renamed_steps: Mapping[str, str] | None = None,
+        renamed_steps: Mapping[str, str | None] | None = None,
         report_hints: Mapping[Report, Any] | None = None,
         require_encryption: bool | None = None,
         retry_on: RetryOn | None = None,
@@ -172,6 +178,7 @@ class Handler(ManyItems[R], Generic[P, R]):
         if self.has_context and not args and "context" in kwargs.keys() - self.reading.names:
             args = (kwargs.pop("context"),)
         if not (args and isinstance(args[0], Context)):
+            begin_effect("call", self.name)
             return self.function(*args, **kwargs)
         if self._report_hints:
             self._report_through(args[0])

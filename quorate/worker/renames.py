@@ -24,11 +24,11 @@ def checked_types(name: str, former: Iterable[str]) -> tuple[str, ...]:
     return tuple(former)
 
 
-def checked_steps(name: str, renamed: Mapping[str, str] | None) -> dict[str, str]:
+def checked_steps(name: str, renamed: Mapping[str, str | None] | None) -> dict[str, str | None]:
     """Return the `renamed_steps` of the task type *name*.
 
     Raises:
-        TypeError, ValueError: it does not map former names of steps to today's.
+        TypeError, ValueError: it does not map former names of steps to today's, or to None.
     """
     if renamed is None:
         return {}
@@ -39,7 +39,8 @@ def checked_steps(name: str, renamed: Mapping[str, str] | None) -> dict[str, str
         )
     for former, new in renamed.items():
         check_step_name(former, f"{owner}: a name")
-        check_step_name(new, f"{owner}: a name")
+        if new is not None:
+            check_step_name(new, f"{owner}: a name")
         if new in renamed:
             raise ValueError(
                 f"{owner} has {new!r} as a former and as a new name: map each former name to the"

@@ -39,7 +39,8 @@ class WorkerSettings:
             stopped. By default, never.
         keep_logs: whether to store what runs log with their tasks.
         burst: whether to end once nothing runs and none of the worker's tasks is due.
-        replay: for tests, whether to replay a handler after each of its steps.
+        replay: for tests, whether to replay a handler after each of its steps, or the number of its
+            first steps after which to do so.
         token: as for `Client`. By default `QUORATE_TOKEN`.
         ca_file: as for `Client`. By default `QUORATE_CA_FILE`.
         client_cert: as for `Client`. By default `QUORATE_CLIENT_CERT`.
@@ -61,7 +62,7 @@ class WorkerSettings:
     restart_when_blocked: int | None = None
     keep_logs: bool = False
     burst: bool = False
-    replay: bool = False
+    replay: bool | int = False
     token: str | None = field(default=None, repr=False)
     ca_file: str | Path | None = None
     client_cert: str | Path | None = None

@@ -12,6 +12,7 @@ from tests.node.working import working
 from tests.ports import next_base
 from tests.runbooks.installation import SECONDS, end
 from tests.runbooks.restoring import end_maintenance, restore
+from tests.shared_list import SharedList
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
@@ -60,7 +61,7 @@ async def test_a_mistaken_purge_is_undone(site, tasks, runbook):
 
 
 async def test_a_deleted_workflow_is_brought_back(site, runbook):
-    charges = []
+    charges = SharedList()
 
     @task("billing", queue="billing")
     async def billing(context: Context) -> str:

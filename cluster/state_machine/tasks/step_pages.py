@@ -18,6 +18,7 @@ from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
     BEGUN_PREFIX,
+    FIFTH_REPLAY,
     OPEN,
     StepCursor,
     StepKind,
@@ -46,7 +47,7 @@ def page_after(state: State, task: Task, after: StepCursor | None, limit: int) -
     following = after
     views: list[StepView] = []
     if following is None or following.epoch == steps.epoch:
-        change = _collect(state, steps, 0 if after is None else after.change, limit, views)
+        change = _collect(state, task, steps, 0 if after is None else after.change, limit, views)
         following = _new(StepCursor, (steps.epoch, change))
     values = (  # The fields of `StepPage`, in their order.
         task.spec.queue,
@@ -87,7 +88,9 @@ def _resumable(steps: Steps) -> tuple[tuple[str, str], ...]:
     return tuple([(name, child.inputs or "") for name, child in (steps.resumable or {}).items()])
 
 
-def _collect(state: State, steps: Steps, change: int, limit: int, views: list[StepView]) -> int:
+def _collect(
+    state: State, task: Task, steps: Steps, change: int, limit: int, views: list[StepView]
+) -> int:
     """Append the steps after *change* to *views*. Return the last change that they cover."""
     size = 0
     while change < len(steps.changes) and len(views) < limit:
@@ -97,12 +100,12 @@ def _collect(state: State, steps: Steps, change: int, limit: int, views: list[St
             size += len(step.name) + (large or outcome_size(step.outcome))
             if views and size > PAGE_BYTES_MAX:
                 break
-            views.append(_view(state, step))
+            views.append(_view(state, task, step))
         change += 1
     return change
 
 
-def _view(state: State, step: Step) -> StepView:
+def _view(state: State, task: Task, step: Step) -> StepView:
     offset_ms = state.calendar_offset_ms
     outcome = step.outcome or _NO_OUTCOME
     attempts = step.attempts or NO_ATTEMPTS
@@ -132,9 +135,7 @@ def _view(state: State, step: Step) -> StepView:
         None if step.finished_ms is None else step.finished_ms + offset_ms,
         step.code_version,
         payloads.large_size(outcome.result),
-        # A `begun:` trace has its digest only for `warn_of_kept_key`. If a worker got the digest,
-        # it would require the path of a patch to match it.
-        None if step.outcome is None and step.name.startswith(BEGUN_PREFIX) else step.inputs,
+        None if step.outcome is None and _is_former_trace(task, step) else step.inputs,
         step.compensates,
         attempts.failed,
         limits,
@@ -142,3 +143,8 @@ def _view(state: State, step: Step) -> StepView:
         step.is_message,
     )
     return _new(StepView, values)
+
+
+def _is_former_trace(task: Task, step: Step) -> bool:
+    """An older worker that got its digest would require the path of a patch to match it."""
+    return step.name.startswith(BEGUN_PREFIX) and task.spec.plain.replay < FIFTH_REPLAY

@@ -28,6 +28,7 @@ from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.rule_versions import (
     CHILD_IDS_FROM,
     CHILD_RETRIES_FROM,
+    FIFTH_REPLAY_FROM,
     FORWARD_RESUME_FROM,
     HELD_CANCEL_FROM,
     KEPT_CANCEL_FROM,
@@ -43,6 +44,7 @@ from quorate.cluster.state_machine.step_values import (
     CANCEL,
     CLEANUP,
     DEPENDENCY_PREFIX,
+    FIFTH_REPLAY,
     FIRST_REPLAY,
     FOURTH_REPLAY,
     NOTE_PREFIX,
@@ -254,7 +256,10 @@ def warn_of_kept_key(state: State, task: Task, task_steps: Steps, step: Step) ->
     # One with an outcome is no trace of a retry, but a `begun:` step that a worker has saved.
     if trace is None or trace.outcome is not None or None in (trace.inputs, step.inputs):
         return
-    if trace.inputs != step.inputs and state.machine_version >= KEPT_KEYS_FROM:
+    before, now = trace.inputs or "", step.inputs or ""
+    if state.machine_version >= FIFTH_REPLAY_FROM:  # After a space, workers save further notes.
+        before, now = before.partition(" ")[0], now.partition(" ")[0]
+    if before != now and state.machine_version >= KEPT_KEYS_FROM:
         text = (
             f"the step {step.name!r} has the step_key of a call with other inputs, which may have "
             "had its effect before the retry. Other systems may take it for that call. If it is "
@@ -508,7 +513,8 @@ def _keep_beginning(state: State, task: Task, task_steps: Steps, lost: Step) -> 
         if is_left and is_safe_resume(state, task_steps):  # For `_precedes`.
             step.created_ms = lost.created_ms
         has_key = is_function and _may_have_had_effect(state, task, task_steps, lost)
-        if has_key and state.machine_version >= KEPT_KEYS_FROM:
+        is_followed = task.spec.plain.replay >= FIFTH_REPLAY
+        if is_followed or (has_key and state.machine_version >= KEPT_KEYS_FROM):
             step.inputs = lost.inputs
         steps.add_ended(state, task, step, StepStatus.COMPLETED, None)
 

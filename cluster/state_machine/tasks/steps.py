@@ -26,7 +26,7 @@ from quorate.cluster.state_machine.records.steps import (
 )
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import OPEN, StepStatus
+from quorate.cluster.state_machine.step_values import FIFTH_REPLAY, OPEN, StepStatus
 from quorate.cluster.state_machine.tasks import step_limits, transitions, urgency
 from quorate.cluster.state_machine.workflows.records import Workflows
 
@@ -110,6 +110,8 @@ def reopen(state: State, task: Task, step: Step) -> None:
     """Open the ended step of a child again. Readers must then start from the beginning."""
     steps = of(state, task)
     _count(state, task, steps, step, -1)
+    if task.spec.plain.replay >= FIFTH_REPLAY:
+        steps.read = None
     step.status, step.position = OPEN, 0
     step.outcome = step.finished_ms = None
     _count(state, task, steps, step, 1)

@@ -78,7 +78,7 @@ def main(descriptor: int, process_name: str, level: str) -> None:
         setup: ProcessSetup | None = next(messages, None)
         if setup is None:
             return
-        replies = ReplyReader(setup["answers"], replays=setup.get("replays", False))
+        replies = ReplyReader(setup["answers"], replays=setup.get("replays", 0))
         lock = threading.Lock()
         with closing(ProcessResources(setup.get("replaced", ()))) as resources:
             for module, name, fields, arguments in messages:

@@ -78,7 +78,7 @@ class ProcessSetup(TypedDict, total=False):
     middleware: list[Place]
     replaced: list[str]  # The names of the resources that the worker replaces.
     keeps_logs: bool
-    replays: bool
+    replays: int
     answers: int  # The descriptor of the socket for `steps/shells/process_link.py`.
 
 

@@ -42,10 +42,17 @@ working_at_exit = blocks.working_at_exit
 Objection = conditions.Objection
 
 
-def prepare(step: Step[Any], *, is_announced: bool, awaits_thread: bool, remedy: str) -> None:
-    """Set these attributes of `Single`. Call this before awaiting *step*."""
+def prepare(
+    step: Step[Any], *, is_announced: bool, awaits_thread: bool, remedy: str, is_required: bool
+) -> None:
+    """Set these attributes of `Single`. Call this before awaiting *step*.
+
+    Under a guard, only the adapter checks that a replay makes a step, unless it *is_required*.
+    """
     assert isinstance(step, Single), "only groups and signals are of other classes"
     step.is_announced, step.awaits_thread, step.remedy = is_announced, awaits_thread, remedy
+    if is_required:
+        step.suffix = step.workflow.suffix_for(step, is_optional=False)
 
 
 @contextmanager
@@ -220,7 +227,7 @@ class Steps:
         self._workflow._number(base_of(name))  # Use up its number, as the code would have.
         step = Single(self._workflow, name, self.saved[name].kind)
         step.call, step.inputs = (None, (), {}), self.saved[name].inputs
-        step.sent_inputs = step.inputs
+        step.is_of_agent = True
         with self._workflow.lock:
             self._replay.matching.made_steps[name] = step
             self._replay.matching.reach(step)

@@ -1,4 +1,4 @@
-"""The error for a submission, a signal, a message or a webhook outside a step. It does no I/O.
+"""The error for a submission, a signal, a message, a webhook or a task's call outside a step.
 
 Such an *effect* is right after a workflow's last step, as in a plain handler. So a replay stops
 before it, and the run that has it first stops at the next step.
@@ -24,6 +24,14 @@ _FORMS = {
 def mistake_of(effect: Effect, *, is_sent: bool) -> GiveUp:
     """The error for a workflow whose own code has *effect*."""
     kind, name = effect
+    if kind == "call":
+        return GiveUp(
+            f"the workflow calls the task {name!r} outside a step, so each replay would run it"
+            ' again: make it a child, as in context.step("NAME", handler, …). If it has no side'
+            " effect, call its plain function, as in handler.function(…), or task.func(…) in Django"
+            + ". This run has called it"
+            * is_sent
+        )
     sent = ". This run has sent it" if is_sent else ""
     return GiveUp(
         f"the workflow sends the {kind} {name!r} outside a step, so each replay would send it"

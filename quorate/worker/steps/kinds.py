@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import itertools
 from abc import abstractmethod
-from collections.abc import Callable, Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence, Set
 from operator import itemgetter
-from types import CellType, MappingProxyType
+from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
 from quorate.cluster.frozen_texts import REJECTED
@@ -20,14 +20,13 @@ from quorate.conversion.results import ANYTHING, ResultType
 from quorate.conversion.step_results import Lost
 from quorate.worker.context import NotStarted
 from quorate.worker.session.actions import Object
-from quorate.worker.steps.core.journal import Saved
+from quorate.worker.steps.core.journal import SUFFIX_SEPARATOR, Saved
 from quorate.worker.steps.errors import INVALID_PREFIX, InvalidSignal, SignalTimeout, StepFailed
 from quorate.worker.steps.step import Step
 
 if TYPE_CHECKING:
     from quorate.worker.steps.core.replay import Replay
-    from quorate.worker.steps.matching.marks import Marked
-    from quorate.worker.steps.running.arguments import Snapshot
+    from quorate.worker.steps.running.arguments import Copies
     from quorate.worker.steps.workflow import Workflow
 
 Claims = dict[str, int]  # How many signals of each name the earlier parts of one wait would read.
@@ -79,13 +78,9 @@ class Part(Step[Any]):
 
     def result(self) -> Any:
         """Block until the step has ended."""
-        if self.workflow.prepared:
-            self.workflow.check_prepared(self)
         return self.workflow.shell.block(self)
 
     def __await__(self) -> Generator[Any, None, Any]:
-        if self.workflow.prepared:
-            self.workflow.check_prepared(self)
         return self.workflow.wait(self)
 
     @property
@@ -157,12 +152,9 @@ class Single(Part):
     remedy = ""  # An adapter's advice for the error about a changed order. Empty for the default.
     awaits_thread = False  # Whether its async function only waits for a plain one.
     inputs: str | None = None
-    marked: Marked | None = None
-    has_other_marks = False  # Whether it was saved with another function, or for another object.
-    variables: Sequence[CellType] = ()  # Those of the handler that its function could change.
-    is_result_dropped = False  # Set only if its function gets plain data.
-    snapshot: Snapshot | None = None  # From its first attempt in this run, until its last one.
-    sent_inputs: str | None = None  # `inputs` and the marks, as they are saved.
+    suffix = ""  # Is saved after `inputs`: see `record.py`.
+    given: Call | None = None  # Of a function: the values that `inputs` covers, without its code.
+    copies: Copies | None = None  # Those of its values, until it has ended.
     key_id: str | None = None  # Of the key for its digests, if its inputs may be secret.
     options: Object = MappingProxyType({})  # Those of a function, from `using`.
 
@@ -173,6 +165,16 @@ class Single(Part):
         self.name = name
         self.kind = kind
         self.returns = returns
+
+    @property
+    def sent_inputs(self) -> str | None:
+        """`inputs` and `suffix`, as they are saved."""
+        return f"{self.inputs or ''}{SUFFIX_SEPARATOR}{self.suffix}" if self.suffix else self.inputs
+
+    def resource_ids(self) -> Set[int]:
+        """The ids of the open resources, which are neither copied nor compared."""
+        resources = self.workflow.context.resources
+        return set(map(id, list(resources.values()))) if resources else frozenset()
 
     def find_end(self, replay: Replay, _claims: Claims, /) -> int | None:
         saved = replay.saved.get(self.name)
@@ -202,6 +204,8 @@ class Single(Part):
 
     def settle(self, replay: Replay) -> None:
         saved = replay.saved[self.name]
+        if self.copies is not None:
+            self.copies.release()
         if saved.unreadable is not None:
             self.error = ValueError(f"step {self.name!r} has completed, but {saved.unreadable}")
         elif saved.status == "completed":
@@ -277,6 +281,7 @@ class Signal(Part):
             assert self._timeout is not None, "only a timeout makes a signal late"
             message = f"no signal {self.signal!r} arrived before step {self._timeout.name!r} ended"
             self.error = SignalTimeout(message)
+            replay.record.failures += 1
             self.error.advise(
                 f"the first step that was undone, or {self._timeout.name!r} if none was"
             )
@@ -284,7 +289,6 @@ class Signal(Part):
         self._read(replay)  # First, because a signal that cannot be decrypted stays unread.
         self.is_settled = True
         replay.read[self.signal] = replay.read.get(self.signal, 0) + 1 + self._skipped
-        replay.signal_position = max(replay.signal_position, self.position or 0)
         if self._timeout is not None:
             replay.cancel(self._timeout)
 

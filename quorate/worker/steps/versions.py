@@ -5,8 +5,12 @@ A workflow in flight keeps its version, so the rules of a released version never
 
 from __future__ import annotations
 
+from quorate.client.current_run import EffectKind
 from quorate.cluster.state_machine.step_values import FIRST_REPLAY, NEWEST_REPLAY
 from quorate.worker.session.actions import Object
+
+_SENT: tuple[EffectKind, ...] = ("task", "signal", "message", "webhook")
+_CALLED: tuple[EffectKind, ...] = ("call",)
 
 
 class Rules:
@@ -48,15 +52,14 @@ class Rules:
         self.refuses_short_secrets = fifth  # In names, also those of six or seven characters.
         self.ends_cancelled = fourth  # If it has compensated for a failure, and was cancelled too.
         self.reports_reads = fourth  # Of signals, when a run suspends or completes.
-        self.marks_steps = fourth  # A step that is renamed, or has other values, stops the replay.
         self.binds_variables = fourth  # A function sees them as they were when its step was made.
         self.awaits_threads = fourth  # A compensation waits for those of losers and of cancels.
-        self.stops_at_effects = fourth  # At a submission or the like between steps.
+        # What a handler must not send between its steps. A `call` is that of a `@task`.
+        self.refused_effects = _SENT * fourth + _CALLED * fifth
         self.extends_timeout = fourth  # Only then is the cluster sure to take `untimed` alone.
         self.derives_webhook_ids = fourth  # Otherwise the first direct call has the caller's id.
-        self.reaches_saved = (
-            fifth  # A run goes on only past the steps that earlier runs have saved.
-        )
+        self.follows_record = fifth  # A run must make each saved step, with the same inputs.
+        self.copies_inputs = fifth  # A function gets copies of its plain data.
 
 
 _RULES = {version: Rules(version) for version in range(FIRST_REPLAY, NEWEST_REPLAY + 1)}

@@ -51,9 +51,8 @@ from quorate.worker.steps.interpreter import compensation
 from quorate.worker.steps.kinds import All, First, Part, Patch, Signal, Single
 from quorate.worker.steps.matching import inputs
 from quorate.worker.steps.matching.branches import Branches
-from quorate.worker.steps.matching.hash_order import mistake_in
-from quorate.worker.steps.matching.places import Places
-from quorate.worker.steps.running import arguments, binding
+from quorate.worker.steps.matching.record import OPTIONAL
+from quorate.worker.steps.running import arguments
 from quorate.worker.steps.running.functions import (
     StepContext,
     calling_step,
@@ -103,8 +102,8 @@ class WorkflowSource(Protocol):
         """Whether the sets in the task's data must iterate in sorted order."""
 
     @property
-    def stops_at_effects(self) -> bool:
-        """Whether the handler has been called, and must not submit between its steps."""
+    def refused_effects(self) -> Sequence[str]:
+        """What the handler must not send between its steps, once it has been called."""
 
     def open_workflow(self, context: Context) -> Workflow:
         """Create the steps of the run, which has just used its first one."""
@@ -144,10 +143,6 @@ class Workflow:
         self._depends_on = depends_on
         self._has_placeholders = False
         self._patches: dict[str, Patch] = {}
-        # By id: a step, and a value that it has changed and returned. Only its result has that
-        # change in a replay, so no later step may get the value itself.
-        self.outdated: dict[int, tuple[str, Any]] = {}
-        self.prepared: dict[Single, Any] = {}  # What `binding.check` compares at the first wait.
         if engine is not None:
             context.__class__ = StepContext
         if context._effect is not None:
@@ -197,10 +192,6 @@ class Workflow:
                 self.replay.fail(mistake)
         self.reject(mistake)
 
-    def check_prepared(self, step: Part) -> None:
-        """Fail the task if the inputs of *step* have changed since it was made."""
-        binding.check(step)
-
     def step(self, name: str, work: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Part:
         """Create the step of a function or a child."""
         if self._has_placeholders:
@@ -217,11 +208,7 @@ class Workflow:
         elif _enqueues(work):  # Its result could not be saved, after it has had its effect.
             self.reject(GiveUp(f"step {name!r}: pass the task itself, without `.{work.__name__}`"))
         elif callable(work):
-            step = Single(self, self._number(name), "function", results.of_function(work))
-            step.call = (work, args, kwargs)
-            if self.replay.rules.binds_variables:
-                binding.bind(step)
-            self._add(step)
+            step = self._function(name, work, args, kwargs)
         else:
             self._number(name)  # This raises if the name was left out, the likelier mistake.
             advice = "pass the function and its arguments, without calling it"
@@ -248,11 +235,6 @@ class Workflow:
         sleep = None if timeout is None else self._sleep(timeout_name, timeout)
         step = Signal(self, name, results.of_hint(annotation), sleep)
         step.compensates, step.is_protected = self.compensation_for(step), self.shields(step)
-        replay = self.replay
-        with self.lock:
-            was_read = replay.read.get(name, 0) < replay.journal.reads.get(name, 0)
-            if was_read and replay.matching.checks_places:
-                self._places.add_signal(name)
         self.replay.unawaited[step] = None
         return step
 
@@ -330,10 +312,6 @@ class Workflow:
             watch(key)
         return key
 
-    @cached_property
-    def _places(self) -> Places:
-        return Places(self.replay, self._branches)
-
     def _number(self, name: str, prefix: str = "") -> str:
         """Count a use of *name*, and return the step's full name, such as `charge#1`.
 
@@ -350,8 +328,9 @@ class Workflow:
                 numbered = self._branches.number(name, self._branches.current(), prefix)
             except GiveUp as mistake:
                 self.reject(mistake)
-            if not prefix and (new := self.replay.matching.renamed.get(name)):
-                advice = f"renamed_steps says that it is now {new!r}: give this step another name"
+            if not prefix and name in (renamed := self.replay.matching.renamed):
+                new = "gone" if renamed[name] is None else f"now {renamed[name]!r}"
+                advice = f"renamed_steps says that it is {new}: give this step another name"
                 self.reject(GiveUp(f"the handler uses the step name {name!r}, but {advice}"))
             return numbered
 
@@ -371,21 +350,24 @@ class Workflow:
         if self.of_adapters is not None:
             step.follows_agent, step.is_of_agent = True, conditions.are_applied(self)
         with self.lock:
+            if step.is_alert or step.is_of_agent or self.replay.record.failures:
+                step.suffix = self.suffix_for(step, is_optional=step.is_of_agent)
             try:
                 if step.kind != "sleep" and (is_in_use() or self.replay.secrets.key_id):
                     inputs.choose_key(step, self.replay.secrets)
             except EncryptionError as error:
                 self.replay.refuse(step, error)
             self.replay.matching.add(step)
-            saved = self.replay.saved.get(step.name)
-            is_older = saved and saved.position and saved.position < self.replay.shown_position
-            if saved and is_older and self.replay.matching.checks_places:
-                self._places.add_step(step, saved)
-            if self.outdated and step.marked is not None:
-                arguments.check_outdated(step, step.marked.watched)
-        shared = None if self.engine is None else self.engine.shared
-        if shared and shared.replays and (mistake := mistake_in(step, shared.searched_loops)):
-            self.reject(mistake)
+
+    def suffix_for(self, step: Single, *, is_optional: bool) -> str:
+        """What a new step saves about the runs that must make it: see `record.py`."""
+        if not self.replay.rules.follows_record:
+            return ""
+        # A replay may not raise an exception that is not saved.
+        error = compensation.current().error if step.is_alert else None
+        if is_optional or not (error is None or is_saved(error)):
+            return OPTIONAL
+        return str(self.replay.record.failures or "")
 
     def compensation_for(self, step: Part) -> str | None:
         """What the caller compensates for with *step*, or `CLEANUP`, or None for an ordinary step.
@@ -421,6 +403,20 @@ class Workflow:
         scope = compensation.current()
         is_declared = scope.error is not None and not scope.compensates
         return is_declared and self.replay.rules.passes_alerts
+
+    def _function(
+        self, name: str, work: Any, args: tuple[Any, ...], kwargs: dict[str, Any]
+    ) -> Single:
+        step = Single(self, self._number(name), "function", results.of_function(work))
+        step.call = (work, args, kwargs)
+        binding = arguments.bind(step) if self.replay.rules.binds_variables else None
+        self._add(step)
+        if binding is not None:
+            try:
+                arguments.copy(step, binding)
+            except GiveUp as mistake:
+                self.reject(mistake)
+        return step
 
     def _sleep(self, name: str, duration: object) -> Single:
         step = Single(self, name, "sleep")

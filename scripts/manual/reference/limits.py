@@ -23,6 +23,9 @@ LIMITS = {
     "Workflows": {
         "steps of a workflow": f"{MACHINE}.step_values:STEPS_MAX",
         "budget for all its steps (see below)": f"{MACHINE}.step_values:STEPS_BYTES_MAX",
+        "copies of the data of its local steps at one time": (
+            f"{MACHINE}.step_values:COPIES_BYTES_MAX"
+        ),
         "result of one step": "cluster.constants:LARGE_BYTES_MAX",
         "data of one signal": "cluster.constants:PAYLOAD_BYTES_MAX",
         "names of steps in one wait": "gateway.resources.steps:UNTIL_NAMES_MAX",

@@ -7,6 +7,7 @@ from datetime import timedelta
 import pytest
 
 from quorate import Context, StepFailed, task
+from tests.shared_list import SharedList
 
 pytestmark = pytest.mark.slow
 
@@ -151,7 +152,7 @@ def test_a_cancel_promises_no_compensation(rental, run):
 
 @pytest.mark.parametrize("selection", ["{}", "--status failed --yes"])
 def test_a_cancel_lets_a_dead_letter_compensate(quorate_cluster, run, selection):
-    calls = []
+    calls = SharedList()
 
     @task("order", max_attempts=1)
     async def order(context: Context) -> None:

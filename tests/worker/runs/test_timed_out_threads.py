@@ -8,6 +8,7 @@ import pytest
 
 from quorate import Context, StepFailed, batch_task, task
 from quorate.worker.runs import hung_runs
+from tests.shared_list import SharedList
 from tests.waiting import until
 
 pytestmark = pytest.mark.slow
@@ -137,7 +138,7 @@ def saga(charge, calls, *, is_async, timeout_of):
 @pytest.mark.parametrize("is_async", [False, True])
 class TestSlowStep:
     def test_its_result_counts(self, quorate_cluster, is_async, timeout_of):
-        calls = []
+        calls = SharedList()
 
         def charge(context):
             overrun(context)
@@ -149,7 +150,7 @@ class TestSlowStep:
         assert (ended(quorate_cluster, order), calls) == (("completed", "paid"), ["charge"])
 
     def test_its_compensation_follows_it(self, quorate_cluster, is_async, timeout_of):
-        calls = []
+        calls = SharedList()
 
         def charge(context):
             context.cancelled.wait(END_SECONDS)
@@ -180,7 +181,7 @@ def test_a_worker_inside_a_program_reports_a_hung_thread_and_lets_the_retry_go(
     quorate_cluster, monkeypatch, caplog, timeout_of
 ):
     monkeypatch.setattr(hung_runs, "HUNG_SECONDS", 6)
-    calls, released = [], threading.Event()
+    calls, released = SharedList(), threading.Event()
 
     def charge(_context):
         released.wait(60)

@@ -3,6 +3,7 @@
 import pytest
 
 from quorate import BlockingClient
+from quorate.testing import cluster
 from quorate.worker.steps.running import staying
 from tests.worker.steps.shop import Shop
 
@@ -17,3 +18,9 @@ def shop(quorate_cluster, command_line):
 def _suspends_at_each_wait(monkeypatch):
     """Whether a run stays depends on its CPU time, and these tests count on their replays."""
     monkeypatch.setattr(staying, "COSTLY_SECONDS", 600)
+
+
+@pytest.fixture(autouse=True)
+def _replays_as_a_worker_does(monkeypatch):
+    """These tests count the runs of a workflow. Those that want more replays ask for them."""
+    monkeypatch.setattr(cluster, "REPLAYED_STEPS", 0)

@@ -88,6 +88,6 @@ def test_a_new_field_does_not_hide_a_changed_order(quorate_cluster):
 def test_a_new_field_with_another_value_is_another_input(quorate_cluster):
     new = version(lambda **fields: Longer(**fields, note="gift"), None)
 
-    (warning,) = ended_after(quorate_cluster, version(Item, None), new)["warnings"]
+    ended = ended_after(quorate_cluster, version(Item, None), new)
 
-    assert "new code has changed its arguments or their fields" in warning
+    assert "step 'charge#1' has other inputs" in ended["error"]

@@ -4,14 +4,19 @@
 from __future__ import annotations
 
 import asyncio
+import importlib
+import os
+import subprocess
+import sys
 import threading
-from functools import partial, wraps
+from functools import cache, partial, wraps
 
 import pytest
 from asgiref.sync import sync_to_async
 
-from quorate import Context, resource, task
-from tests.worker.steps.trail import begun_by_0_9_0, settle, started, statuses
+from quorate import Context, GiveUp, resource, task
+from tests.shared_list import SharedList
+from tests.worker.steps.trail import begun_earlier, started, statuses
 
 pytestmark = pytest.mark.slow
 
@@ -20,6 +25,10 @@ NAMES = ["ann", "bob", "cy"]
 
 def decorated(function):
     return wraps(function)(lambda: function())  # noqa: PLW0108 - It is a wrapper.
+
+
+def hidden(function):
+    return lambda: function()  # noqa: PLW0108 - It is a wrapper.
 
 
 def in_generator(context):
@@ -62,6 +71,8 @@ FORMS = {
     "decorator": in_loop(lambda context, charge: context.step("charge", decorated(charge))),
     "argument": in_loop(lambda context, charge: context.step("charge", asyncio.to_thread, charge)),
     "helper": through_helper,
+    "wrapper": in_loop(lambda context, charge: context.step("charge", sync_to_async(charge))),
+    "nameless wrapper": in_loop(lambda context, charge: context.step("charge", hidden(charge))),
 }
 
 
@@ -110,7 +121,7 @@ def test_a_test_with_its_own_context_sees_the_same():
     assert in_generator(Context()).result() == NAMES
 
 
-def test_a_function_shares_the_variables_that_an_inner_function_assigns(quorate_cluster):
+def test_a_workflow_of_0_10_0_shares_the_variables_that_an_inner_function_assigns(quorate_cluster):
     @task("flow", match_steps="number")
     async def flow(context):
         session = None
@@ -119,10 +130,9 @@ def test_a_function_shares_the_variables_that_an_inner_function_assigns(quorate_
             nonlocal session
             session = "open"
 
-        callbacks = [on_login]
-        return await context.step("login", lambda: callbacks[0]() or session)
+        return await context.step("login", lambda: on_login() or session)
 
-    assert started(quorate_cluster, flow).result(timeout=30) == "open"
+    assert begun_earlier(quorate_cluster, flow, replay=4).result(timeout=30) == "open"
 
 
 def chunks(make_step, join=lambda context, steps: context.all(steps)):
@@ -157,45 +167,80 @@ def counted(context):
     return context.all(add(), add())
 
 
-def wrapped(context):
-    return context.all(context.step("save", sync_to_async(lambda: name)) for name in NAMES)
-
-
 CHANGES = {
-    "argument": (chunks(lambda context, chunk: context.step("save", len, chunk)), "a list"),
-    "partial": (chunks(lambda context, chunk: context.step("save", partial(len, chunk))), "a list"),
+    "argument": (chunks(lambda context, chunk: context.step("save", sum, chunk)), [1, 5, 9]),
+    "partial": (chunks(lambda context, chunk: context.step("s", partial(sum, chunk))), [1, 5, 9]),
+    "variable": (chunks(lambda context, chunk: context.step("s", lambda: sum(chunk))), [1, 5, 9]),
     "gather": (
         chunks(
-            lambda context, chunk: context.step("save", len, chunk),
+            lambda context, chunk: context.step("save", sum, chunk),
             lambda _, steps: asyncio.gather(*steps),
         ),
-        "a list",
+        [1, 5, 9],
     ),
-    "nested": (reused_row, "a dict"),
-    "nonlocal": (counted, "`lambda count=count: …`"),
-    "wrapper": (wrapped, "`lambda name=name: …`"),
+    "nested": (reused_row, [repr({"prices": {"net": price}}) for price in (1.5, 2.5)]),
+    "nonlocal": (counted, [1, 2]),
 }
 
 
+@pytest.mark.parametrize("match_steps", [None, "inputs"])
 @pytest.mark.parametrize("form", CHANGES)
-def test_no_function_runs_if_its_inputs_have_changed_before_its_wait(quorate_cluster, form):
-    make, words = CHANGES[form]
+def test_a_function_gets_its_data_as_they_were_when_it_was_made(quorate_cluster, form, match_steps):
+    make, results = CHANGES[form]
 
+    handle = started(quorate_cluster, flow_of(make, match_steps=match_steps), replay=True)
+
+    assert handle.result(timeout=30) == results
+
+
+def assigning(context):
+    count = 0
+
+    def add():
+        nonlocal count
+        count += 1
+
+    return context.step("count", lambda: add())  # noqa: PLW0108 - The form under test.
+
+
+def cached(context):
+    return context.all(context.step("count", cache(lambda: name)) for name in NAMES)
+
+
+@pytest.mark.parametrize(
+    ("make", "words"), [(assigning, "'count' with nonlocal"), (cached, "cached")]
+)
+def test_a_function_whose_variables_cannot_be_its_own_does_not_run(quorate_cluster, make, words):
     handle = started(quorate_cluster, flow_of(make))
 
-    assert "the step 'save' starts only when you wait for it" in handle.task()["error"]
     assert (words in handle.task()["error"], statuses(handle)) == (True, {})
 
 
-def test_a_plain_handler_cannot_change_the_list_of_a_lambda(quorate_cluster):
-    @task("flow", match_steps="number")
-    def flow(context):
-        chunk = [1]
-        saving = context.step("save", lambda: len(chunk))
-        chunk.clear()
-        return saving.result()
+COMPILED = """
+def note(calls, customer):
+    calls.append(customer)
 
-    assert "give it a copy" in started(quorate_cluster, flow).task()["error"]
+def in_lambda(context, calls):
+    return context.all([context.step("charge", lambda: note(calls, c)) for c in "abc"])
+
+def by_argument(context, calls):
+    return context.all([context.step("charge", note, calls, c) for c in "abc"])
+"""
+
+
+@pytest.mark.integration
+def test_a_compiled_lambda_is_refused_and_a_compiled_function_runs(tmp_path, monkeypatch):
+    (tmp_path / "compiled_flows.py").write_text(COMPILED)
+    command = [sys.executable, "-m", "Cython.Build.Cythonize", "-3", "-i", "compiled_flows.py"]
+    subprocess.run(command, cwd=tmp_path, check=True, env={**os.environ, "CFLAGS": "-O0"})
+    monkeypatch.syspath_prepend(tmp_path)
+    flows, calls = importlib.import_module("compiled_flows"), SharedList()
+
+    with pytest.raises(GiveUp, match="that is compiled"):
+        flows.in_lambda(Context(), calls).result()
+    flows.by_argument(Context(), calls).result()
+
+    assert calls == ["a", "b", "c"]
 
 
 def test_the_handler_may_add_results_to_the_dict_of_a_step(quorate_cluster):
@@ -211,29 +256,29 @@ def test_the_handler_may_add_results_to_the_dict_of_a_step(quorate_cluster):
     assert found == {"user": "bob", "a": "abob", "b": "bbob"}
 
 
-def test_copies_resources_and_what_outlives_the_run_may_change(quorate_cluster):
+def test_resources_and_what_outlives_the_run_are_shared(quorate_cluster):
     calls = []
 
     @resource
-    def cache():
+    def known_names():
         yield []
 
     @task("flow")
     async def flow(context):
-        known = context.get(cache)
+        known = context.get(known_names)
         steps = [context.step("note", lambda: calls.append(known.append(1))) for _ in range(2)]
         for step in steps:
             await step
-        return await chunks(lambda context, chunk: context.step("save", sum, [*chunk]))(context)
+        await context.step("note", known.append, 2)
+        return known
 
-    assert started(quorate_cluster, flow, resources=[cache]).result(timeout=30) == [1, 5, 9]
+    handle = started(quorate_cluster, flow, resources=[known_names], replay=True)
+
+    assert (handle.result(timeout=30), calls) == ([1, 1, 2], [None, None])
 
 
-def test_a_workflow_of_the_last_release_keeps_its_rules(quorate_cluster):
-    flow = flow_of(in_generator)
-    handle = begun_by_0_9_0(flow)
+@pytest.mark.parametrize(("replay", "names"), [(3, ["cy"] * 3), (4, NAMES)])
+def test_an_older_workflow_keeps_the_binding_of_its_variables(quorate_cluster, replay, names):
+    handle = begun_earlier(quorate_cluster, flow_of(in_generator), replay=replay)
 
-    quorate_cluster.serve(flow)
-    settle(quorate_cluster)
-
-    assert handle.result(timeout=30) == ["cy"] * 3
+    assert handle.result(timeout=30) == names

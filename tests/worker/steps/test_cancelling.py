@@ -8,6 +8,7 @@ import contextlib
 import pytest
 
 from quorate import GiveUp, task
+from tests.shared_list import SharedList
 from tests.waiting import until
 from tests.worker.steps.flows import double
 from tests.worker.steps.trail import settle, started, statuses
@@ -26,7 +27,7 @@ async def undoing(context, name, calls):
 @pytest.mark.slow
 @pytest.mark.parametrize("replay", [False, True])
 def test_children_compensate_before_their_parent(quorate_cluster, replay):
-    calls = []
+    calls = SharedList()
 
     @task("tree")
     async def tree(context, name: str = "a"):
@@ -63,7 +64,7 @@ def test_no_descendant_of_a_growing_tree_is_left(quorate_cluster, force):
 @pytest.mark.slow
 @pytest.mark.parametrize("joined_by", ["gather", "TaskGroup"])
 def test_each_branch_and_the_handler_compensate(quorate_cluster, joined_by):
-    calls = []
+    calls = SharedList()
 
     async def branch(context, name):
         async with undoing(context, name, calls):
@@ -87,7 +88,7 @@ def test_each_branch_and_the_handler_compensate(quorate_cluster, joined_by):
 
 @pytest.mark.slow
 def test_a_running_function_is_interrupted_and_does_not_run_again(quorate_cluster):
-    calls = []
+    calls = SharedList()
 
     async def hang():
         calls.append("hang")
@@ -108,7 +109,7 @@ def test_a_running_function_is_interrupted_and_does_not_run_again(quorate_cluste
 
 
 def test_the_result_of_a_function_that_has_noticed_its_stop_is_not_saved(quorate_cluster):
-    calls = []
+    calls = SharedList()
 
     def export(context):
         calls.append("export")

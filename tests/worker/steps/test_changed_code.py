@@ -10,6 +10,7 @@ import pytest
 from quorate import BlockingClient, Context, GiveUp, StepFailed, task
 from quorate.cluster.errors import ConfigurationError
 from quorate.worker.loading.handlers import by_type
+from tests.shared_list import SharedList
 from tests.worker.steps.flows import double, renamed_in_process
 from tests.worker.steps.trail import settle, started, statuses
 
@@ -48,7 +49,7 @@ def order(calls, place=None):
 @pytest.mark.parametrize("waits_at", [0, 2, 3])
 @pytest.mark.parametrize("place", range(5))
 def test_a_patch_is_true_unless_old_code_has_passed_it(quorate_cluster, place, waits_at):
-    calls, signals = [], ["begin", "packed"]
+    calls, signals = SharedList(), ["begin", "packed"]
     handle = started(quorate_cluster, order(calls))
     for _ in range({0: 0, 2: 1, 3: 2}[waits_at]):
         handle.signal(signals.pop(0))
@@ -167,7 +168,7 @@ def payment(calls, version):
 
 @pytest.mark.slow
 def test_old_code_leaves_a_workflow_on_the_new_path_to_new_code(quorate_cluster):
-    calls = []
+    calls = SharedList()
     handle = started(quorate_cluster, payment(calls, "both"))
 
     deployed(quorate_cluster, payment(calls, "old"))
@@ -180,7 +181,7 @@ def test_old_code_leaves_a_workflow_on_the_new_path_to_new_code(quorate_cluster)
 
 @pytest.mark.slow
 def test_a_patch_that_is_true_can_be_removed(quorate_cluster):
-    calls = []
+    calls = SharedList()
     handle = started(quorate_cluster, payment(calls, "both"))
 
     deployed(quorate_cluster, payment(calls, "new"))
@@ -204,7 +205,7 @@ def test_a_patch_must_be_awaited_and_have_a_valid_name():
 @pytest.mark.slow
 @pytest.mark.parametrize("match", [None, "inputs", "number"])
 def test_a_renamed_step_gets_what_was_saved_under_its_former_name(quorate_cluster, match):
-    calls = []
+    calls = SharedList()
 
     def version(name, **options):
         @task("flow", match_steps=match, **options)
@@ -227,7 +228,7 @@ def test_a_renamed_step_gets_what_was_saved_under_its_former_name(quorate_cluste
 
 @pytest.mark.slow
 def test_a_renamed_compensation_counts_as_reached(quorate_cluster):
-    calls = []
+    calls = SharedList()
 
     def version(name, **options):
         @task("flow", **options)
@@ -260,7 +261,10 @@ def test_old_and_new_code_give_a_renamed_step_the_same_key(quorate_cluster):
 
     handle = started(quorate_cluster, version("charge", renamed_steps={"pay": "charge"}))
     deployed(quorate_cluster, version("pay"))
-    handle.signal("go")
+    handle.cancel(force=True)
+    old = version("pay").using(id=handle.id)
+    BlockingClient().delete_task(handle.id)
+    old.submit()
     settle(quorate_cluster)
 
     assert keys == [keys[0]] * 2
@@ -270,7 +274,7 @@ def test_old_and_new_code_give_a_renamed_step_the_same_key(quorate_cluster):
 def test_a_handler_in_a_process_knows_its_renamed_steps(quorate_cluster):
     @task(renamed_in_process.name)
     def old(context):
-        context.step("pay", str, "old").result()
+        context.step("pay", lambda: "old").result()
         context.signal("go").result()
 
     handle = started(quorate_cluster, old)
@@ -306,7 +310,7 @@ def test_a_handler_runs_the_tasks_of_its_former_names(quorate_cluster):
 @pytest.mark.slow
 @pytest.mark.parametrize("match", [None, "inputs"])
 def test_a_child_whose_type_was_renamed_is_the_same_step(quorate_cluster, match):
-    calls = []
+    calls = SharedList()
 
     def version(name, **options):
         @task(name, **options)

@@ -1,7 +1,8 @@
-"""A replay stops at a step that was renamed or has other inputs, and at no step that is right."""
+"""A replay stops at a step that has other inputs, and at no step that is right."""
 
 from __future__ import annotations
 
+import builtins
 import sqlite3
 import time
 import uuid
@@ -9,16 +10,18 @@ from contextlib import closing
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
+from types import MappingProxyType
 
 import pytest
 from sqlalchemy import create_engine, select
 from sqlalchemy.orm import DeclarativeBase, Mapped, MappedAsDataclass, Session, mapped_column
 
-from quorate import GiveUp, Submission, resource, task
+from quorate import Encrypted, GiveUp, Submission, resource, task
+from tests.shared_list import SharedList
 from tests.worker.steps.flows import double
 from tests.worker.steps.test_changed_code import deployed
 from tests.worker.steps.test_identity import capturing
-from tests.worker.steps.trail import begun_by_0_9_0, settle, started, statuses
+from tests.worker.steps.trail import begun_earlier, settle, started
 
 pytestmark = pytest.mark.slow
 
@@ -27,11 +30,14 @@ pytestmark = pytest.mark.slow
 class Customer:
     name: str
 
+    def bill(self):
+        pass
+
 
 @dataclass
 class Bank:
     session: str = "first"
-    calls: list = field(default_factory=list)
+    calls: list = field(default_factory=SharedList)  # With that, it is a client, and not copied.
 
     def charge(self, *values, **_named):
         self.calls.append(values)
@@ -60,6 +66,7 @@ def captured(context, value):
     return context.step("bill", lambda: effect(value, key=context.step_key))
 
 
+FROZEN = getattr(builtins, "frozendict", MappingProxyType)
 BILLS = {
     "argument": lambda context, name: context.step("bill", effect, name),
     "keyword": lambda context, name: context.step("bill", effect, to=name),
@@ -72,6 +79,16 @@ BILLS = {
     "default": lambda context, name: context.step("bill", lambda to=name: effect(to)),
     "child": lambda context, name: context.step("bill", double, ord(name[0])),
     "submission": lambda context, name: context.step("bill", Submission("double", ord(name[0]))),
+    "method": lambda context, name: context.step("bill", Customer(name).bill),
+    "function of a factory": lambda context, name: context.step("bill", capturing(name)),
+    "frozen dict": lambda context, name: context.step("bill", effect, FROZEN({"to": name})),
+    "order of a list": lambda context, name: context.step(
+        "bill", effect, ["a", "b"] if name == "ann" else ["b", "a"]
+    ),
+    "order of arguments": lambda context, name: context.step(
+        "bill", effect, *(["a", "b"] if name == "ann" else ["b", "a"])
+    ),
+    "new argument": lambda context, name: context.step("bill", effect, *range(ord(name[0]))),
     "fresh id": lambda context, _name: context.step("bill", effect, uuid.uuid4()),
 }
 
@@ -158,18 +175,14 @@ BANK = Bank()
 HARMLESS = {
     "time": lambda context, _: context.step("bill", effect, datetime.now(UTC), time.time()),
     "object": lambda context, _: context.step("bill", effect, Opaque(), context),
-    "list of a set": lambda context, name: context.step(
-        "bill", effect, ["a", "b"] if name == "ann" else ["b", "a"]
-    ),
     "service": lambda context, _: context.step("bill", BANK.charge, 1),
-    "new argument": lambda context, name: context.step("bill", effect, *range(ord(name[0]))),
+    "lambda that becomes a function": lambda context, name: (
+        captured(context, 7) if name == "ann" else context.step("bill", effect, context, value=7)
+    ),
     "renamed function": lambda context, name: context.step(
         "bill", effect if name == "ann" else other_effect, 1
     ),
     "renamed parameter": lambda context, name: context.step("bill", effect, **{name: 1}),
-    "new key of a child": lambda context, name: context.step(
-        "bill", Submission("double", {"number": 1} | ({} if name == "ann" else {"more": 2}))
-    ),
 }
 
 
@@ -240,96 +253,62 @@ def test_an_alert_of_another_error_does_not_stop_a_retry(quorate_cluster):
     assert "down in run" in handle.task()["error"]
 
 
-def order(bank, make, **options):
-    @task("flow", **options)
+def test_the_error_lists_the_present_inputs_without_long_texts(quorate_cluster):
+    def bill(context, name):
+        token = "sk_live_0123456789"  # noqa: S105 - It must not be shown.
+        return context.step("bill", effect, context, name, 7, [1, 2], token=token)
+
+    error = first_error(quorate_cluster, billing(bill))
+
+    assert "they are now ('bob', 7, <list of 2>, token='sk_l…')" in error
+
+
+def test_the_error_shows_no_value_of_a_run_with_a_secret(quorate_cluster):
+    @task("flow")
+    async def flow(context, pin: Encrypted[int]):
+        await context.step("bill", effect, pin + context.deliveries)
+
+    quorate_cluster.serve(flow, replay=True)
+    handle = flow.submit(4_000)
+    settle(quorate_cluster)
+
+    assert "they are now (<int>)" in handle.task()["error"]
+
+
+def keyed_between_steps(bank, is_up):
+    def charge(key):
+        bank.add(key)
+        if not is_up:
+            raise GiveUp("500")
+
+    @task("flow")
     async def flow(context):
-        await make(context, bank, 7)
-        await context.signal("go")
+        await context.step("charge", charge, str(uuid.uuid4()))
 
     return flow
 
 
-def named(name):
-    return lambda context, _bank, number: context.step(name, len, [number])
+def test_a_step_that_has_failed_does_not_run_with_other_inputs_after_a_resume(quorate_cluster):
+    keys, is_up = set(), []
+    handle = started(quorate_cluster, keyed_between_steps(keys, is_up))
+    is_up.append(True)
 
-
-def after_deployment(cluster, old, new, *, submit=lambda flow: flow.submit()):
-    handle = submit(old)
-    cluster.serve(old)
-    settle(cluster)
-    deployed(cluster, new)
-    handle.signal("go")
-    settle(cluster)
-    return handle
-
-
-RENAMES = {
-    "method": (
-        lambda context, bank, order_id: context.step("pay", bank.charge, order_id, 9.9),
-        lambda context, bank, order_id: context.step("charge", bank.charge, order_id, 9.9),
-    ),
-    "lambda": (
-        lambda context, _bank, order_id: context.step("pay", lambda: BANK.charge(order_id)),
-        lambda context, _bank, order_id: context.step("charge", lambda: BANK.charge(order_id)),
-    ),
-    "computed name": (named("pay"), named("charge")),
-}
-
-
-@pytest.mark.parametrize("form", RENAMES)
-def test_a_renamed_step_stops_until_its_former_name_is_listed(quorate_cluster, form):
-    bank, (old, new) = Bank(), RENAMES[form]
-    handle = after_deployment(quorate_cluster, order(bank, old), order(bank, new))
-    assert "renamed_steps={'pay': 'charge'}" in handle.task()["error"]
-
-    deployed(quorate_cluster, order(bank, new, renamed_steps={"pay": "charge"}))
     handle.resume()
+    settle(quorate_cluster)
+    assert ("has other inputs" in handle.task()["error"], len(keys)) == (True, 1)
 
-    assert (handle.result(timeout=30), "charge#1" in statuses(handle)) == (None, False)
-
-
-def of_item(name):
-    return lambda context, _bank, _id: context.step(f"bill {name}", effect, Opaque())
-
-
-class Hotel(Bank):
-    pass
+    assert "--from 'charge' --new-keys" in handle.task()["error"]
+    handle.resume(from_step="charge", keep_keys=False)
+    assert (handle.result(timeout=30), len(keys)) == (None, 2)
 
 
-OTHER_STEPS = {
-    "lambda": (
-        lambda context, _bank, order_id: context.step("hold", lambda: effect(order_id)),
-        lambda context, _bank, order_id: context.step("ship", lambda: other_effect(order_id)),
-    ),
-    "text in a lambda": (
-        lambda context, _bank, order_id: context.step("hello", lambda: effect(order_id, "hello")),
-        lambda context, _bank, order_id: context.step("bye", lambda: effect(order_id, "bye")),
-    ),
-    "method of another class": (
-        lambda context, _bank, order_id: context.step("flight", Bank().charge, order_id),
-        lambda context, _bank, order_id: context.step("hotel", Hotel().charge, order_id),
-    ),
-    "function of a factory": (
-        lambda context, _bank, _id: context.step("flight", capturing("flight")),
-        lambda context, _bank, _id: context.step("hotel", capturing("hotel")),
-    ),
-    "named after its item": (of_item("ann"), of_item("bob")),
-}
+@pytest.mark.parametrize("replay", [3, 4])
+def test_an_older_workflow_only_gets_a_warning_for_other_inputs(quorate_cluster, replay):
+    @task("flow")
+    async def flow(context):
+        await context.step("bill", effect, context.deliveries)
+        await context.step("pause", double, 1)
 
+    ended = begun_earlier(quorate_cluster, flow, double, replay=replay).task()
 
-@pytest.mark.parametrize("form", OTHER_STEPS)
-def test_the_step_after_a_removed_one_runs(quorate_cluster, form):
-    old, new = (order(None, make) for make in OTHER_STEPS[form])
-
-    assert after_deployment(quorate_cluster, old, new).status() == "completed"
-
-
-@pytest.mark.parametrize(("name", "order_id", "charges"), [("charge", 7, 2), ("pay", 8, 1)])
-def test_a_workflow_of_the_last_release_goes_on_as_before(quorate_cluster, name, order_id, charges):
-    calls = []
-    old = order(None, lambda context, *_: context.step("pay", calls.append, 7))
-    new = order(None, lambda context, *_: context.step(name, calls.append, order_id))
-
-    handle = after_deployment(quorate_cluster, old, new, submit=begun_by_0_9_0)
-
-    assert (handle.status(), len(calls)) == ("completed", charges)
+    assert (ended["status"], "other inputs" in ended["warnings"][0]) == ("completed", True)

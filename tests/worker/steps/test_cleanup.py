@@ -8,6 +8,7 @@ import contextlib
 import pytest
 
 from quorate import Context, StepFailed, task
+from tests.shared_list import SharedList
 from tests.worker.steps.flows import double
 from tests.worker.steps.test_compensation import refuse
 from tests.worker.steps.trail import settle, started, statuses
@@ -137,7 +138,7 @@ def test_a_cancel_interrupts_a_sleep_in_a_cleanup(quorate_cluster):
     assert handle.status() == "cancelled"
 
 
-def test_a_retry_goes_on_past_a_cleanup_that_new_code_lacks(quorate_cluster):
+def test_a_retry_goes_on_past_a_failed_cleanup_that_new_code_has_removed(quorate_cluster):
     is_mended = []
 
     @task("flow")
@@ -151,6 +152,7 @@ def test_a_retry_goes_on_past_a_cleanup_that_new_code_lacks(quorate_cluster):
 
     handle = started(quorate_cluster, flow)
     is_mended.append(True)
+    flow.renamed_steps = {"destroy": None}
     handle.retry()
 
     assert handle.result(timeout=30) == "1"
@@ -159,7 +161,7 @@ def test_a_retry_goes_on_past_a_cleanup_that_new_code_lacks(quorate_cluster):
 @pytest.mark.parametrize("replay", [False, True])
 @pytest.mark.parametrize("cancel_at", [1, 7])
 def test_a_timeout_does_not_swallow_a_cancel(quorate_cluster, cancel_at, replay):
-    calls = []
+    calls = SharedList()
 
     @task("flow")
     async def flow(context):
@@ -206,7 +208,7 @@ def test_a_task_group_whose_compensation_fails_keeps_the_cancel(quorate_cluster)
 
 
 async def test_a_context_of_a_test_lets_a_cleanup_finish():
-    context, calls = Context(), []
+    context, calls = Context(), SharedList()
 
     try:
         context.cancelled.set()
@@ -231,7 +233,7 @@ async def locked(context, calls, name):
 @pytest.mark.parametrize("replay", [False, True])
 @pytest.mark.parametrize("ending", ["fails", "returns", "breaks"])
 def test_abandoned_generators_are_closed_before_the_next_step(quorate_cluster, ending, replay):
-    calls = []
+    calls = SharedList()
 
     async def loop(context):
         async for _ in locked(context, calls, "a"):
@@ -259,7 +261,7 @@ def test_abandoned_generators_are_closed_before_the_next_step(quorate_cluster, e
 @pytest.mark.parametrize("is_kept", [False, True])
 @pytest.mark.parametrize("status", ["completed", "failed", "cancelled"])
 def test_an_abandoned_generator_is_closed_before_the_run_ends(quorate_cluster, status, is_kept):
-    calls = []
+    calls = SharedList()
 
     @task("flow")
     async def flow(context):
@@ -283,7 +285,7 @@ def test_an_abandoned_generator_is_closed_before_the_run_ends(quorate_cluster, s
 
 
 def test_a_generator_holds_the_branch_around_it_but_no_sibling(quorate_cluster):
-    calls = []
+    calls = SharedList()
 
     async def leaves(context):
         async for _ in locked(context, calls, "a"):
@@ -343,7 +345,7 @@ def test_a_generator_that_fails_while_it_is_closed_gives_a_warning(quorate_clust
 
 @pytest.mark.parametrize("as_child", [False, True])
 def test_a_retry_goes_on_past_a_logout_that_is_no_compensation(quorate_cluster, as_child):
-    calls = []
+    calls = SharedList()
 
     async def pay(context):
         try:
@@ -370,7 +372,7 @@ def test_a_retry_goes_on_past_a_logout_that_is_no_compensation(quorate_cluster, 
 @pytest.mark.parametrize("replay", [False, True])
 @pytest.mark.parametrize("how", ["left", "kept", "inside", "in a branch"])
 def test_a_restart_waits_for_the_cleanup_of_a_generator(quorate_cluster, how, replay):
-    calls = []
+    calls = SharedList()
 
     async def turn(context):
         kept = locked(context, calls, "a") if how == "kept" else None
@@ -403,7 +405,7 @@ def test_a_restart_waits_for_the_cleanup_of_a_generator(quorate_cluster, how, re
 
 @pytest.mark.parametrize("is_plain", [False, True])
 def test_a_restart_warns_of_the_cleanup_around_it(quorate_cluster, is_plain):
-    calls = []
+    calls = SharedList()
 
     def plain(context):
         try:
@@ -424,7 +426,7 @@ def test_a_restart_warns_of_the_cleanup_around_it(quorate_cluster, is_plain):
 
 
 def test_the_generator_of_a_branch_is_closed_before_the_one_around_it(quorate_cluster):
-    calls = []
+    calls = SharedList()
 
     async def outer(context):
         try:

@@ -9,6 +9,7 @@ import threading
 import pytest
 
 from quorate import BlockingClient, GiveUp, StepFailed, middleware, task
+from tests.shared_list import SharedList
 from tests.waiting import until
 from tests.worker.steps import flows
 from tests.worker.steps.flows import double
@@ -72,7 +73,7 @@ async def releases_under_a_later_name(context, calls):
     "undo", [releases, releases_in_a_branch, releases_and_fails, releases_under_a_later_name]
 )
 def test_mended_code_does_not_go_on_past_a_compensation(quorate_cluster, undo):
-    calls, bugs = [], ["bug"]
+    calls, bugs = SharedList(), ["bug"]
     handle = started(quorate_cluster, order(calls, lambda _: bugs, undo, max_attempts=1))
 
     bugs.clear()
@@ -97,7 +98,7 @@ async def releases_and_is_cut_off(context, calls):
 
 @pytest.mark.parametrize("undo", [releases, releases_after_an_error, releases_and_is_cut_off])
 def test_the_next_run_does_not_go_on_past_a_compensation(quorate_cluster, undo):
-    calls = []
+    calls = SharedList()
 
     handle = started(quorate_cluster, order(calls, lambda context: context.deliveries == 1, undo))
 
@@ -147,7 +148,7 @@ def test_an_alert_can_be_marked_as_no_compensation(quorate_cluster):
         with context.compensating(False):
             await context.step("alert", calls.append, "alert")
 
-    calls = []
+    calls = SharedList()
 
     handle = started(quorate_cluster, order(calls, lambda context: context.deliveries == 1, alerts))
 
@@ -239,10 +240,10 @@ def test_a_plain_handler_can_mark_a_compensation(quorate_cluster):
     assert (handle.status(), list(statuses(handle))) == ("failed", ["release#1"])
 
 
-def test_new_code_can_add_a_step_before_a_fallback(quorate_cluster):
+def test_a_patch_can_add_a_step_before_a_fallback(quorate_cluster):
     @task("flow")
     async def flow(context):
-        if context.deliveries > 1:
+        if context.deliveries > 1 and await context.patched("new"):
             await context.step("new", int)
         try:
             await context.step("card", refuse)
@@ -255,7 +256,7 @@ def test_new_code_can_add_a_step_before_a_fallback(quorate_cluster):
 
 @pytest.mark.parametrize("how", ["function", "child", "race", "backoff"])
 def test_a_cancel_lets_a_compensation_finish(quorate_cluster, how):
-    calls, go = [], threading.Event()
+    calls, go = SharedList(), threading.Event()
 
     async def refund(context):
         calls.append("begun")
@@ -292,7 +293,7 @@ def test_a_cancel_lets_a_compensation_finish(quorate_cluster, how):
 def test_neither_another_branch_nor_an_outer_timeout_cuts_a_compensation(
     quorate_cluster, joined_by
 ):
-    calls = []
+    calls = SharedList()
 
     async def compensates(context):
         try:
@@ -380,7 +381,7 @@ def test_middleware_that_gives_up_fails_the_step(quorate_cluster):
         except OSError as error:
             raise GiveUp("hopeless") from error
 
-    calls = []
+    calls = SharedList()
     flow = saga(calls, lambda context: context.step("charge", offline))
 
     handle = started(quorate_cluster, flow, middleware=[classify])
@@ -390,7 +391,7 @@ def test_middleware_that_gives_up_fails_the_step(quorate_cluster):
 
 @pytest.mark.parametrize(("is_first", "attempts"), [(True, 1), (False, 1), (False, 2)])
 def test_the_last_timeout_fails_the_step(quorate_cluster, is_first, attempts):
-    calls = []
+    calls = SharedList()
 
     def work(context):
         return context.step("charge", lambda: calls.append(context.attempt) or forever())
@@ -406,7 +407,7 @@ def test_a_child_that_the_cluster_rejects_fails_only_its_step(quorate_cluster):
         children = [double, double, double.using(priority="urgent"), double]
         return context.all(context.step("child", each, 1) for each in children)
 
-    calls = []
+    calls = SharedList()
     handle = started(quorate_cluster, saga(calls, work), double)
 
     assert [name for name, each in statuses(handle).items() if each != "completed"] == ["child#3"]
@@ -415,7 +416,7 @@ def test_a_child_that_the_cluster_rejects_fails_only_its_step(quorate_cluster):
 
 @pytest.mark.parametrize(("how", "error"), [("cancel", "cancelled"), ("ttl", "OSError: offline")])
 def test_the_backoff_of_the_first_step_does_not_skip_the_compensation(quorate_cluster, how, error):
-    calls = []
+    calls = SharedList()
     options = {"is_first": True, "ttl": 60, "backoff": {"initial": 100}, "max_attempts": 2}
     flow = saga(calls, lambda context: context.step("charge", offline), **options)
     quorate_cluster.serve(flow)
@@ -436,7 +437,7 @@ def test_a_first_step_that_was_cut_off_is_compensated_after_a_cancel(quorate_clu
             "release", {"id": context.task_id, "lease_token": context.lease_token}
         )
 
-    calls = []
+    calls = SharedList()
     flow = saga(calls, lambda context: context.step("charge", charge, context), is_first=True)
     handle = started(quorate_cluster, flow)
 

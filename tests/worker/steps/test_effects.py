@@ -10,7 +10,7 @@ import pytest
 from quorate import BlockingClient, Client, middleware, task
 from tests.worker.steps.flows import double, submitting_in_process
 from tests.worker.steps.test_new_code_in_retries import problems
-from tests.worker.steps.trail import begun_by_0_9_0, settle, started
+from tests.worker.steps.trail import begun_by_0_9_0, begun_earlier, settle, started
 
 pytestmark = pytest.mark.slow
 
@@ -176,3 +176,43 @@ def test_a_workflow_of_the_last_release_submits_as_before(quorate_cluster):
     settle(quorate_cluster)
 
     assert (handle.status(), mails()) == ("completed", 3)
+
+
+@pytest.mark.parametrize(
+    ("is_plain", "status", "count"), [(False, "failed", 1), (True, "completed", 3)]
+)
+def test_calling_a_task_counts_but_calling_its_function_does_not(
+    quorate_cluster, is_plain, status, count
+):
+    calls = []
+
+    @task("send")
+    async def send(order: int) -> None:
+        calls.append(order)
+
+    flow = mailing(0, lambda: (send.function if is_plain else send)(7))
+
+    ended = started(quorate_cluster, flow, double).task()
+
+    assert (ended["status"], len(calls)) == (status, count)
+    assert ("handler.function(…)" in (ended["error"] or "")) != is_plain
+
+
+def test_a_task_may_be_called_with_the_context_in_a_step_and_last(quorate_cluster):
+    @task("part")
+    async def part(context) -> None:
+        await context.step("mail", lambda: mail(7))
+
+    @task("flow")
+    async def flow(context):
+        await part(context)
+        await context.step("pause", double, 1)
+        mail(7)
+
+    assert started(quorate_cluster, flow, double).status() == "completed"
+
+
+def test_a_workflow_of_0_10_0_may_go_on_calling_a_task(quorate_cluster):
+    flow = mailing(0, lambda: asyncio.to_thread(mail, 7))
+
+    assert begun_earlier(quorate_cluster, flow, double, replay=4).status() == "completed"

@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from quorate import GiveUp, StepFailed, task
+from tests.shared_list import SharedList
 from tests.worker.steps.test_compensation import refuse
 from tests.worker.steps.trail import begun_by_0_9_0, settle, started, statuses
 
@@ -59,7 +60,7 @@ async def nested(first, second):
 @pytest.mark.parametrize("replay", [False, True])
 @pytest.mark.parametrize("join", [asyncio.gather, in_group, nested])
 def test_the_other_branch_compensates_once_its_child_has_stopped(quorate_cluster, join, replay):
-    calls = []
+    calls = SharedList()
     pay = slow_payment(calls)
 
     @task("flow")
@@ -82,7 +83,7 @@ def test_the_other_branch_compensates_once_its_child_has_stopped(quorate_cluster
 
 @pytest.mark.parametrize(("error", "runs"), [(GiveUp, 1), (KeyError, 3)])
 def test_an_own_error_cancels_branches_only_when_it_is_final(quorate_cluster, error, runs):
-    calls = []
+    calls = SharedList()
 
     async def hotel(context):
         try:
@@ -127,7 +128,7 @@ def test_a_retry_goes_on_in_branches_that_have_not_compensated(quorate_cluster):
 
 
 def test_a_branch_that_has_not_begun_starts_no_step(quorate_cluster):
-    calls = []
+    calls = SharedList()
 
     @task("flow")
     async def flow(context):
@@ -159,7 +160,7 @@ def test_a_task_that_uses_no_steps_outlives_the_failure(quorate_cluster):
 
 
 def test_code_that_fails_before_its_saved_steps_compensates_nothing(quorate_cluster):
-    calls, bugs = [], []
+    calls, bugs = SharedList(), []
 
     async def other(context):
         await context.signal("first")
@@ -187,7 +188,7 @@ def test_code_that_fails_before_its_saved_steps_compensates_nothing(quorate_clus
 
 @pytest.mark.parametrize("join", [asyncio.gather, in_group])
 def test_the_children_of_all_branches_stop_before_any_compensation(quorate_cluster, join):
-    calls = []
+    calls = SharedList()
     pay = slow_payment(calls)
 
     @task("flow")
@@ -204,7 +205,7 @@ def test_the_children_of_all_branches_stop_before_any_compensation(quorate_clust
 
 
 def test_a_compensation_waits_for_the_child_that_has_lost_a_race(quorate_cluster):
-    calls = []
+    calls = SharedList()
     pay = slow_payment(calls)
 
     @task("flow")
@@ -220,7 +221,7 @@ def test_a_compensation_waits_for_the_child_that_has_lost_a_race(quorate_cluster
 
 
 def test_a_compensation_inside_a_timeout_stops_the_child_first(quorate_cluster):
-    calls = []
+    calls = SharedList()
     pay = slow_payment(calls)
 
     @task("flow")
@@ -236,7 +237,7 @@ def test_a_compensation_inside_a_timeout_stops_the_child_first(quorate_cluster):
 
 
 def test_a_child_can_be_awaited_again_after_a_timeout(quorate_cluster):
-    calls = []
+    calls = SharedList()
     pay = slow_payment(calls)
 
     @task("flow")
@@ -294,7 +295,7 @@ def refunding(stop, calls, *, is_async=False):
 @pytest.mark.parametrize("is_async", [False, True])
 @pytest.mark.parametrize("stop", [lose_race, cancel_branch])
 def test_a_compensation_waits_for_the_thread_of_a_stopped_step(quorate_cluster, stop, is_async):
-    calls = []
+    calls = SharedList()
 
     ended = started(quorate_cluster, refunding(stop, calls, is_async=is_async)).task()
 

@@ -15,6 +15,7 @@ from quorate import (
     StepFailed,
     task,
 )
+from tests.shared_list import SharedList
 from tests.worker.steps.flows import double
 from tests.worker.steps.trail import settle, started
 
@@ -58,7 +59,7 @@ def test_a_snooze_in_a_function_uses_no_attempt(quorate_cluster):
 @pytest.mark.slow
 @pytest.mark.parametrize("error", [OSError, GiveUp])
 def test_functions_beside_a_failing_one_are_saved_and_do_not_run_again(quorate_cluster, error):
-    calls = []
+    calls = SharedList()
 
     async def call(name, turns):
         for _ in range(turns):
@@ -82,7 +83,7 @@ def test_functions_beside_a_failing_one_are_saved_and_do_not_run_again(quorate_c
 
 @pytest.mark.slow
 def test_a_retry_does_not_resume_behind_a_compensation(quorate_cluster):
-    calls, keys = [], set()
+    calls, keys = SharedList(), set()
 
     @task("charge")
     async def charge():

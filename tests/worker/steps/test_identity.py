@@ -10,8 +10,9 @@ from functools import partial
 import pytest
 
 from quorate import BlockingClient, GiveUp, task
+from tests.shared_list import SharedList
 from tests.worker.steps.flows import double
-from tests.worker.steps.trail import begun_by_0_9_0, settle, started
+from tests.worker.steps.trail import begun_by_0_9_0, begun_earlier, settle, started
 
 hash_seed = [0]
 
@@ -45,7 +46,7 @@ def batch() -> Batch:
 @pytest.mark.slow
 @pytest.mark.parametrize("source", ["step", "nested", "difference", "data", "signal"])
 def test_a_loop_over_a_decoded_set_has_one_order(quorate_cluster, source):
-    charged = []
+    charged = SharedList()
 
     @task("flow")
     async def flow(context, given: set[Customer]):
@@ -97,13 +98,10 @@ def capturing(value):
 FORMS = {
     "argument": lambda item: (str.upper, item),
     "closure": lambda item: (lambda: item.upper(),),  # noqa: PLW0108 - The form under test.
-    "captured dict": lambda item: (capturing({"to": item}),),
-    "captured record": lambda item: (capturing(Batch({item: frozenset()})),),
     "partial": lambda item: (partial(str.upper, item),),
     "method": lambda item: (Customer(item).upper,),
     "record": lambda item: (len, {"to": [Customer(item)]}),
     "long text": lambda item: (len, "x" * 1_000 + item + "x" * 1_000),
-    "function": lambda item: (min if item == "a" else max, 1, 2),
     "child": lambda item: (double, ord(item)),
     "type of child": lambda item: (double if item == "a" else negate, 1),
     "submission": lambda item: (double.submission(ord(item)),),
@@ -113,7 +111,7 @@ FORMS = {
 @pytest.mark.slow
 @pytest.mark.parametrize("form", FORMS)
 def test_a_run_that_swaps_two_steps_leaves_the_task_to_another(quorate_cluster, form):
-    used = []
+    used = SharedList()
 
     @task("flow")
     async def flow(context):
@@ -132,14 +130,14 @@ def test_a_run_that_swaps_two_steps_leaves_the_task_to_another(quorate_cluster, 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("mode", [None, "inputs"])
-def test_a_mix_up_is_proved_under_counted_names_and_for_captured_items(quorate_cluster, mode):
+def test_an_older_workflow_stops_at_a_mix_up_under_counted_names(quorate_cluster, mode):
     @task("flow", match_steps=mode)
     async def flow(context):
-        for number, name in enumerate("ab" if context.deliveries == 1 else "ba"):
+        for number, name in enumerate("ab" if context.deliveries == 2 else "ba"):
             await context.step(f"pay {number}", capturing({"to": name}))
         await context.step("pause", double, 1)
 
-    assert "steps_changed" in started(quorate_cluster, flow, double).task()["error"]
+    assert "steps_changed" in begun_earlier(quorate_cluster, flow, double, replay=4).task()["error"]
 
 
 def reordering(second, charged, **options):
@@ -156,7 +154,7 @@ def reordering(second, charged, **options):
 @pytest.mark.slow
 @pytest.mark.parametrize("second", ["badc", "cdab", "cadb", "acdb"])
 def test_a_loop_that_goes_on_in_another_order_charges_nobody_twice(quorate_cluster, second):
-    charged = []
+    charged = SharedList()
     handle = started(quorate_cluster, reordering(second, charged))
 
     handle.signal("go")
@@ -169,7 +167,7 @@ def test_a_loop_that_goes_on_in_another_order_charges_nobody_twice(quorate_clust
 @pytest.mark.slow
 @pytest.mark.parametrize("modes", [("inputs", "inputs"), (None, "inputs"), ("inputs", None)])
 def test_steps_that_match_by_inputs_may_come_in_any_order(quorate_cluster, modes):
-    charged = []
+    charged = SharedList()
     flow = reordering("cadb", charged, match_steps=modes[0])
     handle = started(quorate_cluster, flow)
 
@@ -229,7 +227,7 @@ def test_inputs_that_change_with_each_run_are_no_mix_up(quorate_cluster, argumen
                 await context.step("work", lambda _: (note(1), count(1)), given)
             await context.step("pause", double, 1)
 
-    handle = begun_by_0_9_0(flow)  # A newer workflow refuses steps that fill the handler's list.
+    handle = begun_by_0_9_0(flow)  # The steps of a newer workflow cannot fill its list.
     quorate_cluster.serve(flow, double)
     ended = handle.ended(timeout=30)
 
@@ -259,11 +257,6 @@ async def shuffles(context):
     await context.all(context.step("child", double, each) for each in numbers)
 
 
-async def loops_over_its_own_set(context):
-    for name in set(await context.step("load", list, "abc")):
-        await context.step("charge", capturing([name.upper()]))
-
-
 async def changes_a_kind_once(context):
     await (context.sleep("a", 0) if context.deliveries == 2 else context.step("a", int))
 
@@ -273,7 +266,6 @@ async def changes_a_kind_once(context):
     ("function", "error"),
     [
         (shuffles, "the order has changed"),
-        (loops_over_its_own_set, "a loop over a set"),
         (changes_a_kind_once, "is a sleep"),
     ],
 )
@@ -284,20 +276,6 @@ def test_a_test_of_replays_fails_for_what_would_stop_later(quorate_cluster, func
 
     with pytest.raises(GiveUp, match=error):
         quorate_cluster.run_until_idle()
-
-
-@pytest.mark.slow
-def test_a_test_of_replays_passes_loops_whose_order_cannot_matter(quorate_cluster):
-    @task("flow")
-    async def flow(context):
-        for name in sorted(set("abc")):
-            await context.step("charge", lambda *_: None, name)
-        for name in set("xy"):
-            await context.all(context.step(f"mail {name}", str, name) for _ in range(2))
-
-    ended = started(quorate_cluster, flow, replay=True).task()
-
-    assert (ended["status"], len(ended["warnings"])) == ("completed", 0)
 
 
 def test_an_unknown_way_to_match_is_refused():

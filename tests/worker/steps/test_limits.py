@@ -9,6 +9,7 @@ import pytest
 from quorate import BlockingClient, Limit, Retry, task
 from quorate.cluster.state_machine.tasks import step_limits
 from tests.cluster.state_machine.forms import sources_only
+from tests.shared_list import SharedList
 from tests.worker.steps.trail import settle, started, statuses
 
 MODEL = Limit("model", rate="6/minute", per="tenant")
@@ -26,7 +27,7 @@ def limited(cluster, *handlers, **settings):
 
 @pytest.mark.parametrize("is_async", [False, True])
 def test_a_workflow_holds_no_worker_while_it_waits_for_its_limit(quorate_cluster, is_async):
-    calls = []
+    calls = SharedList()
 
     def note(number):
         calls.append(number)
@@ -54,7 +55,7 @@ def test_a_workflow_holds_no_worker_while_it_waits_for_its_limit(quorate_cluster
 
 @sources_only
 def test_a_worker_that_learns_of_a_start_too_late_asks_again(quorate_cluster, monkeypatch):
-    calls = []
+    calls = SharedList()
 
     @task("flow")
     async def flow(context):
@@ -90,7 +91,7 @@ def test_a_limit_with_a_concurrency_fails_the_task_until_it_is_corrected(quorate
 
 
 def test_a_cancel_or_a_deadline_ends_the_wait_without_a_call(quorate_cluster):
-    calls = []
+    calls = SharedList()
 
     @task("flow")
     async def flow(context, seconds):
@@ -111,7 +112,7 @@ def test_a_cancel_or_a_deadline_ends_the_wait_without_a_call(quorate_cluster):
 
 @pytest.mark.slow
 def test_a_function_pauses_its_limit_for_its_tenant(quorate_cluster):
-    calls = []
+    calls = SharedList()
 
     def call(name):
         calls.append(name)
@@ -148,7 +149,7 @@ def test_bad_limits_name_the_step_and_the_value(quorate_cluster):
 
 @pytest.mark.slow
 def test_pending_tasks_do_not_starve_functions(quorate_cluster):
-    calls = []
+    calls = SharedList()
 
     @task("flow")
     async def flow(context):

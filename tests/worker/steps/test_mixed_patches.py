@@ -13,9 +13,10 @@ from quorate.client.read_only import read_only
 from quorate.node.checking.judging import judge_steps
 from quorate.node.checking.local_run import Program
 from quorate.node.checking.saved_tasks import read_task
+from tests.shared_list import SharedList
 from tests.waiting import until
 from tests.worker.steps.test_changed_code import answers, deployed
-from tests.worker.steps.trail import settle, started, statuses
+from tests.worker.steps.trail import begun_earlier, settle, started, statuses
 
 pytestmark = pytest.mark.slow
 
@@ -62,7 +63,7 @@ def under_one_name(calls, version):
 
 @pytest.mark.parametrize("program", [beside_a_sibling, after_a_common_step, under_one_name])
 def test_old_code_leaves_the_new_path_to_new_code(quorate_cluster, program):
-    calls = []
+    calls = SharedList()
     handle = started(quorate_cluster, program(calls, "both"))
 
     deployed(quorate_cluster, program(calls, "old"))
@@ -93,7 +94,7 @@ def after_a_signal(calls, version):
 def test_new_code_follows_the_path_that_code_without_the_patch_took(
     quorate_cluster, decides, replay
 ):
-    calls = []
+    calls = SharedList()
     handle = started(quorate_cluster, after_a_signal(calls, "both"))
     deployed(quorate_cluster, after_a_signal(calls, decides))
     handle.signal("approved")
@@ -138,7 +139,7 @@ def with_two_patches(calls, version):
 
 @pytest.mark.parametrize("first", ["old", "new"])
 def test_code_with_patches_follows_code_that_has_passed_them_without_asking(quorate_cluster, first):
-    calls = []
+    calls = SharedList()
     handle = started(quorate_cluster, with_two_patches(calls, first))
 
     deployed(quorate_cluster, with_two_patches(calls, "both"))
@@ -149,9 +150,9 @@ def test_code_with_patches_follows_code_that_has_passed_them_without_asking(quor
     assert list(answers(handle).values()) == [first == "new"] * 2
 
 
-def test_a_patch_is_false_with_a_warning_if_no_answer_leads_to_a_saved_step(quorate_cluster):
-    calls = []
-    handle = started(quorate_cluster, with_two_patches(calls, "old"))
+def test_an_older_workflow_takes_the_old_path_if_no_answer_leads_to_a_saved_step(quorate_cluster):
+    calls = SharedList()
+    handle = begun_earlier(quorate_cluster, with_two_patches(calls, "old"), replay=4)
 
     @task("flow")
     async def without_mail(context):
@@ -169,7 +170,7 @@ def test_a_patch_is_false_with_a_warning_if_no_answer_leads_to_a_saved_step(quor
 
 
 def test_a_patch_that_is_removed_too_early_stops_the_workflow(quorate_cluster):
-    calls = []
+    calls = SharedList()
     handle = started(quorate_cluster, after_a_signal(calls, "old"))
     handle.signal("approved")
     settle(quorate_cluster)
@@ -215,7 +216,7 @@ def time_out(_context):
 @pytest.mark.parametrize("fault", [crash, time_out])
 @pytest.mark.parametrize(("first", "then"), [("old", "both"), ("both", "old")])
 def test_a_function_without_a_result_fixes_the_path(quorate_cluster, first, then, fault):
-    calls = []
+    calls = SharedList()
     handle = started(quorate_cluster, charging(calls, first, fault))
 
     for version in (then, "both"):
@@ -229,7 +230,7 @@ def test_a_function_without_a_result_fixes_the_path(quorate_cluster, first, then
 
 
 def test_code_that_has_lost_its_patch_can_go_on_after_its_crash(quorate_cluster):
-    calls = []
+    calls = SharedList()
     handle = started(quorate_cluster, charging(calls, "new", crash))
     deployed(quorate_cluster, charging(calls, "both", crash))
     BlockingClient().resume_queue("default")
@@ -264,7 +265,7 @@ async def test_a_crash_makes_a_patch_false_unless_the_code_is_the_same(
 
 
 def test_a_worker_that_stops_saves_which_functions_are_running(quorate_cluster):
-    calls, go = [], threading.Event()
+    calls, go = SharedList(), threading.Event()
     flow = charging(calls, "old", lambda _context: go.wait(30))
     quorate_cluster.serve(flow)
     handle = flow.submit()
@@ -318,7 +319,7 @@ def test_a_run_on_the_other_path_saves_none_of_its_timeouts(quorate_cluster):
 
 @pytest.mark.parametrize("as_child", [False, True])
 def test_a_retry_keeps_the_path_that_code_without_the_patch_has_begun(quorate_cluster, as_child):
-    calls = []
+    calls = SharedList()
 
     def version(name):
         async def pay(bank: str):
@@ -350,7 +351,7 @@ def test_a_retry_keeps_the_path_that_code_without_the_patch_has_begun(quorate_cl
 
 
 def test_a_retry_from_a_patch_takes_its_new_path(quorate_cluster):
-    calls = []
+    calls = SharedList()
     handle = started(quorate_cluster, after_a_common_step(calls, "both"))
     handle.cancel(force=True)
 

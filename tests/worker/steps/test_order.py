@@ -11,8 +11,9 @@ import pytest
 import uvloop
 
 from quorate import GiveUp, StepFailed, Worker, WorkerSettings, task
+from tests.shared_list import SharedList
 from tests.worker.steps.flows import double
-from tests.worker.steps.trail import settle, started, statuses
+from tests.worker.steps.trail import begun_earlier, settle, started, statuses
 
 pytestmark = pytest.mark.slow
 
@@ -27,7 +28,7 @@ async def forever():
 
 @pytest.mark.parametrize("joined_by", ["gather", "as_completed"])
 def test_a_list_that_branches_fill_has_one_order(quorate_cluster, joined_by):
-    published = []
+    published = SharedList()
 
     @task("flow")
     async def flow(context):
@@ -54,7 +55,7 @@ def test_a_list_that_branches_fill_has_one_order(quorate_cluster, joined_by):
 
 
 def test_a_replay_does_not_revive_a_branch_that_its_group_has_cancelled(quorate_cluster):
-    calls = []
+    calls = SharedList()
 
     async def pay(context):
         await context.sleep("delay", 10)
@@ -268,7 +269,7 @@ def test_a_timeout_ends_a_compensation_for_which_a_cancel_waits(quorate_cluster)
 
 @pytest.mark.parametrize("is_nested", [False, True])
 def test_a_cancel_reaches_a_branch_that_waits_for_a_semaphore(quorate_cluster, is_nested):
-    paid = []
+    paid = SharedList()
 
     @task("flow")
     async def flow(context):
@@ -413,18 +414,18 @@ def test_the_others_wait_for_a_branch_that_does_io_before_its_step(quorate_clust
     assert orders == 2 * [["a", True]]
 
 
-def test_a_step_that_was_removed_from_a_branch_is_skipped_once(quorate_cluster):
+def test_an_older_workflow_skips_a_step_that_was_removed_from_a_branch_once(quorate_cluster):
     @task("flow")
     async def flow(context):
         async def branch():
-            if context.deliveries == 1:
+            if context.deliveries == 2:
                 await context.step("old", int)
             for _ in range(3):
                 await context.step("pause", double, 1)
 
         await asyncio.gather(branch())
 
-    handle = started(quorate_cluster, flow, double)
+    handle = begun_earlier(quorate_cluster, flow, double, replay=4)
 
     assert [name for name in statuses(handle) if ":" in name] == ["skipped:2"]
     assert "the saved step 'old'" in handle.ended(timeout=30)["warnings"][0]

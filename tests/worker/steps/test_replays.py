@@ -20,9 +20,10 @@ from quorate import (
     middleware,
     task,
 )
+from tests.shared_list import SharedList
 from tests.waiting import until
 from tests.worker.steps.flows import double
-from tests.worker.steps.trail import settle, started
+from tests.worker.steps.trail import begun_earlier, settle, started
 
 
 @dataclass
@@ -32,7 +33,7 @@ class Price:
 
 
 def test_a_finally_block_runs_no_step_at_a_suspension(quorate_cluster):
-    calls = []
+    calls = SharedList()
 
     @task("flow")
     async def flow(context):
@@ -117,17 +118,17 @@ def test_branches_that_follow_each_other_may_share_a_name(quorate_cluster):
 
 
 @pytest.mark.slow
-def test_versions_with_other_steps_take_turns(quorate_cluster):
-    calls = []
+def test_versions_with_other_steps_take_turns_in_an_older_workflow(quorate_cluster):
+    calls = SharedList()
 
     @task("flow")
     async def flow(context):
-        for name in ("abc", "cda")[context.deliveries % 2 == 0]:
+        for name in ("cda", "abc")[context.deliveries % 2 == 0]:
             await context.step(name, calls.append, name)
         for _ in range(3):
             await context.sleep("rest", 10)
 
-    handle = started(quorate_cluster, flow)
+    handle = begun_earlier(quorate_cluster, flow, replay=3)
     quorate_cluster.advance(31)
 
     assert (handle.status(), calls) == ("completed", list("abcd"))
@@ -226,7 +227,7 @@ def test_a_test_of_replays_finds_names_that_change(quorate_cluster):
     quorate_cluster.serve(flow, replay=True)
     flow.submit()
 
-    with pytest.raises(GiveUp, match="did not reach the saved step 'send 0#1'"):
+    with pytest.raises(GiveUp, match="'send 0#1' was saved by an earlier run"):
         quorate_cluster.run_until_idle()
 
 
@@ -247,7 +248,7 @@ def test_a_test_of_replays_finds_a_query_that_skips_all_steps(quorate_cluster, i
     quorate_cluster.serve(flow := task("flow")(on_loop if is_async else on_thread), replay=True)
     flow.submit()
 
-    with pytest.raises(GiveUp, match="did not reach the saved step 'pay#1'"):
+    with pytest.raises(GiveUp, match="'pay#1' was saved by an earlier run"):
         quorate_cluster.run_until_idle()
 
 
@@ -296,7 +297,7 @@ def test_middleware_sees_a_normal_end_or_the_exception_of_a_function(quorate_clu
 
 @pytest.mark.slow
 def test_a_draining_worker_saves_its_step_and_leaves_the_rest(quorate_cluster):
-    calls, go = [], threading.Event()
+    calls, go = SharedList(), threading.Event()
 
     @task("flow")
     async def flow(context):

@@ -72,7 +72,7 @@ async def test_a_bad_version_does_not_erase_a_wait(quorate_cluster, bad):
     foretold = await dry_answer(handle)
 
     deployed(quorate_cluster, new)
-    (handle.wake if bad is waiting_earlier else handle.retry)()
+    handle.retry()
     settle(quorate_cluster)
 
     assert (foretold, handle.status()) == (False, "completed")

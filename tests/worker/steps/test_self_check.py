@@ -8,8 +8,9 @@ import uvloop
 
 from quorate import Context, task
 from quorate.worker.steps.interpreter import blocks, self_check
+from tests.shared_list import SharedList
 
-effects = []
+effects = SharedList()
 
 
 @task

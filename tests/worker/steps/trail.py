@@ -25,12 +25,12 @@ def settle(cluster):
     cluster.run_until_idle(raise_failures=False, timeout=30)
 
 
-def begun_by_0_9_0(handler):
-    """Submit a task, and let it begin as a workflow of the last release, without any step."""
+def begun_by_0_9_0(handler, replay=3):
+    """Submit a task, and let it begin as a workflow of an older release, without any step."""
     handle, client = handler.submit(), BlockingClient()
-    worker_id = client.register(steps=True, replay=3)["worker_id"]
+    worker_id = client.register(steps=True, replay=replay)["worker_id"]
     (lease,) = client.lease(worker_id)
-    run = {"id": lease["id"], "lease_token": lease["lease_token"], "replay": 3}
+    run = {"id": lease["id"], "lease_token": lease["lease_token"], "replay": replay}
     client.call("suspend", run | {"until": [[]]})
     client.call("leave", {"id": worker_id})
     return handle
@@ -40,5 +40,13 @@ def started(cluster, handler, *others, **options):
     """Serve the handlers, submit the first, and wait until nothing more is due."""
     cluster.serve(handler, *others, **options)
     handle = handler.submit()
+    settle(cluster)
+    return handle
+
+
+def begun_earlier(cluster, handler, *others, replay):
+    """Like `started`, for a workflow with an older version of replays."""
+    handle = begun_by_0_9_0(handler, replay)
+    cluster.serve(handler, *others)
     settle(cluster)
     return handle

@@ -15,7 +15,6 @@ from quorate.cluster.state_machine.step_values import (
     BEGUN_PREFIX,
     CANCEL,
     CLEANUP,
-    NOTE_PREFIX,
     PATCH_PREFIX,
     SIGNAL_PREFIX,
     TIMER_PREFIX,
@@ -27,9 +26,8 @@ from quorate.worker.steps.errors import INVALID_PREFIX, StepFailed
 CACHE_BYTES_MAX = 64 << 20
 _STEP_BYTES = 400  # A step without its outcome.
 KEY_SEPARATOR = "~"  # Follows the id of the key in a keyed digest.
-MARKS_SEPARATOR = " "  # Between the digest of a step's inputs and its marks.
+SUFFIX_SEPARATOR = " "  # Between the digest of a step's inputs and its `Single.suffix`.
 SKIPPED_PREFIX = "skipped:"  # Such a step says that no run needs to wait for the earlier ones.
-LATE_PREFIX = f"{NOTE_PREFIX}late:"  # New code has added a step before some of the earlier ones.
 
 
 def is_handler_step(name: str) -> bool:
@@ -60,8 +58,8 @@ class Saved:
 
     __slots__ = (
         "_is_packed", "_outcome", "added", "compensates", "failed_attempts", "inputs",
-        "is_backing_off", "kind", "marks", "position", "size", "starts_in", "status", "unreadable",
-        "unset", "until",
+        "is_backing_off", "kind", "position", "size", "starts_in", "status", "suffix",
+        "unreadable", "unset", "until",
     )  # fmt: skip
 
     def __init__(self, step: Object) -> None:
@@ -69,8 +67,8 @@ class Saved:
         self.status: str = step["status"]
         self.added: int = step["added"]
         self.position: int | None = step["position"]
-        digest, _, marks = (step.get("inputs") or "").partition(MARKS_SEPARATOR)
-        self.marks: str = marks
+        digest, _, suffix = (step.get("inputs") or "").partition(SUFFIX_SEPARATOR)
+        self.suffix: str = suffix
         self.inputs: str | None = digest or None
         self.compensates: str | None = step.get("compensates")
         self.failed_attempts: int = step.get("failed_attempts", 0)
@@ -110,8 +108,6 @@ class Journal:
     has_compensations = False
     has_patches = False
     has_messages = False
-    has_skipped = False
-    late = 0  # When the last note with `LATE_PREFIX` was added.
     key_ids: frozenset[str] = frozenset()  # The encryption keys that the steps' digests use.
     is_by_inputs = False  # Whether steps are named after their inputs.
 
@@ -122,7 +118,7 @@ class Journal:
         self.reads: dict[str, int] = {}  # How many signals of each name the last run has read.
         self.discarded: Object = {}  # How often retries have discarded each step, by its name.
         self.resumable: dict[str, str] = {}  # The inputs of children whose steps were discarded.
-        self.marks: dict[str, str] = {}  # The marks of those children.
+        self.suffixes: dict[str, str] = {}  # Of those children.
         self.size = 0  # Roughly the bytes of memory.
         self.warnings: set[str] = set()
 
@@ -135,12 +131,12 @@ class Journal:
         """Add a page that continues `cursor`, or that starts from the beginning."""
         if page["after"] is None:
             self.steps.clear()
-            self.size, self.newest, self.late = 0, None, 0
+            self.size, self.newest = 0, None
             self.warnings.update(page.get("warnings", ()))
             self.discarded = page.get("discarded") or {}
-            self.resumable, self.marks = {}, {}
+            self.resumable, self.suffixes = {}, {}
             for name, text in (page.get("resumable") or {}).items():
-                self.resumable[name], _, self.marks[name] = text.partition(MARKS_SEPARATOR)
+                self.resumable[name], _, self.suffixes[name] = text.partition(SUFFIX_SEPARATOR)
                 self._note_inputs(name, self.resumable[name])
         for step in page["steps"]:
             before = self.steps.get(step["name"])
@@ -161,11 +157,8 @@ class Journal:
         if is_handler_step(name):
             if self.newest is None or saved.added > self.steps[self.newest].added:
                 self.newest = name
-        elif name.startswith(LATE_PREFIX):
-            self.late = max(self.late, saved.added)
         else:
             self.has_patches |= name.startswith(PATCH_PREFIX)
-            self.has_skipped |= name.startswith(SKIPPED_PREFIX)
 
     def _note_inputs(self, name: str, inputs: str) -> None:
         number = name.rpartition("#")[2]  # A plain number, or `digest-count` if named by inputs.

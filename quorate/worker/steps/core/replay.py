@@ -34,7 +34,6 @@ from quorate.worker.steps.kinds import (
     Wait,
 )
 from quorate.worker.steps.matching.matching import Matching
-from quorate.worker.steps.matching.places import note_if_late
 from quorate.worker.steps.step import Step
 from quorate.worker.steps.versions import rules_of
 
@@ -53,9 +52,8 @@ class Replay:
     has_shown_failure = False  # Whether the handler's further steps may be a reaction to one.
     has_changes = False  # Whether any wait may have ended since all waits were last checked.
     shown_position = 0  # The highest position whose outcome the handler has got.
-    shown_name = ""  # The name of the step with that outcome.
-    signal_position = 0  # The highest position of a signal that it has read.
     latest = ""  # The name of the step whose outcome it got last.
+    copied_bytes = 0  # Of the values of the functions that have not ended.
     # These three describe the latest call of `find_end`.
     _limit: float = math.inf
     _is_protected = False
@@ -69,10 +67,10 @@ class Replay:
         self.saved = journal.steps
         self.rules = rules_of(lease)
         self.backlog = Backlog(journal)
-        self.matching = Matching(journal, lease, self.rules, self.backlog.warn)
-        self.patches = self.matching.patches
+        self.matching = Matching(journal, lease, self.rules, self.phases, self.backlog.warn)
+        self.patches, self.record = self.matching.patches, self.matching.record
         self.unawaited: dict[Step[Any], None] = {}  # Made by the handler, but not waited for yet.
-        self.read: dict[str, int] = {}  # How many signals of each name the handler has read.
+        self.read = self.record.read  # How many signals of each name the handler has read.
         self.waits: dict[Wait, None] = {}
         self.running: dict[Single, Wait] = {}  # The functions whose outcome matters.
         self.unhandled: list[SavedError] = []  # The failures shown since the last new step.
@@ -166,6 +164,8 @@ class Replay:
         position = self.find_end(step, limit)
         if position is None or position > limit or self.phases.lease == "frozen":
             return False
+        if self.record.pending and self.matching.holds_back(position):
+            return False
         try:
             step.settle(self)
         except StepsChanged as error:
@@ -175,8 +175,7 @@ class Replay:
         # Adding a patch must not rename the timers after it.
         if type(step) not in (Patch, Loading):
             self.latest = step.name
-        if position > self.shown_position:
-            self.shown_position, self.shown_name = position, step.name
+        self.shown_position = max(self.shown_position, position)
         return step.is_settled
 
     def result_of(self, name: str, returns: ResultType) -> Any:
@@ -186,6 +185,7 @@ class Replay:
     def review(self) -> list[Wait]:
         """Remove and return all waits that have ended, and start the others."""
         ended = []
+        self.has_changes |= self.record.is_holding
         while self.has_changes:
             self.has_changes = False
             for wait in [candidate for candidate in self.waits if not candidate.is_cancelled]:
@@ -237,8 +237,7 @@ class Replay:
             self.fail(excess)
             return
         wait.is_started = True
-        if self.phases.take("start") and self.saved and self.matching.checks_places:
-            note_if_late(self, wait)
+        self.phases.take("start")
         if not wait.continues:  # An earlier run may have saved a part of these steps.
             singles = wait.step.singles()
             unstarted = (part for part in singles if not (part.is_settled or part.is_started))
@@ -369,6 +368,7 @@ class Replay:
     def show_failure(self, error: SavedError) -> None:
         """Note that the handler gets *error*, so its further steps may be a compensation."""
         self.has_shown_failure = True
+        self.record.failures += 1
         self.unhandled.append(error)
 
     def reject(self, step: Single, error: SavedError) -> None:
@@ -471,6 +471,8 @@ class Replay:
         if step.is_settled or self._has_ended(step.name):
             return
         step.is_needless = True
+        if step.copies is not None:
+            step.copies.release()
         self._backing_off.pop(step.name, None)
         if self.running.pop(step, None) is not None:
             self.to_interrupt.append(step)
@@ -509,6 +511,8 @@ class Replay:
             return False
         if self.phases.lease == "frozen" or self.journal.cancelled_children() or self.owes_steps:
             return False
+        if self.matching.holds_back(math.inf):  # The cancel has hit the open steps too.
+            return False
         self.shown_position = max(self.shown_position, self.saved[CANCEL].position or 0)
         self._cancel_waits("show cancel", "a request to cancel")
         # 1. A wait raises before its step has started. The handler waits for that step again.
@@ -526,6 +530,7 @@ class Replay:
     def _cancel_waits(self, event: Event, cause: str) -> None:
         self.phases.take(event)
         self.has_shown_failure = self.has_changes = True
+        self.record.failures += 1
         self.warn_of_cut_compensations(cause, self.waits)
         for wait in self.waits:
             wait.is_cancelled = True

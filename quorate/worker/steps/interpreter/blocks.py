@@ -12,6 +12,7 @@ import dis
 import sys
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
+from functools import lru_cache
 from types import CodeType, FrameType
 from typing import Any
 
@@ -148,6 +149,14 @@ def may_catch() -> bool:
             return True
         frame = frame.f_back
     return True  # The caller is not the handler's own asyncio task or thread.
+
+
+@lru_cache(maxsize=_CODES_MAX)
+def nonlocal_in(code: CodeType) -> frozenset[str]:
+    """The variables that this code, or a function inside it, assigns with `nonlocal`."""
+    stored = (each.argval for each in dis.get_instructions(code) if each.opname == "STORE_DEREF")
+    inner = (nonlocal_in(each) for each in code.co_consts if type(each) is CodeType)
+    return frozenset(code.co_freevars).intersection(stored).union(*inner)
 
 
 def _package_of(frame: FrameType) -> str:

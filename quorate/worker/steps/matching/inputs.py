@@ -36,24 +36,25 @@ from quorate.worker.context import Context
 from quorate.worker.handler import Handler
 from quorate.worker.steps.core.journal import KEY_SEPARATOR
 from quorate.worker.steps.kinds import Call, Single
+from quorate.worker.steps.plain_data import fields_of, is_unchangeable
 
 VALUES_MAX = 128  # For each argument.
 CHARACTERS_MAX = 16_384  # From each end of a text.
 GUESSES_MAX = 64  # Of the fields that were added, for each step.
 _DEPTH_MAX = 8
 _SHORT = 100  # In the usual digest, a longer text is replaced by its length and a checksum.
-_USUAL_DIGEST_BYTES = 6
+USUAL_DIGEST_BYTES = 6
 _EXACT_DIGEST_BYTES = 10
 LEFT_OUT = "?"
 _NAMED = (UUID, Decimal, PurePath, date)  # Their `str` identifies them.
-CHANGING = (float, datetime, time, timedelta)  # Only the exact digest has these.
+_CHANGING = (float, datetime, time, timedelta)  # Only the exact digest has these.
 
 Fields = frozenset[tuple[type, str]]  # Each is a class and the name of its field.
 NO_FIELDS: Fields = frozenset()
 
 
 def digest(salt: str, call: Call, added: Fields = NO_FIELDS) -> str:
-    """The usual digest, without the *added* fields. It includes the name of a function."""
+    """The usual digest up to replay version 4, without the *added* fields. See also `given.py`."""
     serializer = Serializer(is_exact=False, added=added) if added else _USUAL
     texts = [  # Small integers take a shortcut to the same text.
         str(value) if type(value) is int and value.bit_length() < 64 else serializer.text(value)
@@ -61,14 +62,14 @@ def digest(salt: str, call: Call, added: Fields = NO_FIELDS) -> str:
     ]
     work = call[0].func if type(call[0]) is partial else call[0]
     name = "" if isinstance(work, Handler) else getattr(work, "__name__", "")
-    return hashed(f"{salt} {name}({','.join(texts)})", _USUAL_DIGEST_BYTES)
+    return hashed(f"{salt} {name}({','.join(texts)})", USUAL_DIGEST_BYTES)
 
 
 def exact_digest(salt: str, call: Call, added: Fields = NO_FIELDS) -> tuple[str, bool]:
     """The exact digest without the *added* fields, and whether it has left out an object."""
     serializer = Serializer(is_exact=True, added=added)
     texts = ",".join(map(serializer.text, values_of(call, is_exact=True)))
-    hidden = (value for value in captured(call[0]) if not is_unchangeable(value))
+    hidden = (value for value in _captured(call[0]) if not is_unchangeable(value))
     has_hidden = any(value is not None and not issubclass(type(value), Context) for value in hidden)
     return hashed(f"{salt} {texts}", _EXACT_DIGEST_BYTES), serializer.has_left_out or has_hidden
 
@@ -103,7 +104,7 @@ def values_of(call: Call, *, is_exact: bool = False) -> list[Any]:
     elif type(work) is partial:
         values += values_of((work.func, work.args, work.keywords), is_exact=is_exact)
     elif type(work) is not FunctionType or "<" in work.__qualname__:  # `<lambda>` or `<locals>`.
-        values += filter(is_unchangeable, captured(work)) if is_exact else captured(work)
+        values += filter(is_unchangeable, _captured(work)) if is_exact else _captured(work)
     return values
 
 
@@ -153,7 +154,7 @@ def _mask_arguments(step: Single) -> None:
             annotation.encrypted(signature_of(function).bind(*args, **kwargs).arguments[name])
 
 
-def captured(function: Any) -> Iterator[Any]:
+def _captured(function: Any) -> Iterator[Any]:
     """The object of a method, or the variables of a lambda or an inner function."""
     if type(function) is not FunctionType or "<" not in function.__qualname__:
         owner = getattr(function, "__self__", None)
@@ -164,12 +165,6 @@ def captured(function: Any) -> Iterator[Any]:
     for cell in function.__closure__ or ():
         with contextlib.suppress(ValueError):  # The variable has no value yet.
             yield cell.cell_contents
-
-
-def is_unchangeable(value: Any) -> bool:
-    """Whether its class has a hash of its own, as strings, tuples and frozen records have."""
-    hashing: object = type(value).__hash__
-    return value is not None and hashing not in (None, object.__hash__)
 
 
 def hashed(text: str, size: int) -> str:
@@ -200,8 +195,8 @@ class Serializer:
         if issubclass(kind, Enum):
             return f".{value.name}"
         if issubclass(kind, str | bytes):
-            return self.of_text(value)
-        if issubclass(kind, CHANGING):
+            return self._of_text(value)
+        if issubclass(kind, _CHANGING):
             return str(value) if self._is_exact else LEFT_OUT
         if issubclass(kind, _NAMED):
             return str(value)
@@ -209,7 +204,7 @@ class Serializer:
             return LEFT_OUT
         return self._of_parts(value, budget, depth - 1) if depth else self._leave_out()
 
-    def of_text(self, value: str | bytes) -> str:
+    def _of_text(self, value: str | bytes) -> str:
         if len(value) <= _SHORT or self._is_exact:
             return ascii(str.__str__(value) if isinstance(value, str) else value)
         checksum = 0
@@ -275,18 +270,6 @@ def _is_default(kind: Any, name: str, value: Any) -> bool:
     serializer = Serializer(is_exact=True)
     has_same_type = type(value) is type(field.default)
     return has_same_type and serializer.text(value) == serializer.text(field.default)
-
-
-def fields_of(value: Any) -> dict[str, Any] | None:
-    """The fields of a dataclass or a pydantic model. None for any other value."""
-    kind = type(value)
-    if dataclasses.is_dataclass(kind):
-        names: Iterable[str] = [field.name for field in dataclasses.fields(kind) if field.compare]
-    elif hasattr(kind, "__pydantic_validator__"):
-        names = getattr(kind, "model_fields", ())
-    else:
-        return None
-    return {name: getattr(value, name, None) for name in names}
 
 
 _USUAL = Serializer(is_exact=False)

@@ -7,6 +7,7 @@ only keeps new steps from starting, and ends the run if nothing else can.
 from __future__ import annotations
 
 import hashlib
+import re
 from collections import defaultdict
 from collections.abc import Callable, Mapping
 from copy import copy
@@ -24,28 +25,30 @@ from quorate.worker.context import GiveUp
 from quorate.worker.handler import Handler
 from quorate.worker.session.actions import Object
 from quorate.worker.steps.core.journal import (
-    MARKS_SEPARATOR,
     Journal,
     base_of,
     is_explicit_step,
     is_handler_step,
 )
-from quorate.worker.steps.kinds import Call, Single, StepsChanged
-from quorate.worker.steps.matching import inputs, marks
-from quorate.worker.steps.matching.changes import Changes, family_of
+from quorate.worker.steps.core.phases import Phases
+from quorate.worker.steps.kinds import Call, Note, Single, StepsChanged
+from quorate.worker.steps.matching import given, inputs
 from quorate.worker.steps.matching.inputs import keyed
-from quorate.worker.steps.matching.objects import Objects
+from quorate.worker.steps.matching.record import Record
 from quorate.worker.steps.patches import PatchAnswers
 from quorate.worker.steps.versions import Rules
 
-REMEDIES = (
-    "Loop over sorted(…), give each item a step name of its own, or pass the item as an argument"
-    ' with the option match_steps="inputs"'
+_OF_MIX_UP = (
+    'Loop over sorted(…), or pass the item as an argument with the option match_steps="inputs".'
+    " Only that option helps a workflow that has begun. If the inputs do not say which item it is,"
+    ' give the task match_steps="number"'
 )
-_IN_FLIGHT = (
-    "Only the last of these helps a workflow that has begun: new names would repeat its steps. If"
-    ' the inputs do not say which item it is, give the task match_steps="number"'
+_OF_CHANGED = (
+    "Take what differs between runs, such as the rows of a query or a fresh id, from a step, and"
+    " put a change of the code behind context.patched. If it is the same call all the same, give"
+    ' the task match_steps="number"'
 )
+_DIGITS = re.compile(r"\d+")
 _OF_OTHER_INPUTS = (
     "That is harmless if new code has changed its arguments or their fields. If it is in a loop,"
     " make sure that the order is the same in each run"
@@ -62,21 +65,28 @@ class Matching:
     _has_loaded = False
     _has_differences = False
     lacks_key = False  # Whether the run cannot tell which saved step is which.
+    changed: StepsChanged | None = None  # For the first step with other inputs than it had.
 
     def __init__(
-        self, journal: Journal, lease: Object, rules: Rules, warn: Callable[[str], None]
+        self,
+        journal: Journal,
+        lease: Object,
+        rules: Rules,
+        phases: Phases,
+        warn: Callable[[str], None],
     ) -> None:
         self.made_steps: dict[str, Single] = {}
         self.objections: list[Callable[[], tuple[str, str] | None]] = []  # See `conditions.py`.
         self.patches = PatchAnswers(journal, self.made_steps, lease)
         # "inputs", "number", or None for the default: by number, but checked against the inputs.
         self.mode: str | None = lease.get("match_steps") if rules.compares_inputs else "number"
-        self.renamed: Mapping[str, str] = lease.get("renamed_steps") or {}  # From old names to new.
+        # From former names to today's, or to None for a step that is gone.
+        self.renamed: Mapping[str, str | None] = lease.get("renamed_steps") or {}
+        self.record = Record(journal, self.made_steps, phases)
         self._journal = journal
-        self._has_marks = rules.marks_steps
-        self._checks_marks = self.mode != "number"  # Also if `load` changes the mode.
-        self._changes = Changes(journal, self.made_steps)
-        self._objects = Objects()
+        self._follows_record = rules.follows_record
+        self._checks_inputs = rules.follows_record and self.mode != "number"
+        self._has_completed = lease.get("status") == "completed"  # Only in an export.
         self._saved = journal.steps
         self._salt = lease["id"]
         self._warn = warn
@@ -101,6 +111,12 @@ class Matching:
             self.patches.load()
         if self._journal.is_by_inputs:  # Matching by number would run its steps again.
             self.mode = "inputs"
+        removed = {former for former, new in self.renamed.items() if new is None}
+        for name in (key.removeprefix(BEGUN_PREFIX) for key in self._saved) if removed else ():
+            if base_of(name) in removed:
+                self.made_steps[name] = Note(name)
+        if self._follows_record and self._saved:
+            self.record.load(removed, has_completed=self._has_completed)
         for step in self._early:
             self._match(step)
         self._early.clear()
@@ -108,10 +124,9 @@ class Matching:
 
     def add(self, step: Single) -> None:
         """Note a step that the handler has made. This gives it the name under which it is saved."""
-        if step.kind != "sleep" and (self.mode != "number" or self._journal.is_by_inputs):
-            step.inputs = inputs.digest(self._salt, step.call)
-            if self._has_marks:
-                step.marked = marks.Marked(self._salt, step, self._objects)
+        has_digest = self._follows_record or self.mode != "number" or self._journal.is_by_inputs
+        if step.kind != "sleep" and has_digest:
+            step.inputs = self._plain_digest(step, step.given or step.call)
         if self._has_loaded:
             self._match(step)
         else:
@@ -125,14 +140,30 @@ class Matching:
         if step.name in self._unreached:
             saved = self._saved.get(step.name)
             is_same = saved is None or step.inputs in (None, saved.inputs or step.inputs)
+            if self._follows_record:  # Its digest does not tell two functions apart.
+                is_same &= step.is_alert or step.is_of_agent
             # 1. An earlier run has saved a compensation, such as `mail#1` in an `except` block.
             # 2. This run does not enter that block, so an ordinary mail gets the same name.
-            # 3. If its inputs differ, it does not show that the run has come to the compensation.
+            # 3. If it is another call, it does not show that the run has come to the compensation.
             if step.compensates or is_same:
                 del self._unreached[step.name]
 
-    def conflict(self) -> GiveUp | None:
-        """Why the run must have no new effect, unless it makes further saved steps first."""
+    @property
+    def is_ordered(self) -> bool:
+        """Whether the run must make the saved steps on its way, and not only by its end."""
+        return self.mode != "inputs"
+
+    def holds_back(self, position: float) -> bool:
+        """Whether the run must make a saved step before it goes on to *position*."""
+        is_held = self.is_ordered and self.record.unmade(position) is not None
+        self.record.is_holding |= is_held
+        return is_held
+
+    def conflict(self, *, is_last: bool = False) -> GiveUp | None:
+        """Why the run must have no new effect, unless it makes further saved steps first.
+
+        With *is_last*, that effect is to complete or to restart the task.
+        """
         if self._has_differences and (mixed := self.mix_up()):
             return mixed
         if self.patches.is_used and (other_path := self.patches.conflict()):
@@ -141,7 +172,8 @@ class Matching:
             for objection in self.objections:
                 if reason := objection():
                     return StepsChanged(*reason)
-            return self._changes.changed or self._changes.repetition() or self._changes.mix_up()
+            is_due = self.record.pending and (is_last or self.is_ordered)
+            return self.changed or (self.record.conflict() if is_due else None)
         first, last = next(iter(self._unreached)), next(reversed(self._unreached))
         saved = self._saved.get(last)
         how = "completed" if saved is not None and saved.status == "completed" else "not completed"
@@ -152,11 +184,6 @@ class Matching:
             f" was undone. If nothing was undone, name {first!r} there, and make that step inside"
             " `with context.compensating(False):`"
         )
-
-    @property
-    def checks_places(self) -> bool:
-        """Whether `places.py` applies. Either option of `match_steps` allows another order."""
-        return self._has_marks and self.mode is None
 
     @property
     def unreached(self) -> str | None:
@@ -187,36 +214,19 @@ class Matching:
         """
         while self._has_differences and self._mismatches:
             step, is_saved = self._mismatches[-1]
-            for name in self._by_family.get((family_of(step.name), step.inputs), ()):
+            for name in self._by_family.get((_family_of(step.name), step.inputs), ()):
                 if self._has_taken(step, name, is_saved=is_saved):
                     how = f"has the inputs with which {name!r} was saved, so the order has changed"
-                    remedy = step.remedy or f"{REMEDIES}. {_IN_FLIGHT}"
-                    return StepsChanged(step.name, f"{how}. {remedy}")
+                    return StepsChanged(step.name, f"{how}. {step.remedy or _OF_MIX_UP}")
             self._mismatches.pop()
         return None
 
-    @property
-    def changed(self) -> StepsChanged | None:
-        """The error for the first step that has other values than it was saved with."""
-        return self._changes.changed
-
-    def first_unmade(self) -> str | None:
-        """A saved step that this run has not made."""
-        unmade = (name for name in self._saved if name not in self.made_steps)
-        return next(filter(is_handler_step, unmade), None)
-
-    def missed_step(self) -> GiveUp | None:
-        """The error for a run that had to come to each saved step, and has not."""
-        if (name := self.first_unmade()) is None:
-            return None
-        return GiveUp(
-            f"a replay did not reach the saved step {name!r}: the code between steps must"
-            " depend only on the task's data and on the results of steps"
-        )
-
     def warn_of_changed_inputs(self) -> None:
         """Warn if the handler has returned, and a step may have run under two names."""
-        if self.mode == "inputs" and (name := self.first_unmade()):
+        if self.is_ordered or self._follows_record:
+            return
+        unmade = (name for name in self._saved if name not in self.made_steps)
+        if name := next(filter(is_handler_step, unmade), None):
             self._warn(
                 f"the step {base_of(name)!r} was saved with inputs that the last run did not give"
                 ' it. With match_steps="inputs", a step runs again whenever its inputs change'
@@ -242,7 +252,6 @@ class Matching:
         """Forget the steps of the run, which has ended."""
         self.made_steps.clear()
         self._mismatches.clear()
-        self._objects = Objects()
 
     def _match(self, step: Single) -> None:
         """Give *step* the digest and the name under which it is saved, and note any mismatch."""
@@ -258,42 +267,53 @@ class Matching:
         elif self.renamed:
             step.name = self._saved_name(step.name)
         self.made_steps[step.name] = step
+        if step.inputs is not None:
+            # The cluster resumes a child whose text is equal, even if its class has new fields.
+            if self._journal.resumable.get(step.name) == step.inputs:
+                step.suffix = self._journal.suffixes[step.name]
+            if self.mode != "number":
+                self._compare(step, has_former_fields=step.inputs != digest)
+        if step.compensates or step.is_awaited:
+            self.reach(step)
+
+    def _compare(self, step: Single, *, has_former_fields: bool) -> None:
+        """Note whether *step* has the inputs with which it was saved, or had begun."""
         saved = self._saved.get(step.name)
-        self._match_marks(step, has_former_fields=step.inputs != digest)
-        differs = False
-        if self.mode != "number" and step.inputs is not None:
-            differs = saved is not None and saved.inputs not in (None, step.inputs)
-            if differs or saved is None:
-                self._mismatches.append((step, differs))
-        if differs:
+        if saved is None:
+            self._mismatches.append((step, False))
+            # The cluster itself decides what becomes of a child that a resume finds changed.
+            if step.kind == "function" and self._follows_record:
+                saved = self._saved.get(BEGUN_PREFIX + step.name)
+        if saved is None or saved.inputs in (None, step.inputs):
+            return
+        if step.name in self._saved:
+            self._mismatches.append((step, True))
             self._has_differences = True
-        if differs and not self.changed:
+        # The text of an exception that is not saved may differ, and so may that of a retry.
+        has_error = step.is_alert or step.compensates == AFTER_EXCEPTION
+        if self._checks_inputs and not (has_error or has_former_fields or step.follows_agent):
+            self.changed = self.changed or self._error_of_changed(step)
+        elif not self.changed:
             self._warn(
                 f"a replay gave the step {base_of(step.name)!r} other inputs than it was saved"
                 f" with. {_OF_ALERT if step.is_alert else _OF_OTHER_INPUTS}. If only a fresh id or"
                 ' the like differs, the option match_steps="number" ends the check'
             )
-        if step.compensates or step.is_awaited:
-            self.reach(step)
 
-    def _match_marks(self, step: Single, *, has_former_fields: bool) -> None:
-        step.sent_inputs, marked = step.inputs, step.marked
-        if step.inputs is None or marked is None:
-            return
-        text = ".".join(marked.marks.beside(step.inputs))
-        # The cluster resumes a child whose text is equal, although its class may have new fields.
-        if self._journal.resumable.get(step.name) == step.inputs:
-            text = self._journal.marks[step.name]
-        step.sent_inputs = f"{step.inputs}{MARKS_SEPARATOR}{text}".rstrip()
-        if self._checks_marks and not step.is_of_agent:
-            # The text of an exception that is not saved may differ, and so may that of a retry.
-            has_error = step.is_alert or step.compensates == AFTER_EXCEPTION
-            may_differ = has_error or has_former_fields or step.follows_agent
-            self._changes.add(step, marked, text, may_differ=may_differ)
+    def _error_of_changed(self, step: Single) -> StepsChanged:
+        call, is_secret = step.given or step.call, step.key_id is not None
+        listed = given.listed(call, step.resource_ids(), is_secret=is_secret)
+        how = f"has other inputs than it was saved with; they are now ({listed}). {_OF_CHANGED}"
+        if step.name not in self._saved:
+            how += (
+                ". Its earlier attempts may have had their effect. If you know that they had none,"
+                f" use `quorate resume ID --from {base_of(step.name)!r} --new-keys`"
+            )
+        return StepsChanged(step.name, how)
 
     def _former_names(self, name: str) -> list[str]:
         base, _, number = name.rpartition("#")
-        today = self.renamed.get(base, base)
+        today = self.renamed.get(base) or base
         return [f"{former}#{number}" for former, new in self.renamed.items() if new == today]
 
     def _saved_name(self, name: str) -> str:
@@ -326,7 +346,7 @@ class Matching:
         if base in self._unexplained and not self._may_resume(step):
             return
         # A fresh id would cost each step all guesses. Matching by inputs cannot afford a miss.
-        if not self._find_saved(step, step.call) and self.mode != "inputs":
+        if not self._find_saved(step, step.given or step.call) and self.mode != "inputs":
             self._unexplained.add(base)
 
     def _may_resume(self, step: Single) -> bool:
@@ -341,13 +361,22 @@ class Matching:
         """Give *step* this *call* and its saved digest, if it has one with or without fields."""
         for added in chain([inputs.NO_FIELDS], inputs.guess_added(call, is_exact=False)):
             if (digest := self._digest(step, call, added)) in self._saved_inputs:
-                step.call, step.inputs = call, digest
+                step.inputs = digest
+                if step.kind == "task":
+                    step.call = call
                 self._former[self._digest(step, call)] = digest
                 return True
         return False
 
     def _digest(self, step: Single, call: Call, added: inputs.Fields = inputs.NO_FIELDS) -> str:
-        return self._form(step, inputs.digest(self._salt, call, added))
+        return self._form(step, self._plain_digest(step, call, added))
+
+    def _plain_digest(
+        self, step: Single, call: Call, added: inputs.Fields = inputs.NO_FIELDS
+    ) -> str:
+        if self._follows_record:
+            return given.digest(self._salt, call, step.resource_ids(), added)
+        return inputs.digest(self._salt, call, added)
 
     def _form(self, step: Single, digest: str) -> str:
         """The digest as it is saved: with or without a key."""
@@ -364,7 +393,7 @@ class Matching:
 
     def _saved_exact(self, step: Single, exact: str) -> str:
         """The exact digest under which earlier code has saved *step*, or else *exact*."""
-        known, call = self._exact_digests, step.call
+        known, call = self._exact_digests, _as_made(step)
         if exact not in known and self._journal.is_by_inputs and self._has_unmade():
             guesses = inputs.guess_added(call, is_exact=True)
             digests = (inputs.exact_digest(self._salt, call, added)[0] for added in guesses)
@@ -396,17 +425,17 @@ class Matching:
         # If several steps of the loop have the inputs of *other*, they identify no item.
         alike = (made for made in self.made_steps.values() if made.inputs == other.inputs)
         return not any(
-            twin is not other and family_of(twin.name) == family_of(name) for twin in alike
+            twin is not other and _family_of(twin.name) == _family_of(name) for twin in alike
         )
 
     def _has_changed(self, step: Single) -> bool:
-        digest = self._digest(step, step.call)
+        digest = self._digest(step, step.given or step.call)
         return self._former.get(digest, digest) != step.inputs
 
     def _name_by_inputs(self, step: Single) -> str:
         """Count this call, and name it `base#digest-count`, unless it was saved by number."""
         base = base_of(step.name)
-        exact, has_left_out = inputs.exact_digest(self._salt, step.call)
+        exact, has_left_out = inputs.exact_digest(self._salt, _as_made(step))
         exact = self._saved_exact(step, self._form(step, exact))
         self._uses[base, exact] += 1
         if has_left_out and self._uses[base, exact] > 1:
@@ -452,14 +481,14 @@ class Matching:
         by_inputs = defaultdict(list)
         for name in sorted(numbered, key=lambda name: (len(name), name)):
             base = base_of(name)
-            by_inputs[self.renamed.get(base, base), by_name[name]].append(name)
+            by_inputs[self.renamed.get(base) or base, by_name[name]].append(name)
         return by_inputs
 
     @cached_property
     def _by_family(self) -> dict[tuple[str, str | None], list[str]]:
         by_family = defaultdict(list)
         for name, saved in self._saved.items():
-            by_family[family_of(name), saved.inputs].append(name)
+            by_family[_family_of(name), saved.inputs].append(name)
         return by_family
 
     def _compensations(self) -> dict[str, None]:
@@ -479,3 +508,13 @@ class Matching:
             if step.compensates not in (None, CLEANUP) and step.kind != "sleep"
             if step.compensates == AFTER_EXCEPTION or step.added > went_on
         }
+
+
+def _family_of(name: str) -> str:
+    """What the names of one loop have in common, even if they count its turns."""
+    return _DIGITS.sub("", base_of(name))
+
+
+def _as_made(step: Single) -> Call:
+    """The call of *step*. While the journal was loading, the handler may have changed its data."""
+    return step.call if step.copies is None else step.copies.for_attempt()

@@ -30,7 +30,6 @@ from quorate.worker.session.actions import Object
 from quorate.worker.steps.core.journal import base_of
 from quorate.worker.steps.interpreter import blocks
 from quorate.worker.steps.kinds import Part, Single, Wait
-from quorate.worker.steps.running import arguments
 from quorate.worker.steps.running.functions import Ended, FunctionRun, call_on, failure_fields
 from quorate.worker.steps.running.waiters import Waiter
 
@@ -265,8 +264,6 @@ class Attempts:
     def _start(self, function: FunctionRun) -> None:
         step = function.step
         function.has_started = True
-        if step.marked is not None and step.marked.watched and step.snapshot is None:
-            arguments.watch(step, step.marked.watched)
         function.view.attempt = self._attempt_of(step)
         function.view.max_attempts = step.options.get("max_attempts", self._attempts_max)
         if not self._replay.rules.has_step_attempts:
@@ -349,8 +346,6 @@ class Attempts:
             is_cancelled = replay.phases.cancellation == "cancelling" and not step.compensates
             if isinstance(ended, Completed) and not has_noticed:
                 replay.returned(step, ended.result, ended.size)
-                if step.snapshot is not None:
-                    arguments.check(step, step.snapshot, has_completed=True)
             elif function.has_timed_out:
                 seconds = step.options["timeout"]
                 self._on_error(function, TimeoutError(f"the step took more than {seconds:g} s"))
@@ -389,8 +384,6 @@ class Attempts:
                 fields = {"error": fields["error"]}
             replay.gave_up(step, {**fields, **mark}, len(str(fields)))
             self._log(function, error, is_final=True)
-            if step.snapshot is not None:
-                arguments.check(step, step.snapshot, has_completed=False)
             return
         with contextlib.suppress(Exception):  # The exception may be immutable.
             error.add_note(f"in step {step.name!r}")

@@ -1,182 +1,220 @@
-"""Keeps a step's function from seeing what the handler does after `context.step`. It does no I/O.
+"""Finds the values that a run gives to a step's function, and replaces them. It does no I/O.
 
 A step starts later than it is made, for example after the loop that has made it. So an inner
-function gets variables of its own. Data may be too large to copy, so a change to it fails the task.
+function of the handler gets variables of its own, with the values that they have now.
 """
 
 from __future__ import annotations
 
 import asyncio
-import dis
-from functools import WRAPPER_ASSIGNMENTS, cached_property, lru_cache, partial
-from types import BuiltinMethodType, CellType, CodeType, FrameType, FunctionType
+import inspect
+import traceback
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from functools import WRAPPER_ASSIGNMENTS, cached_property, partial
+from types import (
+    BuiltinMethodType,
+    CellType,
+    CodeType,
+    FrameType,
+    FunctionType,
+    MethodType,
+    ModuleType,
+)
 from typing import Any
 
 from quorate.conversion.copies import SCALARS
-from quorate.worker.context import GiveUp
-from quorate.worker.steps.core.journal import base_of
+from quorate.worker.context import _awaited_as_current, as_current
 from quorate.worker.steps.interpreter import blocks
-from quorate.worker.steps.kinds import Call, Part, Single
-from quorate.worker.steps.matching import callers, inputs, marks
-from quorate.worker.steps.running import arguments
+from quorate.worker.steps.kinds import Call
+from quorate.worker.steps.plain_data import is_unchangeable
 
-_CODES_MAX = 1_024
-_NO_VALUE = object()
-
-
-def bind(step: Single) -> None:
-    """Bind the call of a new function. Call it while the code that makes *step* is on the stack."""
-    work, args, kwargs = step.call
-    is_global = type(work) is FunctionType and "<" not in work.__qualname__
-    if is_global and SCALARS.issuperset(map(type, (*args, *kwargs.values()))):
-        return
-    workflow, replay = step.workflow, step.workflow.replay
-    is_by_number = replay.phases.steps != "loading" and replay.matching.mode != "inputs"
-    if is_by_number and (saved := replay.saved.get(step.name)) and saved.position is not None:
-        return  # Its function will not run.
-    binder = _Binder(None if workflow.engine is None else workflow.engine.branches.root)
-    step.call = binder.call(step.call)
-    if workflow.engine is not None:
-        step.variables = binder.cells + [cell for _, cell, _ in binder.shared]
-        copies = arguments.first_copies(step, binder.values)
-        step.is_result_dropped = bool(copies) and callers.drops_result()
-        if copies or binder.shared:
-            workflow.prepared[step] = copies, binder.shared
+_CALLING_IN_TESTS = (as_current.__code__, _awaited_as_current.__code__)
+_OF_NONLOCAL = (
+    "assigns the handler's variable {!r} with nonlocal, which a replay would not: return the new"
+    " value, and assign it in the handler"
+)
+_OF_HIDDEN = (
+    "gets a lambda or an inner function that is compiled or cached, so it could see later values of"
+    " the handler's variables: pass a function from the top of a module, and its arguments"
+)
 
 
-def check(awaited: Part) -> None:
-    """Fail the task if the handler has changed the inputs of a step before this first wait."""
-    workflow = awaited.workflow
-    for step in awaited.singles():
-        copies, shared = workflow.prepared.pop(step, ((), ()))
-        changes = [
-            f"a {type(part).__name__} of it has changed: give it a copy, or only its own item"
-            for part, _, before in copies
-            if arguments.differs(part, before) and not arguments.has_only_new_keys(part, before)
-        ] + [
-            f"its variable {name!r} has changed: bind that, as in `lambda {name}={name}: …`"
-            for name, cell, value in shared
-            if _value_of(cell) is not value
-        ]
-        if changes and workflow.replay.phases.lease != "ended":
-            text = f"the step {base_of(step.name)!r} starts only when you wait for it, and by then"
-            with workflow.lock:
-                workflow.replay.fail(GiveUp(f"{text} {changes[0]}"))
-
-
-class _Binder:
-    """Copies the inner functions of one call, each with the present values of its variables."""
+class RunningCode:
+    """The functions of a run that have not returned. Create it while they are on the stack."""
 
     def __init__(self, root: object) -> None:
+        """*root* is the handler's asyncio task or thread. A test's own `Context` has none."""
         self._root = root
+
+    def around(self, inner: CodeType) -> list[CodeType]:
+        """Those that have the function *inner* inside them."""
+        if "<" not in (name := inner.co_qualname):  # `<lambda>` or `<locals>`.
+            return []
+        in_file = (code for code in self._codes if code.co_filename == inner.co_filename)
+        return [code for code in in_file if name.startswith(f"{code.co_qualname}.")]
+
+    def is_beside(self, inner: FunctionType) -> bool:
+        """Whether one of them is defined beside *inner*, as a handler may be in a test."""
+        outer = inner.__qualname__.rpartition(".")[0] + "."
+        return any(code.co_qualname.startswith(outer) for code in self._codes)
+
+    @cached_property
+    def _codes(self) -> list[CodeType]:
+        frames = blocks.of_caller() if self._root else _frames_in_test()
+        if isinstance(self._root, asyncio.Task):  # A branch may use the handler's variables.
+            frames += blocks.of_task(self._root)
+        return [frame.f_code for frame in frames]
+
+
+class Binding:
+    """A copy of a call, in which *replace* has been applied to each value of the run.
+
+    These are the arguments, the object of a method, and the handler's variables in an inner
+    function. With *shares_assigned*, a variable that any code assigns with `nonlocal` is left out.
+    """
+
+    mistake: str | None = None  # Why a replay could differ, as the rest of a sentence.
+
+    def __init__(
+        self,
+        call: Call,
+        running: RunningCode,
+        replace: Callable[[Any], Any] = lambda value: value,
+        *,
+        shares_assigned: bool = False,
+    ) -> None:
+        self.running = running
+        self.values: list[tuple[str, Any]] = []  # Each has its name, unless it is positional.
+        self._replace = replace
+        self._shares_assigned = shares_assigned
         self._functions: dict[FunctionType, FunctionType] = {}
-        self.values: list[Any] = []  # All else that the call gets from the run.
-        self.shared: list[tuple[str, CellType, Any]] = []  # The variables that it cannot copy.
-        self.cells: list[CellType] = []  # The other ways in which it reaches the handler's data.
+        self.call = self._call(*call)
 
-    def call(self, call: Call) -> Call:
-        work, args, kwargs = call
-        if type(work) is not partial and not self._definers(work):
-            self._note_wrapped(work)
-        named = dict(zip(kwargs, map(self._bound, kwargs.values()), strict=True))
-        return self._bound(work), tuple(map(self._bound, args)), named
+    def _call(self, work: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Call:
+        work, args = self._value("self", work), tuple(self._value("", each) for each in args)
+        return work, args, {name: self._value(name, each) for name, each in kwargs.items()}
 
-    def _bound(self, value: Any) -> Any:
-        if type(value) is partial:
-            work, args, kwargs = self.call((value.func, value.args, value.keywords))
+    def _value(self, name: str, value: Any) -> Any:
+        kind = type(value)
+        if kind is FunctionType:
+            return self._function(value)
+        if kind is partial:
+            work, args, kwargs = self._call(value.func, value.args, value.keywords)
             other = partial(work, *args, **kwargs)
             vars(other).update(vars(value))
             return other
-        if definers := self._definers(value):
-            return self._functions.get(value) or self._copy(value, definers)
-        if type(value) is BuiltinMethodType and self._is_local_data(value.__self__):
-            self.cells.append(CellType(value.__self__))
-        self.values.append(value)
-        return value
+        if kind is MethodType or kind is BuiltinMethodType:
+            return self._method(value)
+        if kind not in SCALARS and callable(value) and (other := self._wrapper(value)) is not value:
+            return other
+        self.values.append((name, replaced := self._replace(value)))
+        return replaced
 
-    def _copy(self, function: FunctionType, definers: list[CodeType]) -> FunctionType:
-        code, defaults = function.__code__, function.__defaults__
-        self.values += (*(defaults or ()), *(function.__kwdefaults__ or {}).values())
-        variables = _variables(function, definers)
-        if not variables:
-            return function
-        assigned = _nonlocal_in(code).union(*map(_nonlocal_in, definers))
-        own = {name: CellType() for name, _, _ in variables if name not in assigned}
-        cells = tuple(map(own.get, code.co_freevars, function.__closure__ or ()))
-        other = FunctionType(code, function.__globals__, None, defaults, cells)
-        for attribute in (*WRAPPER_ASSIGNMENTS, "__dict__", "__kwdefaults__"):
-            setattr(other, attribute, getattr(function, attribute))
-        self._functions[function] = other  # First, because it may be one of its own variables.
-        for name, cell, value in variables:
-            if name in own:
-                own[name].cell_contents = self._bound(value)
-                if type(value) not in SCALARS and marks.is_data(value):
-                    self.cells.append(own[name])
-            else:
-                self.shared.append((name, cell, value))
-                self.values.append(value)
+    def _method(self, method: Any) -> Any:
+        if method.__self__ is None or issubclass(type(method.__self__), ModuleType | type):
+            return method
+        owner = self._replace(method.__self__)
+        self.values.append(("self", owner))
+        if type(method) is MethodType:
+            return MethodType(self._wrapped(method.__func__), owner)
+        return method if owner is method.__self__ else getattr(owner, method.__name__)
+
+    def _function(self, function: FunctionType) -> FunctionType:
+        if function in self._functions:
+            return self._functions[function]
+        self._functions[function] = function
+        if definers := self.running.around(function.__code__):
+            return self._inner_function(function, definers)
+        if "<" in function.__qualname__ and not self.running.is_beside(function):
+            # A function such as `charger_of(customer)` may have returned it, or it may outlive the
+            # run. So only those of its variables count that nothing can change.
+            assigned = blocks.nonlocal_in(function.__code__)
+            fixed = (each for each in _variables(function) if is_unchangeable(each[1]))
+            self.values += [(name, value) for name, value in fixed if name not in assigned]
+        # Of other code, such as a decorator, only the handler's functions inside it are replaced.
+        inner = {name: self._wrapped(value) for name, value in _variables(function)}
+        cells = {
+            name: CellType(inner[name])
+            for name, value in _variables(function)
+            if inner.get(name, value) is not value and type(value) not in SCALARS
+        }
+        return self._with_cells(function, cells) if cells else function
+
+    def _inner_function(self, function: FunctionType, definers: list[CodeType]) -> FunctionType:
+        code = function.__code__
+        # The other variables outlive the run, such as those of a test around the handler.
+        own = {
+            name for name in code.co_freevars if any(name not in at.co_freevars for at in definers)
+        }
+        if own and self._shares_assigned:
+            own -= blocks.nonlocal_in(code).union(*map(blocks.nonlocal_in, definers))
+        elif own and (assigned := own & blocks.nonlocal_in(code)):
+            self.mistake = _OF_NONLOCAL.format(min(assigned))
+        variables = {name: value for name, value in _variables(function) if name in own}
+        cells = {name: CellType() for name in variables}
+        other = self._with_cells(function, cells)  # First, because it may be one of its variables.
+        for name, value in variables.items():
+            cells[name].cell_contents = self._value(name, value)
+        if defaults := function.__defaults__:
+            names = code.co_varnames[code.co_argcount - len(defaults) : code.co_argcount]
+            other.__defaults__ = tuple(map(self._value, names, defaults))
+        if named := function.__kwdefaults__:
+            other.__kwdefaults__ = {name: self._value(name, each) for name, each in named.items()}
         return other
 
-    def _note_wrapped(self, work: Any) -> None:
-        """Note the variables of a function inside a wrapper, such as that of `sync_to_async`."""
-        for inner in (getattr(work, "__wrapped__", None), *inputs.captured(work)):
-            if definers := self._definers(inner):
-                variables = _variables(inner, definers)
-                self.shared += variables
-                self.values += (value for _, _, value in variables)
+    def _with_cells(self, function: FunctionType, cells: dict[str, CellType]) -> FunctionType:
+        code = function.__code__
+        closure = tuple(map(cells.get, code.co_freevars, function.__closure__ or ()))
+        other = FunctionType(code, function.__globals__, None, function.__defaults__, closure)
+        for attribute in (*WRAPPER_ASSIGNMENTS, "__dict__", "__kwdefaults__"):
+            setattr(other, attribute, getattr(function, attribute))
+        self._functions[function] = other
+        return other
 
-    def _definers(self, value: Any) -> list[CodeType]:
-        """The code of the run that has the function *value* inside it."""
-        if type(value) is not FunctionType or "<" not in (name := value.__qualname__):
-            return []
-        return [code for code in self._running if name.startswith(f"{code.co_qualname}.")]
+    def _wrapped(self, value: Any) -> Any:
+        """*value*, which belongs to other code, with the handler's functions in it replaced."""
+        if type(value) is FunctionType:
+            return self._function(value)
+        return self._wrapper(value) if callable(value) else value
 
-    def _is_local_data(self, value: Any) -> bool:
-        """Whether it is the data of a variable of the run. A parameter may have a global list."""
-        return marks.is_data(value) and any(
-            local is value and name not in _given_to(frame.f_code)
-            for frame in self._frames()
-            for name, local in frame.f_locals.items()
-        )
-
-    @cached_property
-    def _running(self) -> list[CodeType]:
-        # Kept frames would form a cycle, and raise the counts of references in `arguments.py`.
-        return [frame.f_code for frame in self._frames()]
-
-    def _frames(self) -> list[FrameType]:
-        frames = blocks.of_caller()
-        if isinstance(self._root, asyncio.Task):  # A branch may use the handler's variables.
-            frames += blocks.of_task(self._root)
-        return frames
-
-
-def _variables(function: Any, definers: list[CodeType]) -> list[tuple[str, CellType, Any]]:
-    """Those that have a value, except the ones that outlive the run."""
-    cells = zip(function.__code__.co_freevars, function.__closure__ or (), strict=True)
-    return [
-        (name, cell, value)
-        for name, cell in cells
-        if (value := _value_of(cell)) is not _NO_VALUE
-        if not all(name in code.co_freevars for code in definers)
-    ]
+    def _wrapper(self, wrapper: Any) -> Any:
+        """Replace the handler's function in a callable object, such as one of `sync_to_async`."""
+        kind = type(wrapper)
+        if kind is MethodType or issubclass(kind, type):
+            return wrapper
+        attributes = getattr(wrapper, "__dict__", {})
+        if (inner := attributes.get("__wrapped__")) is None:
+            if _is_compiled_inner(wrapper):
+                self.mistake = _OF_HIDDEN
+            return wrapper
+        if (bound := self._wrapped(inner)) is inner:
+            return wrapper
+        try:
+            other = object.__new__(kind)
+        except TypeError:  # It is written in C, and keeps the function where it cannot be replaced.
+            self.mistake = _OF_HIDDEN
+            return wrapper
+        vars(other).update({key: bound if at is inner else at for key, at in attributes.items()})
+        return other
 
 
-def _given_to(code: CodeType) -> tuple[str, ...]:
-    """The variables whose values come from other code."""
-    return code.co_freevars + code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]
+def _frames_in_test() -> list[FrameType]:
+    """The callers up to the handler that a test has called, without the test itself."""
+    frames = [frame for frame, _line in traceback.walk_stack(inspect.currentframe())]
+    calls = [frame for frame in frames if frame.f_code in _CALLING_IN_TESTS]
+    return blocks.of_stack(frames[0], calls[-1]) if calls else blocks.of_caller()
 
 
-def _value_of(cell: CellType) -> Any:
-    try:
-        return cell.cell_contents
-    except ValueError:
-        return _NO_VALUE
+def _variables(function: FunctionType) -> Iterator[tuple[str, Any]]:
+    """The variables of outer functions that *function* uses, if they have a value."""
+    for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
+        with suppress(ValueError):
+            yield name, cell.cell_contents
 
 
-@lru_cache(maxsize=_CODES_MAX)
-def _nonlocal_in(code: CodeType) -> frozenset[str]:
-    """The variables that this code, or a function inside it, assigns with `nonlocal`."""
-    stored = (each.argval for each in dis.get_instructions(code) if each.opname == "STORE_DEREF")
-    inner = (_nonlocal_in(each) for each in code.co_consts if type(each) is CodeType)
-    return frozenset(code.co_freevars).intersection(stored).union(*inner)
+def _is_compiled_inner(function: Any) -> bool:
+    """Whether Cython, Nuitka or mypyc has compiled it, from a `lambda` or an inner function."""
+    kind = type(function)
+    is_inner = hasattr(kind, "__code__") and "<" in getattr(function, "__qualname__", "")
+    return is_inner or hasattr(kind, "__mypyc_env__")

@@ -63,17 +63,17 @@ def of_handler(engine: Engine, error: BaseException | None) -> Suspended | BaseE
                 f"the handler returned without waiting for step {step.name!r}, which never"
                 " started: await it, or call its result() in a plain handler"
             )
-    # 1. An earlier run has begun to compensate, or has taken another path of a patch.
+    # 1. An earlier run has saved further steps, for example on the other path of an `if`.
     # 2. This run passes those steps by, and returns without a new step that would be held back.
     # 3. So this is the last chance to keep the task from completing.
-    return conflict(engine)
+    return replay.matching.conflict(is_last=True)
 
 
 def of_restart(engine: Engine) -> Suspended | GiveUp:
     """The ending of a run whose handler has asked to restart."""
     fields = {**(engine.replay.restart or {}), "read": dict(engine.replay.read)}
     # A restart discards the saved steps, and with them the proof of a conflict.
-    return conflict(engine) or Suspended("restart", fields)
+    return engine.replay.matching.conflict(is_last=True) or Suspended("restart", fields)
 
 
 def of_failed_attempt(engine: Engine) -> BaseException | None:
@@ -86,13 +86,6 @@ def of_failed_attempt(engine: Engine) -> BaseException | None:
     engine.link.tell("blame", {"step": step.name, "cursor": cursor})
     replay.fail(error)
     return error
-
-
-def conflict(engine: Engine) -> GiveUp | None:
-    """Why the run must not end well. In a test of replays, it must come to each saved step."""
-    matching, is_running = engine.replay.matching, engine.phases.handler == "running"
-    is_strict = engine.shared.replays and not (matching.mode == "inputs" and is_running)
-    return matching.conflict() or (matching.missed_step() if is_strict else None)
 
 
 def suspension(engine: Engine, ending: Suspended) -> Suspended:
@@ -140,4 +133,4 @@ def _after_cancel(engine: Engine, error: BaseException | None) -> BaseException 
         return error
     # 1. An earlier run has begun to compensate, and this one has not come to those steps.
     # 2. That compensation may be half done, so the task must not end as if all were undone.
-    return engine.replay.matching.conflict() or error
+    return engine.replay.matching.conflict(is_last=error is None) or error

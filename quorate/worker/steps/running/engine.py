@@ -30,6 +30,7 @@ from quorate.worker.steps.running import endings
 from quorate.worker.steps.running.attempts import Attempts
 from quorate.worker.steps.running.cancels import Cancels
 from quorate.worker.steps.running.functions import call_on, calling_step, check_caller
+from quorate.worker.steps.running.patience import Patience
 from quorate.worker.steps.running.saving import Link, Saver, Shared
 from quorate.worker.steps.running.staying import Stay
 from quorate.worker.steps.running.timeouts import Timeouts
@@ -49,9 +50,6 @@ class Ordering(Protocol):
 
     def is_alone(self) -> bool:
         """Whether the caller may have an outcome without regard to other branches."""
-
-    def count_turns(self) -> int | None:
-        """A number that grows whenever the handler's own code runs. None if it may run now."""
 
     def admit(self, waiter: Waiter) -> None:
         """Add a wait that has not ended at once."""
@@ -97,7 +95,7 @@ class Engine:
         self.branches = Branches(root)
         self.cancelled = context.cancelled  # That of the run, also if a function is calling.
         self.attempts = Attempts(self, lease)
-        self.stay = Stay(self.replay, shared, lease)
+        self.stay, self.patience = Stay(self.replay, shared, lease), Patience(lease)
         self.saver = Saver(self)
         self.woken: set[Waiter] = set()  # Their branches have not continued yet.
         self._may_replay = is_resumed(page) or (not is_loaded and context.deliveries > 1)
@@ -159,7 +157,9 @@ class Engine:
             self.schedule()
 
     def restart(self, checkpoint: Any) -> NoReturn:
-        """End the run, and discard its steps."""
+        """End the run, and discard its steps. It must first know all that it had to make."""
+        if self.phases.steps == "loading" and self.replay.rules.follows_record:
+            self.restart_later(checkpoint, self.waiters())
         self._ask_restart(checkpoint)
         self.unwind(self.replay.failure or endings.of_restart(self))
 
@@ -511,12 +511,14 @@ class Engine:
             self.interrupt(missed)  # The root has not passed the cancellation on to these.
         elif not replay.waits:
             self._leave_branches()
+        elif replay.record.pending and self.patience.awaits_record(self, all_wait=bool(branches)):
+            return
         elif replay.show_cancel():
             self.cancelled.clear()
             self.link.tell("spare")
             self._show_cancel()
         else:
-            conflict = endings.conflict(self) or replay.effect
+            conflict = replay.matching.conflict() or replay.effect
             until = AT_ONCE if conflict else replay.until()
             if self.timeouts is not None and not conflict:
                 until = until + self.timeouts.save_all(self.loop.time())

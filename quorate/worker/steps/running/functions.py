@@ -199,9 +199,8 @@ def call_on(loop: asyncio.AbstractEventLoop, function: Callable[..., object], *a
 
 def call_function(step: Single) -> Ended | Awaitable[Any]:
     """Call the function. If it returns something to await, pass that to `await_function`."""
-    function, args, kwargs = step.call
     try:
-        result = function(*args, **kwargs)
+        result = _call(step)
     except BaseException as error:  # noqa: BLE001 - Any exception fails the step.
         return _raisable(error)
     return result if inspect.isawaitable(result) else _completed(step, result)
@@ -209,9 +208,8 @@ def call_function(step: Single) -> Ended | Awaitable[Any]:
 
 async def await_function(step: Single, work: Awaitable[Any] | None) -> Ended:
     """Await *work*, or else a new call of the function."""
-    function, args, kwargs = step.call
     try:
-        result = await (function(*args, **kwargs) if work is None else work)
+        result = await (_call(step) if work is None else work)
     except (asyncio.CancelledError, GeneratorExit):
         raise
     except BaseException as error:  # noqa: BLE001 - Any exception fails the step.
@@ -237,6 +235,11 @@ def failure_fields(error: BaseException) -> Object:
     return fields if failed.exception is None else {**fields, "exception": failed.exception}
 
 
+def _call(step: Single) -> Any:
+    function, args, kwargs = step.call if step.copies is None else step.copies.for_attempt()
+    return function(*args, **kwargs)
+
+
 def _call_inside(step: Single, *, is_moved: bool) -> Ended | Awaitable[Any]:
     ended: Ended | Awaitable[Any] | None = None
     try:
@@ -257,8 +260,8 @@ def _around(step: Single, *, is_moved: bool) -> contextlib.AbstractContextManage
 
 def _completed(step: Single, result: Any) -> Ended:
     replay, annotation = step.workflow.replay, step.returns.annotation
-    if (snapshot := step.snapshot) is not None:
-        snapshot.result = result
+    if result is None and step.copies is not None:
+        step.copies.warn_if_changed(step)
     if replay.rules.keeps_classes and step.kind == "function":
         owner, is_secret = partial(_owner, step), _must_encrypt(step, result)
         return Completed(*saved_results.to_save(result, step.returns, owner, is_secret=is_secret))

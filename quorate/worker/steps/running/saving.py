@@ -84,13 +84,12 @@ class Shared:
     """What the runs of one worker, or of one handler process, have in common."""
 
     loop: asyncio.AbstractEventLoop
-    replays: bool = False  # Whether to replay after each step, as tests may ask.
+    replays: int = 0  # For tests: after how many first steps to replay. True means after all.
     refusal: str | None = None  # Why no workflow may run here: see `self_check.py`.
     cache: JournalCache = field(default_factory=JournalCache)
     branching_types: set[str] = field(default_factory=set)  # Their branches may appear late.
     # Whether a handler has used steps. Until its first run has ended, it may.
     uses_steps: dict[str, bool] = field(default_factory=dict)
-    searched_loops: set[tuple[str, str]] = field(default_factory=set)  # See `hash_order.py`.
     has_free_slot: Callable[[], bool] = bool  # Only a worker knows. The default returns False.
     new_replay: Callable[..., Replay] = Replay  # `node/checking` has one that starts no steps.
 
@@ -228,7 +227,7 @@ class Saver:
         for step, fields, *_ in batch:
             sent = {"name": step.name, **fields}
             steps.append(sent)
-            if step.sent_inputs is not None:
+            if step.inputs or step.suffix:
                 sent["inputs"] = step.sent_inputs
             if step.compensates is not None:
                 # The handler goes on after a restart, so these steps undo nothing.
@@ -276,7 +275,8 @@ class Saver:
                         self.has_added |= entry.wait is not None  # Notes and cancels have no wait.
                     elif entry.is_beginning:
                         self._replay.to_begin.append(entry.step)
-                if self._shared.replays and self.has_added:
+                replays, before = self._shared.replays, len(self._replay.saved) - len(batch)
+                if self.has_added and replays and (replays is True or before < replays):
                     # A running function may end only when its branch learns of another step.
                     self._replay.phases.take("leave" if self._replay.running else "freeze")
             self._request = None

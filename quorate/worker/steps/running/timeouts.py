@@ -5,6 +5,7 @@ Most timeouts never fire. So a sleep is saved only when its time has come, or th
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Iterable
 from typing import cast
@@ -64,7 +65,7 @@ class Timeouts:
         """A run that may be on the wrong path of a patch must leave nothing behind."""
         # 1. A run on the wrong path saves the sleep of a timeout, and is then refused.
         # 2. No run on the right path comes to that sleep, so it would look like a missing step.
-        if not self._order.timeouts:
+        if not self._order.timeouts or self._replay.matching.holds_back(math.inf):
             return False
         return not (self._replay.rules.keeps_one_path and self._replay.patches.conflict())
 
@@ -140,6 +141,7 @@ class Timeouts:
         if timeout.sleep.error is None:
             self._fired += 1
             self._replay.has_shown_failure = True  # Further steps may react to the `TimeoutError`.
+            self._replay.record.failures += 1
             timeout.timer.fire()
         else:
             self.activity.new_timeouts[timeout.timer] = None

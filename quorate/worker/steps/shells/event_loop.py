@@ -15,7 +15,6 @@ from typing import Any, NoReturn, cast
 from quorate.cluster.state_machine.step_values import CLEANUP
 from quorate.worker.context import GiveUp, NotStarted
 from quorate.worker.retry import Retry
-from quorate.worker.session.actions import Object
 from quorate.worker.steps.core.journal import base_of
 from quorate.worker.steps.core.wait_order import Order
 from quorate.worker.steps.errors import is_saved
@@ -29,8 +28,6 @@ from quorate.worker.steps.running.timeouts import Timeout, Timeouts
 from quorate.worker.steps.running.waiters import DeferredCancelFuture, OrderedWaiter, Waiter
 from quorate.worker.steps.shells.threads import UNORDERED_WARNING
 
-MISSING_SECONDS = 2.0  # How long a branch that waits for I/O gets to come to a saved step.
-
 
 class AsyncioShell:
     """A `Shell` for the workflow, an `Ordering` for the engine, and a `Listener` of the loop."""
@@ -38,9 +35,8 @@ class AsyncioShell:
     _awaits_rest = False
     _failure: BaseException | None = None  # The handler's last error, until branches know of it.
     _root_variables: contextvars.Context | None = None  # At the handler's end, for generators.
-    _missing: tuple[str, float] | None = None  # The step that the run waits for, and until when.
 
-    def __init__(self, engine: Engine, root: Task, activity: Activity, lease: Object) -> None:
+    def __init__(self, engine: Engine, root: Task, activity: Activity) -> None:
         self._engine, self._root, self._activity = engine, root, activity
         self.replay, self.phases, self.block = engine.replay, engine.phases, engine.block
         self._order = Order(self.replay)
@@ -48,7 +44,6 @@ class AsyncioShell:
         self._timeouts = engine.timeouts = Timeouts(self.replay, activity, self._order)
         # While `activity.callbacks` equals this, the run is at rest. -1 never equals it.
         self._callbacks_at_rest = -1 if activity.is_late else 0
-        self._patience_seconds = min(MISSING_SECONDS, (lease.get("timeout") or math.inf) / 2)
         is_loading = self.phases.steps == "loading"
         self._has_final_names = not is_loading
         self._may_have_early_patch = is_loading and self.replay.rules.keeps_one_path
@@ -113,11 +108,6 @@ class AsyncioShell:
         return activity.callbacks == self._callbacks_at_rest and not (
             self.replay.waits or activity.tasks or activity.timers or self._cancels.owed
         )
-
-    def count_turns(self) -> int | None:
-        activity = self._activity
-        is_at_rest = activity.callbacks == self._callbacks_at_rest and not self._engine.woken
-        return activity.callbacks if is_at_rest else None
 
     def admit(self, waiter: Waiter) -> None:
         if self.replay.restart is not None and not self._closes_generator(waiter.owner):
@@ -254,6 +244,8 @@ class AsyncioShell:
         replay, order = self.replay, self._order
         while self.phases.lease != "frozen" and replay.failure is None:
             position = order.next_position()
+            if replay.record.pending and replay.matching.holds_back(position):
+                break
             if self._activity.tasks and self._awaits_missing(position):
                 return True
             if position == math.inf:
@@ -272,7 +264,8 @@ class AsyncioShell:
     def _awaits_missing(self, position: float) -> bool:
         """Whether to give a branch that waits for I/O more time to come to an earlier step.
 
-        If so, it sets a wakeup. Once the time is up, it saves that the step was skipped.
+        The step is one that the run need not make. Once the time is up, this saves that it was
+        skipped.
         """
         # 1. A branch does I/O before its step, and that step ends before the one of another branch.
         # 2. In a replay, the run looks at rest during the I/O, so the other branch would go first.
@@ -280,12 +273,7 @@ class AsyncioShell:
         name = self._order.missing_before(position) if self.phases.handler == "running" else None
         if name is None:
             return False
-        now = self._engine.loop.time()
-        if self._missing is None or self._missing[0] != name:
-            self._missing = name, now + self._patience_seconds
-        _name, deadline = self._missing
-        if now < deadline:
-            self._engine.wakeup = self._engine.loop.call_at(deadline, self._engine.advance)
+        if self._engine.patience.awaits(self._engine, name):
             return True
         note = Note(self._order.skip_missing())
         if not self.replay.matching.conflict():

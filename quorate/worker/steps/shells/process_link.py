@@ -10,7 +10,7 @@ import asyncio
 import contextvars
 import itertools
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import cached_property, partial
 from typing import Any
 
@@ -70,7 +70,7 @@ class Relay:
 class ReplyReader:
     """The process's end of the second socket. Its thread starts with the first step."""
 
-    def __init__(self, descriptor: int, *, replays: bool) -> None:
+    def __init__(self, descriptor: int, *, replays: int) -> None:
         self.link: ProcessLink | None = None  # That of the current run.
         self._socket = inherited_socket(descriptor)
         self._replays = replays
@@ -124,9 +124,9 @@ class ProcessLink:
         return self.has_called and is_resumed(self._lease.get("steps"))
 
     @property
-    def stops_at_effects(self) -> bool:
-        """Whether the handler has been called, and must not submit between its steps."""
-        return self.has_called and rules_of(self._lease).stops_at_effects
+    def refused_effects(self) -> Sequence[str]:
+        """What the handler must not send between its steps, once it has been called."""
+        return rules_of(self._lease).refused_effects if self.has_called else ()
 
     def warn(self, text: str) -> None:
         """Let the worker give the task a warning when the run ends. Only the first one counts."""

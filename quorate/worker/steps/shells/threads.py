@@ -30,10 +30,10 @@ class ThreadShell:
     def is_alone(self) -> bool:
         return True
 
-    def count_turns(self) -> int | None:
-        return None if self._engine.branches.has_others else 0
-
     def admit(self, waiter: Waiter) -> None:
+        if self.replay.restart is not None:
+            self._engine.turn_away(waiter)
+            return
         if self.replay.waits and self.replay.rules.orders_branches:
             self.replay.backlog.warn(UNORDERED_WARNING)
         if self._engine.branches.has_others and self.replay.rules.protects_compensations:

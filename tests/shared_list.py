@@ -1,0 +1,5 @@
+"""A list in which the steps of a test note their effects."""
+
+
+class SharedList(list):
+    """A step gets a copy of a plain list, also as the object of `append`, but not of a subclass."""

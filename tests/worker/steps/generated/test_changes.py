@@ -1,0 +1,65 @@
+"""A generated workflow ends as it would without a replay, or stops before any further effect."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import pytest
+
+from quorate.worker.steps.matching.matching import Matching
+from quorate.worker.steps.matching.record import Record
+from quorate.worker.steps.plain_data import Copier
+from quorate.worker.steps.running import patience
+from tests.seeds import SEED
+from tests.worker.steps.generated import changes
+
+
+@pytest.fixture(autouse=True)
+def _no_branch_does_io(monkeypatch):
+    monkeypatch.setattr(patience, "MISSING_SECONDS", 0)
+
+
+def judged(cluster, first, count):
+    """The violations with their programs, and how many workflows have ended with each status."""
+    found, statuses = [], Counter()
+    for trial, ended in changes.run(cluster, range(first, first + count)):
+        statuses[ended["status"]] += 1
+        if violation := changes.violation(trial, ended):
+            code = (changes.source(trial.program, is_new=is_new) for is_new in (False, True))
+            facts = trial.program.seed, violation, ended["error"], [*trial.world.effects.values()]
+            found.append("\n".join([repr(facts), *code]))
+    return found, statuses
+
+
+@pytest.mark.parametrize(
+    "batch",
+    [
+        pytest.param(0, marks=pytest.mark.slow),
+        *(pytest.param(batch, marks=pytest.mark.search) for batch in range(1, 30)),
+    ],
+)
+def test_queries_changed_data_and_changed_code_cause_no_wrong_effect(quorate_cluster, batch):
+    found, statuses = judged(quorate_cluster, SEED + 100 * batch, 100)
+
+    assert not found, min(found, key=len)
+    assert min(statuses["completed"], statuses["failed"]) >= 5
+
+
+def _without_traces(record, steps=Record._steps):
+    return (entry for entry in steps(record) if entry.name in record._journal.steps)
+
+
+BUGS = {
+    "a run passes saved steps by": (Record, "unmade", lambda *_: None),
+    "a resume forgets a failed step": (Record, "_steps", _without_traces),
+    "a function shares its data": (Copier, "copy", lambda _copier, value: value),
+    "inputs may change": (Matching, "_compare", lambda *_, **__: None),
+}
+
+
+@pytest.mark.search
+@pytest.mark.parametrize("bug", BUGS)
+def test_the_judge_finds_a_planted_bug(quorate_cluster, monkeypatch, bug):
+    monkeypatch.setattr(*BUGS[bug])
+
+    assert any(judged(quorate_cluster, first, 100)[0] for first in range(1, 1_000, 100))
