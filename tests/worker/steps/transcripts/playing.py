@@ -35,6 +35,9 @@ _OF_OUTCOMES = ("result", "error", "retry", "started", "exception", "choice", "c
 _TRACEBACK = re.compile(r'"traceback": "(\\.|[^"\\])*"')  # It has the paths of files.
 _RESUMABLE = re.compile(r'"resumable": \{[^}]*\}, ')  # The pages of 0.5.0 lack this field.
 # The cluster of 0.5.0 chooses a child's id itself, and ignores the one that a worker proposes.
+# 0.10.0 saved these after a digest of inputs, for checks that its workflows no longer get.
+_MARKS = re.compile(r' \d+(\.[0-9a-f]*){4}(?=")')
+_ADVICE = re.compile(r'(?<=so the order has changed).*match_steps=\\?"number\\?"\)?')
 _PROPOSED_ID = re.compile(r'(?<=\}), "task_id": "[0-9a-f-]{14}8[0-9a-f-]{21}"')
 # Tasks store the modules of the programs' exceptions, and the digests have the second name.
 _TESTS, _RECORDED_TESTS = "tests.worker.", "tests.node.worker."
@@ -128,7 +131,9 @@ class _Play:
         sent = (_without_objects(as_sent(each)) for each in values)
         shown = (_TRACEBACK.sub("", json.dumps(each, sort_keys=True)) for each in sent)
         shown = (_RESUMABLE.sub("", each).replace(_TESTS, _RECORDED_TESTS) for each in shown)
-        shown = (_PROPOSED_ID.sub("", each) for each in shown)
+        text = _ADVICE.sub("", text)
+        shown = (_MARKS.sub("", _PROPOSED_ID.sub("", each)) for each in shown)
+        shown = (_ADVICE.sub("", each) for each in shown)
         for pattern, recorded in _RECORDED_ADVICE.items():
             shown = [re.sub(pattern, recorded, each) for each in shown]
             text = re.sub(pattern, recorded, text) if "match_steps" in pattern else text
