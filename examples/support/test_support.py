@@ -16,7 +16,7 @@ pytestmark = pytest.mark.integration
 
 @pytest.fixture
 def browser(quorate_cluster):
-    quorate_cluster.serve(chat, refund, replay=True)
+    quorate_cluster.serve(chat, refund)
     with TestClient(app) as client:
         yield client
 

@@ -37,7 +37,7 @@ def test_the_files_for_language_models_have_every_page():
 
     assert {*listed, "README.md"} >= {e.relative_to(DOCS).as_posix() for e in DOCS.rglob("*.md")}
     assert all(files[name].partition("\n")[0] in files["llms-full.txt"] for name in listed)
-    assert "](workflows/first-workflow.md#three-rules)" in files["llms-full.txt"]
+    assert "](workflows/first-workflow.md#the-rules)" in files["llms-full.txt"]
 
 
 def test_a_numbered_list_goes_on_after_an_item_with_several_parts():

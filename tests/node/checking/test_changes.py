@@ -68,17 +68,20 @@ CHANGES = {
     ),
     # Steps.
     "add a last step": change(SHIP, SHIP + AUDIT),
-    "insert a step": change(COOL_OFF, AUDIT + COOL_OFF, late_step=CHARGED),
+    "insert a step": change(COOL_OFF, AUDIT + COOL_OFF, stops=CHARGED),
     "insert a step before a signal": change(
-        APPROVE, AUDIT + APPROVE, late_step=("approval", "last")
+        APPROVE, AUDIT + APPROVE, late_step=["approval"], stops=["last"]
     ),
     "insert a step with a patch": change(COOL_OFF, PATCH + COOL_OFF),
     "insert a step before a signal, with a patch": change(APPROVE, PATCH + APPROVE),
     "insert a sleep": change(
-        COOL_OFF, f'    await context.sleep("pause", 1)\n{COOL_OFF}', late_step=CHARGED
+        COOL_OFF, f'    await context.sleep("pause", 1)\n{COOL_OFF}', stops=CHARGED
     ),
-    "remove a step": change(RESERVE, ""),
-    "remove a sleep": change(COOL_OFF, "", late_step=["sleeping"]),
+    "remove a step": change(RESERVE, "", stops=(*BEGUN, "compensating")),
+    "remove a step, and list its name": change(
+        RESERVE, "", ORDER, ORDER + 'renamed_steps={"reserve": None}, '
+    ),
+    "remove a sleep": change(COOL_OFF, "", stops=CHARGED),
     "rename a step": change(
         'step("charge"', 'step("pay"', stops=(*CHARGED, "backoff", "compensating")
     ),
@@ -86,7 +89,7 @@ CHANGES = {
         'step("charge"', 'step("pay"', ORDER, ORDER + 'renamed_steps={"charge": "pay"}, '
     ),
     "rename a child's step": change('step("pack"', 'step("wrap"', stops=BEGUN[2:]),
-    "rename a sleep": change('"cool-off"', '"pause"', late_step=CHARGED),
+    "rename a sleep": change('"cool-off"', '"pause"', stops=CHARGED),
     "change a step's arguments": change(
         'stage, "reserve")', 'stage, "hold")', stops=(*BEGUN, "compensating")
     ),
@@ -95,8 +98,8 @@ CHANGES = {
         'cause, stage, "reserve")', "pack, stage + '!')", stops=(*BEGUN, "compensating")
     ),
     "reverse a loop": change('("ann", "bob")', '("bob", "ann")', stops=["last"]),
-    "lengthen a loop": change('("ann", "bob")', '("ann", "bob", "eve")', late_step=["last"]),
-    "rename a signal": change('"approved"', '"accepted"', other_wait=("approval", "last")),
+    "lengthen a loop": change('("ann", "bob")', '("ann", "bob", "eve")', stops=["last"]),
+    "rename a signal": change('"approved"', '"accepted"', other_wait=["approval"], stops=["last"]),
     "remove a compensation": change(RELEASE, "", stops=["compensating"]),
     "raise between steps": change(
         COOL_OFF, f'    assert stage in ("fresh", "backoff")\n{COOL_OFF}', stops=CHARGED
