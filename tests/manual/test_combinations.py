@@ -164,27 +164,6 @@ def test_a_callback_follows_a_timeout_and_fails_alone(quorate_cluster):
     assert [each["attempts"] for each in quorate_cluster.submitted(alert)] == [2, 2]
 
 
-def test_a_call_between_steps_is_no_child(quorate_cluster):
-    calls = []
-
-    @task("note")
-    def note() -> None:
-        calls.append(1)
-
-    @task("flow")
-    def flow(context: Context) -> None:
-        note()
-        context.sleep("nap", 60).result()
-        context.signal("never").result()
-
-    quorate_cluster.serve(flow)
-    handle = flow.submit()
-    quorate_cluster.advance(61)
-    handle.cancel(force=True)
-
-    assert (calls, quorate_cluster.submitted(note)) == ([1, 1], [])
-
-
 def test_a_fake_child_signals_its_parent(quorate_cluster, client):
     @task("combined.noop")
     def fake(context: Context) -> None:

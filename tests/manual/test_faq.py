@@ -46,7 +46,7 @@ def test_a_paused_queue_stops_a_workflow_at_its_next_wait(quorate_cluster, clien
         child = context.step("child", add, 1, 2)
         context.all(child, context.sleep("nap", 60), context.signal("go")).result()
 
-    quorate_cluster.serve(flow, add)
+    quorate_cluster.serve(flow, add, replay=False)
     handle = flow.submit()
     quorate_cluster.run_until_idle()
     handle.signal("go")

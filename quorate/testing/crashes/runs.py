@@ -342,11 +342,10 @@ class WatchedReplay(Replay):
     def run_next(self) -> None:
         """Note that the next function is running, and wrap it before its first attempt."""
         step, wait = self.to_run[0]
-        function, args, kwargs = step.call
         run = cast("Waiter", wait).variables.get(_run)
         if run is not None and step.name not in run.watched:
             run.watched.add(step.name)
-            step.call = _watched(run, step, function), args, kwargs
+            step.wrap = partial(_watched, run, step)
         super().run_next()
 
 

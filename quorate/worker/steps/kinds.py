@@ -155,6 +155,7 @@ class Single(Part):
     suffix = ""  # Is saved after `inputs`: see `record.py`.
     given: Call | None = None  # Of a function: the values that `inputs` covers, without its code.
     copies: Copies | None = None  # Those of its values, until it has ended.
+    wrap: Callable[[Any], Any] | None = None  # A crash test puts it around the function.
     key_id: str | None = None  # Of the key for its digests, if its inputs may be secret.
     options: Object = MappingProxyType({})  # Those of a function, from `using`.
 

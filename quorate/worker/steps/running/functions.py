@@ -237,7 +237,7 @@ def failure_fields(error: BaseException) -> Object:
 
 def _call(step: Single) -> Any:
     function, args, kwargs = step.call if step.copies is None else step.copies.for_attempt()
-    return function(*args, **kwargs)
+    return (function if step.wrap is None else step.wrap(function))(*args, **kwargs)
 
 
 def _call_inside(step: Single, *, is_moved: bool) -> Ended | Awaitable[Any]:
