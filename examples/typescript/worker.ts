@@ -8,5 +8,5 @@ const worker = new Worker({
 		"story.render": ({ text }) => `<p>${text.replaceAll("&", "&amp;").replaceAll("<", "&lt;")}</p>`,
 	},
 });
-process.once("SIGTERM", () => worker.stop());
+process.on("SIGTERM", () => worker.stop());
 await worker.run();

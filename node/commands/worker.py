@@ -69,7 +69,7 @@ from quorate.worker.processes.supervisor import (
 )
 from quorate.worker.processes.watched_process import (
     create_liveness_file,
-    end_at_next_signal,
+    end_at_next_interrupt,
     keep_ticking,
     watch_process,
 )
@@ -377,7 +377,7 @@ async def _work(task_worker: Worker, settings: WorkerSettings, declarations: Dec
     if is_child:
         stopping, _second_signal = stop_signals()
     else:
-        stopping = stop_signal(end_at_next_signal)
+        stopping = stop_signal(end_at_next_interrupt)
     background = [
         asyncio.create_task(_stop_when(stopping, task_worker, settings.drain_seconds)),
         asyncio.create_task(keep_ticking()),

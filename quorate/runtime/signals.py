@@ -1,8 +1,12 @@
-"""The signals that a process handles. SIGTERM, SIGINT and SIGHUP ask it to stop."""
+"""The signals that a process handles. SIGTERM, SIGINT and SIGHUP ask it to stop.
+
+Only SIGINT cuts a stop short, because wrappers and service managers repeat the other signals.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import atexit
 import signal
 import threading
 from collections.abc import Callable
@@ -12,37 +16,31 @@ from types import FrameType
 from quorate.cluster.system import signals
 from quorate.cluster.system.signals import STOP_SIGNALS, keep_from_forks, leave_terminal
 
+# One Ctrl-C may arrive twice: from the terminal, and up to 0.2 s later from a wrapper such as uv.
+SAME_STOP_SECONDS = 0.5
+
 
 def stop_signals() -> tuple[asyncio.Event, asyncio.Event]:
-    """Return two events: one for the first SIGTERM or SIGINT, and one for any later signal.
+    """Return two events: one for the first signal to stop, and one for a later Ctrl-C.
 
     The signals only set these events and never end the process, so the process can always clean up.
     """
-    stop, stop_again = asyncio.Event(), asyncio.Event()
-
-    def on_signal() -> None:
-        (stop_again if stop.is_set() else stop).set()
-
-    _handle(on_signal, stop)
-    return stop, stop_again
-
-
-def stop_signal(on_first: Callable[[], None] = lambda: None) -> asyncio.Event:
-    """Return an event that SIGTERM or SIGINT sets. A second signal ends the process at once.
-
-    *on_first* may install other handlers for the second signal.
-    """
+    stop_again = asyncio.Event()
     loop = asyncio.get_running_loop()
-    stop = asyncio.Event()
+    return _handle(partial(signals.handle, loop, signal.SIGINT, stop_again.set)), stop_again
 
-    def on_signal() -> None:
-        stop.set()
-        for number in STOP_SIGNALS:
-            signals.restore(loop, number)
-        on_first()
 
-    _handle(on_signal, stop)
-    return stop
+def stop_signal(on_restored: Callable[[], None] = lambda: None) -> asyncio.Event:
+    """Return an event that a signal to stop sets. A later Ctrl-C ends the process at once.
+
+    *on_restored* may install another handler for that Ctrl-C.
+    """
+
+    def restore() -> None:
+        signals.restore(asyncio.get_running_loop(), signal.SIGINT)
+        on_restored()
+
+    return _handle(restore)
 
 
 def restart_signal() -> asyncio.Event:
@@ -70,18 +68,25 @@ def ignore_sigterm() -> None:
     keep_from_forks()
 
 
-def _handle(on_signal: Callable[[], None], stop: asyncio.Event) -> None:
+def _handle(expect_interrupt: Callable[[], None]) -> asyncio.Event:
+    """Treat all signals as one request. *expect_interrupt* may then give SIGINT another handler."""
+    stop, loop = asyncio.Event(), asyncio.get_running_loop()
     if threading.current_thread() is not threading.main_thread():
-        return  # Only the main thread receives signals.
-    loop = asyncio.get_running_loop()
-    for number in STOP_SIGNALS:
-        signals.handle(loop, number, on_signal)
+        return stop  # Only the main thread receives signals.
+
+    def on_signal() -> None:
+        if not stop.is_set():
+            stop.set()
+            loop.call_later(SAME_STOP_SECONDS, expect_interrupt)
+            # A quick stop may be over, and the loop closed, before the signal's copy arrives.
+            atexit.register(signal.signal, signal.SIGTERM, signal.SIG_IGN)
 
     def hang_up() -> None:
         leave_terminal()
-        # The kernel and the shell may both send SIGHUP. Treat that as a single request to stop.
-        if not stop.is_set():
-            on_signal()
+        on_signal()
 
+    for number in STOP_SIGNALS:
+        signals.handle(loop, number, on_signal)
     signals.handle_hang_up(loop, hang_up)
     keep_from_forks()
+    return stop

@@ -11,6 +11,7 @@ import asyncio
 import contextlib
 import contextvars
 import logging
+import signal
 import sys
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
@@ -22,6 +23,7 @@ from quorate.client.middleware import Middleware
 from quorate.client.urls import parse_urls
 from quorate.cluster.constants import OVERRUN_SECONDS_MAX, PLACES_MAX
 from quorate.cluster.errors import NoQuorum
+from quorate.cluster.system import signals
 from quorate.cluster.system.clocks import monotonic_seconds
 from quorate.conversion.encryption import places
 from quorate.logs import is_on_terminal
@@ -134,6 +136,7 @@ class Worker:
         finally:
             if signalled.done():  # A signal means stop, even if slots are blocked too.
                 self._runner.wants_restart = False
+                signals.restore(asyncio.get_running_loop(), signal.SIGTERM)  # The drain is over.
             signalled.cancel()
         return 0
 

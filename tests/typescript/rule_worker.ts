@@ -38,6 +38,7 @@ const worker = new Worker({
 	},
 });
 process.on("SIGTERM", () => worker.stop());
+process.on("SIGINT", () => worker.stop());
 await worker.run();
 console.log("stopped");
 if (exits) process.exit(0);

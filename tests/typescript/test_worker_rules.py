@@ -2,8 +2,7 @@
 
 import os
 import signal
-import subprocess
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from uuid import uuid4
 
 import pytest
@@ -14,6 +13,7 @@ from tests.typescript import rule_handlers as rules
 from tests.typescript.faulty_proxy import INTERNAL, PASSING, Fault
 from tests.typescript.project import COMMANDS, ROOT, Runtime
 from tests.waiting import until
+from tests.worker.hosts import interrupt_until_ended
 
 pytestmark = pytest.mark.integration
 
@@ -395,16 +395,26 @@ def test_a_kill_during_the_grace_period_counts_against_no_task(start, exporting,
 
 
 @everywhere
-def test_a_second_signal_ends_the_grace_period(start, exporting):
+def test_a_second_ctrl_c_ends_the_grace_period(start, exporting):
     worker = start(grace=600)
     exporting(listens=False)
 
-    for _ in range(30):
-        worker.send_signal(signal.SIGTERM)
-        with suppress(subprocess.TimeoutExpired):
-            worker.wait(1)
+    interrupt_until_ended(worker.pid)
 
-    assert worker.poll() is not None
+    assert worker.wait(60) is not None
+
+
+@everywhere
+def test_a_second_sigterm_does_not(start, exporting, proxy, gate):
+    worker = start(grace=600)
+    handle = exporting(listens=False)
+
+    for _ in range(2):
+        worker.terminate()
+        await_heartbeats(proxy, 2)
+    gate.touch()
+
+    assert (handle.ended(timeout=60)["status"], handle.task()["deliveries"]) == ("completed", 1)
 
 
 @pytest.mark.parametrize("language", COMMANDS)  # Python's worker ends its process instead.

@@ -125,6 +125,16 @@ class Host:
 
         return until(active)
 
+    def heartbeats(self, count):
+        """Wait until the workers have sent so many more."""
+        seen = set()
+
+        def are_enough():
+            seen.add(max(each["last_heartbeat"] for each in self.client.workers()))
+            return len(seen) > count
+
+        until(are_enough)
+
     def heartbeats_while_frozen(self, count):
         seen = set()
 
@@ -138,6 +148,17 @@ class Host:
     def is_alive(self):
         command = (sys.executable, "-ISc", PROBE)
         return not subprocess.call(command, cwd=self.directory, stderr=subprocess.DEVNULL)
+
+
+def interrupt_until_ended(pid):
+    """Repeat Ctrl-C, because one right after the first signal counts as the same request."""
+
+    def has_ended():
+        with suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGINT)
+        return not is_running(pid)
+
+    until(has_ended)
 
 
 def until_ended(*pids):

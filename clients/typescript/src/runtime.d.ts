@@ -25,7 +25,10 @@ declare module "node:timers/promises" {
 }
 
 declare module "node:process" {
-	const process: Record<"on" | "off", (event: "exit", listener: () => void) => void>;
+	const process: Record<
+		"on" | "off" | "prependListener",
+		(event: "exit" | "SIGTERM", listener: () => void) => void
+	>;
 	export default process;
 }
 

@@ -65,7 +65,7 @@ const GRACE_SECONDS = 20;
 const ABORT_SECONDS = 3; // How long `stop` waits for handlers that it has aborted.
 const ACCOUNT_SECONDS = 1; // How long it then waits for the session's last warnings.
 const LEAVE_SECONDS = 5; // How long a process that then exits waits for the cluster.
-const SAME_STOP_SECONDS = 0.25; // One Ctrl-C may arrive twice: from the terminal and from npm.
+const SAME_STOP_SECONDS = 0.5; // One Ctrl-C may arrive twice: from the terminal and from npm.
 const TIMER_SECONDS_MAX = 2_000_000; // A longer timer would fire at once.
 
 export class Worker<T extends TasksOf<T> = AnyTasks> {
@@ -127,10 +127,20 @@ export class Worker<T extends TasksOf<T> = AnyTasks> {
 
 	/**
 	 * Take no more tasks, and give the running ones `graceSeconds` to finish. Then abort them, and
-	 * hand each back once its handler has ended. A second call ends the grace period at once.
+	 * hand each back once its handler has ended. A second call ends the grace period at once, unless
+	 * it answers a SIGTERM. Until the worker has stopped, that signal does not end the process.
 	 */
 	stop(): Promise<void> {
-		this.#stopping ??= { done: this.#stop(), since: nowSeconds() };
+		if (this.#stopping === undefined) {
+			// It runs before the program's listener, whose call then counts as the same request.
+			const repeat = () => {
+				stopping.since = nowSeconds();
+			};
+			process.prependListener("SIGTERM", repeat);
+			const done = this.#stop().finally(() => process.off("SIGTERM", repeat));
+			const stopping = { done, since: nowSeconds() };
+			this.#stopping = stopping;
+		}
 		if (nowSeconds() > this.#stopping.since + SAME_STOP_SECONDS) this.#grace.abort();
 		return this.#stopping.done;
 	}

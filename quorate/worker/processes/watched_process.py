@@ -15,7 +15,7 @@ from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.system.descendants import descendants_of
 from quorate.cluster.system.files import memory_file
 from quorate.cluster.system.processes import end_descendants_at_exit
-from quorate.cluster.system.signals import STOP_SIGNALS, handle_last, keep_from_forks
+from quorate.cluster.system.signals import handle_last, keep_from_forks
 from quorate.cluster.system.volumes import describe_error
 from quorate.logs import wants_json
 from quorate.runtime.terminal import escaped
@@ -58,12 +58,11 @@ async def keep_ticking() -> None:
         await asyncio.sleep(TICK_SECONDS)
 
 
-def end_at_next_signal() -> None:
-    """Let SIGTERM or SIGINT end this process at once, with its descendants."""
+def end_at_next_interrupt() -> None:
+    """Let SIGINT end this process at once, with its descendants."""
     if board := watch_board.current:
-        for number in STOP_SIGNALS:
-            # `_end` needs the GIL. If it cannot run, the note in the file alerts the watchdog.
-            handle_last(number, _end, board.watch.descriptor)
+        # `_end` needs the GIL. If it cannot run, the note in the file alerts the watchdog.
+        handle_last(signal.SIGINT, _end, board.watch.descriptor)
         keep_from_forks()
 
 

@@ -15,6 +15,7 @@ import pytest
 
 from quorate.client.client import Client
 from quorate.node.local.cluster import LocalCluster, LocalSettings, ProcessDied, raft_port_for
+from quorate.runtime.signals import SAME_STOP_SECONDS
 from tests.conftest import CommandLine
 from tests.processes import children_of, is_running
 from tests.waiting import wait_until
@@ -239,6 +240,7 @@ async def test_a_second_ctrl_c_ends_at_once_and_clears_the_temporary_data_away(
         process.send_signal(signal.SIGINT)
         await asyncio.to_thread(read_line, process.stdout, "waiting up to 20 s for running tasks")
 
+        await asyncio.sleep(2 * SAME_STOP_SECONDS)  # An earlier one counts as the same request.
         process.send_signal(signal.SIGINT)
 
         assert await asyncio.to_thread(process.wait, 15) == 0

@@ -3,6 +3,7 @@
 import shutil
 import subprocess
 import sys
+import time
 import uuid
 from functools import partial
 from pathlib import Path
@@ -80,6 +81,7 @@ def test_a_second_ctrl_c_ends_all_processes(worker, submit, options):
 
         console.press_ctrl_c()
         console.wait_for("waiting up to")
+        time.sleep(1)  # An earlier one counts as the same request.
         console.press_ctrl_c()
 
         assert until(lambda: have_ended(processes))

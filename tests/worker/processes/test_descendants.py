@@ -7,7 +7,7 @@ import pytest
 
 from tests.processes import is_running
 from tests.waiting import until
-from tests.worker.hosts import END_SECONDS, until_ended
+from tests.worker.hosts import END_SECONDS, interrupt_until_ended, until_ended
 
 pytestmark = pytest.mark.integration
 
@@ -73,29 +73,29 @@ def test_what_a_script_has_started_before_the_worker_stays(host):
     assert is_running(proxy)
 
 
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_they_end_at_a_second_signal(host, number):
+def test_they_end_at_a_second_ctrl_c(host):
     worker = host.start("--drain-seconds", "600")
     descendants = [host.subprocess_of("plain"), host.subprocess_of("in_process")]
     worker.terminate()
     until(lambda: "waiting up to" in host.log)
 
-    worker.send_signal(number)
+    interrupt_until_ended(worker.pid)
 
-    until_ended(worker.pid, *descendants)
-    assert worker.wait() == -number
+    until_ended(*descendants)
+    assert worker.wait() == -signal.SIGINT
 
 
-def test_they_end_at_a_second_signal_while_the_gil_is_held(host):
+def test_they_end_at_a_second_ctrl_c_while_the_gil_is_held(host):
     worker = host.start("--drain-seconds", "600")
     host.reading("freeze")
     descendant = host.subprocess_of("plain")
     worker.terminate()
     until(lambda: "waiting up to" in host.log)
+    host.heartbeats(2)  # From then on, Ctrl-C is another request.
     host.open()
     host.heartbeats_while_frozen(1)
 
-    worker.terminate()
+    worker.send_signal(signal.SIGINT)
 
     until_ended(worker.pid, descendant)
 

@@ -9,7 +9,7 @@ import pytest
 
 from tests.processes import children_of
 from tests.waiting import until
-from tests.worker.hosts import END_SECONDS, WRAPPERS
+from tests.worker.hosts import END_SECONDS, WRAPPERS, interrupt_until_ended
 
 pytestmark = pytest.mark.integration
 
@@ -99,16 +99,16 @@ def test_it_drains_at_a_signal_to_its_group(host):
 
 
 @pytest.mark.parametrize("no_init", ["", "1"])
-def test_a_second_signal_ends_it_with_the_status_of_that_signal(host, no_init):
+def test_a_second_ctrl_c_ends_it_with_the_status_of_that_signal(host, no_init):
     container, first = host.start_in_container("--drain-seconds", "600", QUORATE_NO_INIT=no_init)
     host.reading("wait")
     host.open()
     os.kill(first, signal.SIGTERM)
     until(lambda: "waiting up to" in host.log)
 
-    os.kill(first, signal.SIGTERM)
+    interrupt_until_ended(first)
 
-    assert container.wait(END_SECONDS) == 128 + signal.SIGTERM
+    assert container.wait(END_SECONDS) == 128 + signal.SIGINT
 
 
 @pytest.mark.parametrize("no_init", ["", "1"])

@@ -122,7 +122,7 @@ async def test_a_worker_hands_back_what_does_not_end_within_the_drain_time(url: 
 
 
 @pytest.mark.faults
-async def test_a_second_signal_ends_a_worker_at_once(url: str) -> None:
+async def test_a_second_ctrl_c_ends_a_worker_at_once(url: str) -> None:
     async with Client(url) as client:
         handle = await client.submit("sleep", 600)
         with worker_process(url, "--drain-seconds", "600") as worker:
@@ -130,9 +130,9 @@ async def test_a_second_signal_ends_a_worker_at_once(url: str) -> None:
             worker.terminate()
 
             async def draining() -> bool:
-                worker.terminate()  # The second signal, after the worker has handled the first.
+                worker.send_signal(signal.SIGINT)  # The first ones count as the same request.
                 return worker.poll() is not None
 
             await wait_until(draining, what="the worker to end", timeout_seconds=END_SECONDS)
 
-        assert worker.returncode == -signal.SIGTERM
+        assert worker.returncode == -signal.SIGINT

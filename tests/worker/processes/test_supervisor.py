@@ -2,15 +2,23 @@
 
 import os
 import signal
+import sys
 
 import pytest
 
 from tests.processes import children_of
 from tests.waiting import until
-from tests.worker.hosts import END_SECONDS, until_ended
+from tests.worker.hosts import END_SECONDS, interrupt_until_ended, until_ended
 
 pytestmark = pytest.mark.integration
 
+WRAPPER = """
+import signal, subprocess, sys, time
+child = subprocess.Popen(sys.argv[1:])
+for each in (signal.SIGTERM, signal.SIGINT):
+    signal.signal(each, lambda number, _: time.sleep(0.05) or child.send_signal(number))
+sys.exit(child.wait())
+"""
 TWO = ("--workers", "2", "--slots", "1")
 SECOND_FAILS = """
 if os.environ["QUORATE_WORKER_NUMBER"] == "2":
@@ -72,17 +80,15 @@ def test_a_worker_that_dies_is_replaced_and_leaves_no_process(host, number):
     assert other in children_of(command.pid)
 
 
-@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM], ids=["kill", "second"])
-def test_no_process_is_left_after_a_kill_or_a_second_signal(host, number):
+@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGINT], ids=["kill", "second"])
+def test_no_process_is_left_after_a_kill_or_a_second_ctrl_c(host, number):
     command = host.start(*TWO, "--drain-seconds", "600")
     host.subprocess_of("plain")
     host.subprocess_of("in_process")
     processes = tree_of(command.pid)
-    if number == signal.SIGTERM:
-        command.terminate()
-        until(lambda: "waiting up to" in host.log)
 
     command.send_signal(number)
+    interrupt_until_ended(command.pid)
 
     until_ended(*processes)
 
@@ -183,15 +189,15 @@ def test_a_reloading_worker_drains_even_if_it_gets_the_signal_too(host, options)
     assert (command.wait(END_SECONDS), handle.status()) == (0, "completed")
 
 
-def test_a_second_signal_ends_a_reloading_worker_with_its_subprocesses(host):
+def test_a_second_ctrl_c_ends_a_reloading_worker_with_its_subprocesses(host):
     command = host.start("--reload", "--drain-seconds", "600")
     descendants = [host.subprocess_of("plain"), host.subprocess_of("in_process")]
     command.terminate()
     until(lambda: "waiting up to" in host.log)
 
-    command.terminate()
+    interrupt_until_ended(command.pid)
 
-    until_ended(command.pid, *descendants)
+    until_ended(*descendants)
 
 
 def test_the_variable_of_quorate_up_is_ignored(host):
@@ -215,3 +221,28 @@ def test_a_bad_number_is_refused(command_line, value):
 
     assert done.returncode == 2
     assert "Invalid value for '--workers'" in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("number", "options"),
+    [
+        pytest.param(signal.SIGTERM, (), marks=pytest.mark.slow),
+        (signal.SIGINT, ()),
+        (signal.SIGTERM, TWO),
+        (signal.SIGINT, TWO),
+    ],
+)
+def test_a_signal_that_a_wrapper_passes_on_is_one_request(host, number, options):
+    """As with `uv run`, the signal to the process group arrives twice."""
+    command = host.start(*options, "--drain-seconds", "600", before=(sys.executable, "-c", WRAPPER))
+    running = host.reading("wait")
+
+    with host.open():
+        os.killpg(command.pid, number)
+        until(lambda: "waiting up to" in host.log)
+        host.heartbeats(2)
+        command.terminate()
+        host.heartbeats(1)
+
+    assert command.wait(END_SECONDS) == 0
+    assert (running.status(), running.task()["deliveries"]) == ("completed", 1)
