@@ -97,6 +97,9 @@ def add_blocked(problem: types.WorkProblem, blocked: Blocked, worker: str) -> No
     places = format_names(place for place, _ in blocked.places.most_common())
     workers = format_names([worker], blocked.workers)
     problem["subject"] = f"{names or 'handlers'} on the worker {workers}{_at(places)}"
+    if runs := blocked.awaited:
+        names = format_names((f"{task.id} of {task.spec.type}" for task in runs[:3]), len(runs))
+        problem["subject"] += f"; the drain waits for {names}"
 
 
 def add_skips(problem: types.WorkProblem, skips: Skips) -> None:

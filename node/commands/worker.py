@@ -371,7 +371,7 @@ async def _work(task_worker: Worker, settings: WorkerSettings, declarations: Dec
     status, restarts = 1, False  # What `finally` uses if the worker raises.
     is_supervised = worker_number() is not None
     if IS_POSIX or is_supervised:  # On Windows, a process cannot restart itself.
-        restarter.set(Restarter(settings.drain_seconds))
+        restarter.set(Restarter())
     # A signal to all processes reaches a child twice, so its parent counts them.
     is_child = is_supervised or has_reloader()
     if is_child:

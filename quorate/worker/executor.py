@@ -263,6 +263,11 @@ class HandlerRun:
             self._interrupt("timeout", self._link if engine is None else None)
 
     @property
+    def has_timed_out(self) -> bool:
+        """Whether the task's own timeout has passed. The cluster knows of no step's."""
+        return self._timed_out_at is not None
+
+    @property
     def timed_out_at(self) -> float | None:
         """When the handler or a step timed out, if it still runs. By `monotonic_seconds`."""
         if (engine := self.context._engine) is None:

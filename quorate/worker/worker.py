@@ -223,7 +223,9 @@ class _Runner(SessionDriver):
         restarter = self._restarter = hung_runs.restarter.get()
         # A worker that can end a thread keeps its lease until then. Any other lets the retry go.
         self._overrun_seconds = OVERRUN_SECONDS_MAX if restarter else round(hung_runs.HUNG_SECONDS)
-        restarts = restarter.including(self) if restarter else contextlib.nullcontext()
+        restarts = (
+            restarter.including(self._drain_to_restart) if restarter else contextlib.nullcontext()
+        )
         with LOGGER_HANDLE, POOL_SUBMIT, restarts:
             await (self._run_burst() if self._settings.burst else self._run())
 
@@ -346,6 +348,9 @@ class _Runner(SessionDriver):
 
         if not self._is_stopping.is_set():
             await unless_set(self._is_stopping, self._until(is_done))
+        if self._restarter and not self._is_stopping.is_set():
+            waiting = self._restarter.wait_for_others(self._drain_to_restart)
+            await unless_set(self._is_stopping, waiting)
         if not is_done():
             log.info("waiting up to %g s for running tasks", self._settings.drain_seconds)
         try:
@@ -374,16 +379,19 @@ class _Runner(SessionDriver):
             return self._session.holds_only(hopeless | self._hung)
 
     def count_blocked_slots(self) -> int:
-        """Return how many handlers still run without a lease. Restart if that is due."""
+        """Return how many handlers run without a lease, or hang in a step. Restart if due."""
         with self._lock:
             blocked, timed_out = self._session.blocked, self._timed_out()
             self._blocked.update(blocked | self._session.leases.slots_of(timed_out))
-            if self._blocked.is_restart_due and not self._session.is_draining:
+            may_restart = self.wants_restart or not self._session.is_draining
+            if self._blocked.is_restart_due and may_restart and not self._is_stopping.is_set():
                 log.warning("too many slots are blocked: the worker restarts")
-                self.drain_for_restart()
+                self.wants_restart = True
+                self.stop_by_itself()
             self._handle_hung_runs(timed_out)
             self._changed.set()
-            return len(blocked)
+            hung = self._hung & self._runs.keys() if self.wants_restart else ()
+            return len(blocked | {token for token in hung if not self._runs[token].has_timed_out})
 
     def find_places(self) -> dict[str, str]:
         """Return where a run of each type stands: a blocked one, or else the oldest long one."""
@@ -416,22 +424,14 @@ class _Runner(SessionDriver):
             for token in hung & self._runs.keys():
                 self._runs[token].stop_waiting(before)
         elif hung and not self._session.is_draining:
-            self._restarter.restart_unless_busy()
+            self._restarter.restart()
 
     def _give_up(self) -> tuple[int, ...]:
         return self._session.give_up(self._timed_out())
 
-    # The methods of `Restartable`.
-
-    def longest_run_seconds(self) -> float:
-        with self._lock:
-            leases = self._session.leases
-            healthy = leases.running().keys() - self._timed_out().keys()
-            return max(map(leases.seconds_run, healthy), default=0)
-
-    def drain_for_restart(self) -> None:
+    def _drain_to_restart(self) -> None:
         self.wants_restart = True
-        self.stop_by_itself()
+        self._begin_drain()
 
     # The methods of `RunListener`.
 

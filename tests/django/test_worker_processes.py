@@ -27,6 +27,18 @@ def freeze(): unruly.freeze.function("pipe")
 @task
 def pid_if_imported(module): return unruly.pid_if_imported.function(module)
 
+@task
+def read(pipe): return open(pipe).read()
+
+@task
+def hang_once():
+    from quorate.worker.runs import hung_runs
+    hung_runs.HUNG_SECONDS = 1
+    if unruly.os.path.exists("hung"):
+        return "retried"
+    open("hung", "w").close()
+    __import__("threading").Event().wait()
+
 def log_as_django():
     import logging
     logging.getLogger("django.tasks").info("routine line")  # The logger of Django 6.
@@ -91,6 +103,22 @@ def test_a_kill_after_a_stop_signal_counts_against_no_task_of_a_further_queue(ho
 
     until(lambda: further.status() == "pending")
     assert further.task()["error"] is None
+
+
+@pytest.mark.parametrize(("of_long", "of_hung"), [("north", "default"), ("default", "north")])
+def test_a_restart_waits_for_the_runs_of_all_queues(host, of_long, of_hung):
+    host.start("--drain-seconds", "0", SHOP_QUEUES="")
+    long = host.client.submit("shop.tasks.read", {"args": ["pipe"], "kwargs": {}}, queue=of_long)
+
+    with host.open():
+        options = {"queue": of_hung, "timeout": 0.5, "max_attempts": 2}
+        hung = host.client.submit("shop.tasks.hang_once", NO_ARGUMENTS, **options)
+        until(lambda: "restarts when" in host.log)
+        host.heartbeats(14)  # Longer than a closing worker waits for the further queues.
+        before = hung.status()
+
+    assert (before, hung.result(END_SECONDS)) == ("processing", "retried")
+    assert (long.status(), long.task()["deliveries"]) == ("completed", 1)
 
 
 def test_a_kill_during_a_drain_that_a_blocked_slot_began_still_counts(host):

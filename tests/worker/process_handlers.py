@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from quorate.worker.context import Context, GiveUp
+from quorate.worker.retry import Retry
 from quorate.worker.tasks import task
 
 
@@ -133,3 +134,22 @@ def order(article: str) -> None:
 @task("order.process", process=True, max_attempts=1)
 def order_in_a_process(_context: Context, article: str) -> None:
     order(article)
+
+
+@task("processes.infers", process=True)
+def infers(_context: Context, is_bad: bool) -> int:
+    """Like a model on a GPU, whose first bad input makes all later calls fail."""
+    _bad_inputs.extend([True] * is_bad)
+    if _bad_inputs:
+        raise RuntimeError("device-side assert triggered")
+    return os.getpid()
+
+
+_bad_inputs: list[bool] = []
+
+
+@task("processes.raises", process=True)
+def raises(_context: Context, what: str) -> int:
+    if what:
+        raise {"error": ValueError(), "final": GiveUp(), "snooze": Retry(counts=False)}[what]
+    return os.getpid()

@@ -39,6 +39,7 @@ class Blocked(Tally):
         self.workers = 0
         self.places: Counter[str] = Counter()  # The lines at which the handlers stand.
         self.waiting = 0  # The tasks that wait because of them.
+        self.awaited: list[Task] = []  # The other runs of those workers that drain.
 
 
 def count(view: Viewpoint, problems: Problems) -> Work:
@@ -60,6 +61,8 @@ def count(view: Viewpoint, problems: Problems) -> Work:
                 _, tally = blocked.setdefault(worker.queues, (subject, Blocked()))
                 is_frozen = worker.blocked_slots == worker.slots
                 _add_blocked(view, tally, worker, late, tasks if is_frozen else late)
+                if worker.status is WorkerStatus.DRAINING:
+                    tally.awaited += [task for task in tasks if not is_overdue(task)]
             yield len(tasks)
         yield CHUNK
     for queues, (subject, tally) in blocked.items():

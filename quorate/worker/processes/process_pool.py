@@ -12,6 +12,7 @@ import json
 import logging
 import os
 import sys
+from collections import Counter
 from collections.abc import Iterable
 from typing import Any, Self, TypedDict
 
@@ -45,6 +46,7 @@ END_SECONDS = 2.0  # How long an idle process may take to exit, including its mo
 # returns to its queue, and gets its whole timeout with its next lease.
 START_SHARE_MAX = 0.1
 STUCK_SECONDS = 600.0  # A process that starts for longer is killed when a run is stopped.
+FAILURES_MAX = 3  # In a row, of one handler. A bad input may have ruined a library's state.
 _CHUNK_BYTES = 256 * 1024
 # The fields of a lease that a run's steps need.
 _STEP_FIELDS = (
@@ -86,7 +88,7 @@ class Processes:
     """A worker's handler processes, one for each concurrent `run`.
 
     A process is replaced after *runs_max* runs, or if it uses more than *memory_bytes_max* bytes
-    after a run. None means no limit.
+    after a run. None means no limit. It is also replaced after `FAILURES_MAX` failures.
     """
 
     def __init__(
@@ -148,12 +150,14 @@ class Processes:
                 log.warning("replacing idle handler process %d: %s", process.pid, error)
                 continue
             except BaseException as error:
+                process.failures[place] += _is_failure(error)
                 is_broken = not process.is_idle or process.is_stuck or _is_subprocess_timeout(error)
                 if not is_broken and not self._is_closed:
                     self._keep(process)
                 else:
                     await asyncio.shield(process.kill())
                 raise
+            del process.failures[place]
             if process.is_idle:  # Otherwise the run has retired it, and it is killed already.
                 self._keep(process)
             return result
@@ -205,6 +209,8 @@ class Processes:
         ending.add_done_callback(self._ending.discard)
 
     def _reason_to_replace(self, process: _Process) -> str | None:
+        if FAILURES_MAX in process.failures.values():
+            return f"{FAILURES_MAX} failures in a row"
         if self._runs_max is not None and process.runs >= self._runs_max:
             return f"{process.runs} runs"
         if self._memory_bytes_max is not None and process.runs > 0:
@@ -229,6 +235,12 @@ async def _prepare(process: _Process, place: Place, timeout_seconds: float | Non
         raise GivenBack("the start of its process would count towards its timeout")
 
 
+def _is_failure(error: BaseException) -> bool:
+    if isinstance(error, Retry):
+        return error.counts
+    return isinstance(error, ProcessFailedError | GiveUp)
+
+
 def _is_subprocess_timeout(error: BaseException) -> bool:
     """Whether `subprocess.run` has timed out. It kills only its own child, such as a shell."""
     cause = error.__cause__
@@ -251,6 +263,7 @@ class _Process:
     ) -> None:
         self.is_idle = True  # Whether the process can run another task.
         self.runs = 0  # How many runs the process has begun.
+        self.failures: Counter[Place] = Counter()  # Of each handler, since its last success.
         self.places: set[Place] = set()  # The handlers that it was asked to prepare for.
         self.has_prepared_all = True  # Whether none of those has raised an error so far.
         self._preparing: list[float] = []  # When each unanswered request to prepare was sent.

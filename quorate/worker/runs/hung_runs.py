@@ -5,16 +5,19 @@ Nothing else ends a thread. A `Worker` inside another program must not restart t
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import logging
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from quorate.worker.context import Context
 
 HUNG_SECONDS = 60.0  # A run hangs if it goes on for this long after its timeout.
+
+Drain = Callable[[], None]  # Lets a worker drain for a restart, without a time limit.
 
 log = logging.getLogger(__name__)
 
@@ -27,39 +30,40 @@ def report(context: Context, place: str | None, *, can_restart: bool) -> None:
     log.error("%s still runs %s: the worker %s", what, when, effect)
 
 
-class Restartable(Protocol):
-    """A worker in the process."""
-
-    def longest_run_seconds(self) -> float:
-        """For how long its oldest run has lasted, among those that have not timed out."""
-
-    def drain_for_restart(self) -> None:
-        """Begin to drain, so that the process can restart."""
-
-
 class Restarter:
-    """Decides when the process restarts. Django's command may run several workers in it."""
+    """Restarts the process after its other runs. Django's command may run several workers in it."""
 
-    def __init__(self, drain_seconds: float) -> None:
-        self._drain_seconds = drain_seconds
-        self._workers: list[Restartable] = []
+    def __init__(self) -> None:
+        self._is_due = False
+        self._busy: set[Drain] = set()  # The workers that may have runs that do not hang.
+        self._is_ready = asyncio.Event()
 
     @contextlib.contextmanager
-    def including(self, worker: Restartable) -> Iterator[None]:
-        """Let *worker* take part in restarts."""
-        self._workers.append(worker)
+    def including(self, drain: Drain) -> Iterator[None]:
+        """Let the worker with this *drain* take part in restarts."""
+        self._busy.add(drain)
         try:
             yield
         finally:
-            self._workers.remove(worker)
+            self._note_done(drain)
 
-    def restart_unless_busy(self) -> None:
-        """Drain all workers, unless a run has lasted so long that it may not end in that time."""
-        if any(worker.longest_run_seconds() > self._drain_seconds for worker in self._workers):
-            return
-        log.warning("the worker restarts, to end the handlers that hang")
-        for worker in self._workers:
-            worker.drain_for_restart()
+    def restart(self) -> None:
+        """Let all workers drain."""
+        log.warning("the worker takes no more tasks, and restarts when its other runs have ended")
+        self._is_due = True
+        for drain in self._busy:
+            drain()
+
+    async def wait_for_others(self, drain: Drain) -> None:
+        """During a restart, a worker keeps the leases of its hung runs until all are done."""
+        if self._is_due:
+            self._note_done(drain)
+            await self._is_ready.wait()
+
+    def _note_done(self, drain: Drain) -> None:
+        self._busy.discard(drain)
+        if not self._busy:
+            self._is_ready.set()
 
 
 # A worker command sets it, if its process can restart or will be replaced.

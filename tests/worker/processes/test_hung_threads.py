@@ -49,20 +49,35 @@ def test_the_retry_runs_after_the_restart(host, type_, options):
     threads = host.run(type_)
 
     assert (len(threads), worker.poll()) == (1, None)
-    assert host.log.count("the worker restarts, to end the handlers that hang") == 1
+    assert host.log.count("restarts when its other runs have ended") == 1
 
 
-def test_the_restart_waits_for_a_run_that_a_drain_would_cut(host):
-    host.start("--drain-seconds=1")
+@pytest.mark.parametrize("type_", ["hang", "hang_in_step"])
+def test_a_busy_worker_takes_no_more_tasks_and_cuts_off_no_run(host, type_):
+    host.start("--drain-seconds=0")
     long = host.reading("read")
 
     with host.open():
-        hung = host.client.submit("hang")
-        until(lambda: "still runs 2 s after its timeout" in host.log)
-        seen = {host.workers(1)[0]["last_heartbeat"]}
-        until(lambda: seen.add(host.workers(1)[0]["last_heartbeat"]) or len(seen) > 2)
-        before = hung.task()
+        hung = host.client.submit(type_)
+        until(lambda: host.client.workers()[0]["status"] == "draining")
+        later = host.client.submit("pid")
+        host.heartbeats(3)
+        before = [(each.status(), each.task()["deliveries"]) for each in (hung, later)]
+        problems = {each["kind"]: each for each in host.client.problems()["problems"]}
 
-    assert (before["status"], before["deliveries"]) == ("processing", 1)
-    assert hung.ended(END_SECONDS)["status"] == "completed"
+    assert before == [("processing", 1), ("pending", 0)]
+    assert f"; the drain waits for {long.id} of read" in problems["blocked_slots"]["subject"]
+    assert [each.ended(END_SECONDS)["status"] for each in (hung, later)] == ["completed"] * 2
     assert (long.status(), long.task()["deliveries"]) == ("completed", 1)
+
+
+def test_a_stop_does_not_wait_for_the_restart(host):
+    worker = host.start("--drain-seconds=0")
+    long = host.reading("read")
+    host.open()
+    host.client.submit("hang")
+    until(lambda: "restarts when" in host.log)
+
+    worker.terminate()
+
+    assert (worker.wait(END_SECONDS), long.status()) == (0, "pending")

@@ -19,6 +19,7 @@ from quorate.cluster.system.process_status import status_of
 from quorate.worker.context import Context, GiveUp, NotStarted
 from quorate.worker.outcomes import ProcessFailedError
 from quorate.worker.processes.process_pool import Processes
+from quorate.worker.retry import Retry
 from quorate.worker.tasks import task
 from tests.node.working import working
 from tests.processes import is_running
@@ -31,7 +32,9 @@ from tests.worker.process_handlers import (
     hangs,
     haunted,
     hopeless,
+    infers,
     leaks,
+    raises,
     remembered,
     tell,
     unspeakable,
@@ -65,6 +68,44 @@ async def test_a_process_is_replaced_after_its_last_run() -> None:
         pids = [await pool.run(where, Context(), {"_data": None}) for _ in range(3)]
 
     assert pids[0] == pids[1] != pids[2]
+
+
+@pytest.mark.slow
+async def test_a_ruined_process_is_replaced_although_it_completes_other_types() -> None:
+    async with processes() as pool:
+        ruined = set()
+        for is_bad in (True, False, False):
+            ruined.add(await pool.run(where, Context(), {"_data": None}))
+            with pytest.raises(ProcessFailedError, match="device-side"):
+                await pool.run(infers, Context(), {"is_bad": is_bad})
+
+        fresh = await pool.run(infers, Context(), {"is_bad": False})
+
+    assert len(ruined) == 1
+    assert fresh not in ruined
+
+
+@pytest.mark.slow
+async def test_neither_snoozes_nor_scattered_failures_replace_a_process() -> None:
+    async with processes() as pool:
+        pids = []
+        for what in (
+            "",
+            "error",
+            "final",
+            "snooze",
+            "",
+            "error",
+            "",
+            "final",
+            "final",
+            "error",
+            "",
+        ):
+            with contextlib.suppress(ProcessFailedError, GiveUp, Retry):
+                pids.append(await pool.run(raises, Context(), {"what": what}))
+
+    assert pids[0] == pids[1] == pids[2] != pids[3]
 
 
 @pytest.mark.slow

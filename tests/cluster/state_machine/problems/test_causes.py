@@ -8,7 +8,7 @@ from quorate.cluster.state_machine.records.settings import LimitSettings, QueueS
 from quorate.cluster.state_machine.rule_versions import DIAGNOSES_FROM
 from quorate.cluster.state_machine.schedules.commands import Plan, PlanSchedules, PutSchedule
 from quorate.cluster.state_machine.schedules.records import Definition, Schedules, Timing
-from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Leave
+from quorate.cluster.state_machine.scheduling.commands import Drain, Heartbeat, Leave
 from quorate.cluster.state_machine.statistics import known_signals
 from quorate.cluster.state_machine.statistics.symptoms import recent_dead_letters
 from quorate.cluster.state_machine.tasks.commands import Complete
@@ -222,6 +222,23 @@ def test_blocked_slots_are_the_only_problem_and_name_the_type_and_the_line(site,
         (
             "warning blocked_slots: 10 slots are blocked, so 30 tasks wait: sync on the worker w"
             f" and 1 more, at {PLACE}"
+        )
+    ]
+
+
+def test_a_worker_that_drains_for_a_restart_names_the_runs_that_it_waits_for(site):
+    site.handler = lambda *_: HANGS
+    site.submit(type_="sync", timeout_ms=5_000)
+    site.submit(type_="export")
+    site.run(10, step=10)
+    site.do(Heartbeat("w", tuple(site.tables.workers["w"].leases), "n1", overrun_ms=3_600_000))
+    site.do(Drain("w"))
+    site.run(MINUTE, step=60)
+
+    assert site.texts() == [
+        (
+            "warning blocked_slots: 1 slot is blocked: sync on the worker w; the drain waits for t2"
+            " of export"
         )
     ]
 
