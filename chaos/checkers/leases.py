@@ -165,6 +165,9 @@ class _Queues:
         self._with_steps: set[str] = set()
         self._failed_on: dict[str, set[str]] = defaultdict(set)  # The ends of the workers' ids.
         self._with_retried_steps: set[str] = set()
+        self._blocked_in: dict[
+            str, int
+        ] = {}  # The index of the entry that has blocked a task last.
 
     def record(self, event: Event) -> None:
         """Update the positions with the next event."""
@@ -184,6 +187,8 @@ class _Queues:
             self._failed_on.pop(task_id, None)
         if event.kind == "step" and (event.attempt or 0) > 1:
             self._with_retried_steps.add(task_id)
+        if event.kind == "blocked":
+            self._blocked_in[task_id] = event.index
         if event.kind in KEEPS_STATUS:
             return
         if event.status != "pending" or event.kind == "removed":
@@ -222,6 +227,7 @@ class _Queues:
             self._latest[task_id] = back
         has_failed_on_one = len(self._failed_on.get(task_id, set()) - {""}) == 1
         may_step_aside = has_failed_on_one or task_id in self._with_retried_steps
+        may_step_aside |= self._blocked_in.get(task_id) == event.index
         if task_id not in self._suspects and not may_step_aside:
             self._waiting.add(task_id)
             heapq.heappush(self._heaps[sub_queue], self._latest[task_id])
@@ -240,7 +246,7 @@ def order(evidence: Evidence) -> Verdict:
     reports on it or it is cancelled. A task with an ordering key is not checked, because no event
     says when it gets the key. An urgent workflow may overtake the others. A last attempt may wait
     for another worker, so a task whose attempts have all failed on one is not checked, nor is a
-    workflow that has retried a step.
+    workflow that has retried a step. One that is woken as it is blocked may wait for space.
     """
     submitted = _submitted_tasks(evidence)
     queues = _Queues(submitted, evidence.workflows.replays)

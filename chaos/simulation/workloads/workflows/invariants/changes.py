@@ -37,6 +37,7 @@ from quorate.cluster.state_machine.step_values import (
 )
 from quorate.cluster.state_machine.tasks import step_space
 from quorate.cluster.state_machine.tasks.commands import Accepted, Retry
+from quorate.cluster.state_machine.tasks.last_attempts import sole_tail
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep
 from quorate.cluster.state_machine.workflows.queries import GetSteps
 from quorate.cluster.state_machine.workflows.records import KeptChildren
@@ -59,7 +60,7 @@ class TaskCopy(NamedTuple):
     result: bytes | None
     checkpoint: bytes | None
     cancel_requested: bool
-    is_picky: bool  # Whether it avoids some workers, after a lost worker or a failed start.
+    is_picky: bool  # Whether it avoids some workers, after losses or failures, or waits for space.
     steps: Mapping[str, StepView]
     emitted: int | None  # As in `StepPage`, if the task has steps.
     output: OutputPage  # From the beginning.
@@ -398,7 +399,7 @@ class _Replay:
             result=view.result,
             checkpoint=view.progress,
             cancel_requested=run.cancel_requested,
-            is_picky=run.is_suspect or bool(run.unstarted_by),
+            is_picky=run.is_suspect or bool(run.unstarted_by or run.aside or sole_tail(task)),
             steps={} if page is None else {step.name: step for step in page.steps},
             emitted=None if page is None else page.emitted,
             output=self._read(GetOutput(task_id)),
