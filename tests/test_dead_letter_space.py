@@ -4,7 +4,7 @@ from functools import partial
 
 import pytest
 
-from quorate import BlockingClient, ClusterFull, GiveUp, TaskUnknown, task
+from quorate import BlockingClient, ClusterFull, Context, GiveUp, TaskUnknown, task
 from quorate.cluster.settings import ReplicaSettings
 from tests.waiting import until
 
@@ -60,3 +60,40 @@ def test_the_error_for_an_evicted_task_names_the_quota(quorate_cluster, client):
     for call in (client.task, client.cancel):
         with pytest.raises(TaskUnknown, match=r"removed early\. The disk .* --disk-bytes-max"):
             call(ids[0])
+
+
+@pytest.mark.slow
+def test_workflows_that_need_more_than_the_quota_all_complete(quorate_cluster, client, tmp_path):
+    ended = []
+
+    def produce(number):
+        with (tmp_path / "calls").open("a") as file:
+            print(number, file=file)
+        return DATA
+
+    @task("saver")
+    async def saver(context: Context, number: int) -> None:
+        text = await context.step("produce", produce, number)
+        await context.signal("go")
+        ended.append(len(text))
+
+    @task("measure")
+    def measure(text: str) -> int:
+        return len(text)
+
+    @task("parent")
+    async def parent(context: Context) -> None:
+        size = await context.step("large", measure, DATA)
+        await context.signal("go")
+        ended.append(size + await context.step("tiny", measure, ""))
+
+    handles = [client.submit(saver, number) for number in range(15)]
+    handles += [client.submit(parent) for _ in range(15)]
+    quorate_cluster.serve(saver, parent, measure)
+    until(lambda: "full_cluster" in [each["kind"] for each in client.problems()["problems"]])
+    for handle in handles:
+        client.signal(handle.id, "go", True)
+    until(lambda: len(ended) == 30)  # The first results are evicted before the last ones exist.
+
+    assert ended == [len(DATA)] * 30
+    assert sorted(map(int, (tmp_path / "calls").read_text().split())) == list(range(15))

@@ -168,7 +168,8 @@ class Simulation:
     @cached_property
     def changes(self) -> list[Change]:
         """What each command of the finished run did, if the run has workflows."""
-        has_workflows = self.plan.workflow_users or self.plan.knobs["breakers"]
+        knobs = self.plan.knobs
+        has_workflows = self.plan.workflow_users or knobs["breakers"] or knobs["fillers"]
         return changes_of(self.judge.ledger) if has_workflows else []
 
     def _run_checkers(self) -> None:
@@ -245,13 +246,12 @@ class Simulation:
                 self.cluster.retire(node)
 
     def _finish_maintenance(self) -> None:
-        """Wait until the clients have ended their maintenance and their erasures."""
+        """Wait until the clients have ended their maintenance, erasures and workflows."""
         deadline = self.world.now + CHANGE_SECONDS
         while not (all(client.is_done for client in self.clients) or self.world.is_halted):
             if self.world.now >= deadline:
-                self.judge.broken(
-                    "maintenance and erasures end once faults are healed", "one lasts"
-                )
+                late = next(client for client in self.clients if not client.is_done)
+                self.judge.broken(late.promise, f"{late.name} still waits")
             self._run_until(self.world.now + 0.2)
 
     def _converge(self) -> None:

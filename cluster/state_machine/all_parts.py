@@ -34,6 +34,7 @@ from quorate.cluster.state_machine.statistics.part import (
 )
 from quorate.cluster.state_machine.store.part import STORE
 from quorate.cluster.state_machine.tasks.forgetting import FORGOTTEN
+from quorate.cluster.state_machine.tasks.headroom import DEBTS
 from quorate.cluster.state_machine.tasks.part import EVICTION, TASKS
 from quorate.cluster.state_machine.tasks.required_encryption import REQUIRED_ENCRYPTION
 from quorate.cluster.state_machine.type_options.part import TYPE_OPTIONS
@@ -84,4 +85,5 @@ PARTS = Parts(
     PROTECTION,
     KNOWN_SIGNALS,
     FORGOTTEN,
+    DEBTS,
 )

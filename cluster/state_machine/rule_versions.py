@@ -356,3 +356,5 @@ ADVANCING_FROM: Final = 12
 # One worker alone makes no dead letter (`tasks/last_attempts.py`), and an error that is final by
 # the handler's choice does not count against its worker (`tasks/outcomes.py`).
 LAST_ATTEMPTS_FROM: Final = 12
+# A full cluster accepts what lets workflows end, and the run of a schedule (`tasks/headroom.py`).
+HEADROOM_FROM: Final = 12

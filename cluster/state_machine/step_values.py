@@ -146,6 +146,7 @@ class StepPage(NamedTuple):
     resumable: tuple[tuple[str, str], ...] = ()
     unread: tuple[int, ...] = ()  # The `added` of the signals that are known to be unread.
     read: tuple[tuple[str, int], ...] = ()  # How many signals of each name are known to be read.
+    lacks_space: bool = False  # As in `Lease`.
 
 
 def newest_replay(rules: int) -> int:

@@ -105,7 +105,7 @@ LABELS = frozenset({
 # For these values of `waiting_for`, a task's `waiting_detail` has only names and numbers.
 _PLAIN_WAITS = frozenset({
     "batch", "earlier_run", "free_worker", "limit", "notifications", "other_worker", "paused",
-    "queue", "rate", "slot", "tenant", "worker",
+    "queue", "rate", "slot", "space", "tenant", "worker",
 })  # fmt: skip
 _OTHER_WAITS = {
     "": "the task waits for steps or signals",

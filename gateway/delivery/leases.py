@@ -32,6 +32,7 @@ def leases_fitting(leases: Sequence[Lease], bytes_max: int) -> int:
 _EMPTY = cast("types.LeasedTask", dict.fromkeys(types.LeasedTask.__annotations__))
 del _EMPTY["data_bytes"], _EMPTY["batch"], _EMPTY["other_code_was_cut_off"], _EMPTY["origin_tenant"]
 del _EMPTY["holds_units"], _EMPTY["first_attempt"], _EMPTY["baggage"], _EMPTY["created_at"]
+del _EMPTY["cluster_full"]
 
 
 def serialize_lease(lease: Lease) -> types.LeasedTask:
@@ -64,10 +65,8 @@ def serialize_lease(lease: Lease) -> types.LeasedTask:
     if lease.batch is not None:
         batch_id, has_more = lease.batch
         task["batch"] = {"id": batch_id, "more": has_more}
-    if lease.other_code_was_cut_off:
-        task["other_code_was_cut_off"] = True
-    if lease.holds_units:
-        task["holds_units"] = True
+    if lease.other_code_was_cut_off or lease.holds_units or lease.lacks_space:
+        _add_flags(task, lease)
     if lease.origin_tenant is not None:
         task["origin_tenant"] = lease.origin_tenant
     if lease.traceparent:
@@ -83,6 +82,15 @@ def serialize_lease(lease: Lease) -> types.LeasedTask:
         task["steps"] = serialize_page(lease.steps)
         task["depends_on"] = list(lease.depends_on) or None
     return task
+
+
+def _add_flags(task: types.LeasedTask, lease: Lease) -> None:
+    if lease.other_code_was_cut_off:
+        task["other_code_was_cut_off"] = True
+    if lease.holds_units:
+        task["holds_units"] = True
+    if lease.lacks_space:
+        task["cluster_full"] = True
 
 
 def _add_trace(task: types.LeasedTask, traceparent: str, waited_ms: int | None) -> None:

@@ -134,6 +134,15 @@ KINDS: Mapping[types.WorkProblemKind, Kind] = {
         " submit them with a higher priority.",
         "pending",
     ),
+    "full_cluster": Kind(
+        "warning",
+        "workflow waits for space",
+        "workflows wait for space",
+        "They go on when other workflows end. If none can, raise this quota on all nodes, or cancel"
+        " some workflows.",
+        "pending",
+        ", at the quota {}",
+    ),
     "full_queue": Kind(
         "warning",
         "task fills its queue to over 80 % of its max_length",

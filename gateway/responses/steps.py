@@ -63,6 +63,8 @@ def serialize_page(page: StepPage) -> types.StepPage:
         response["read"] = dict(page.read)
     if page.has_lost_worker:
         response["worker_lost"] = True
+    if page.lacks_space:
+        response["cluster_full"] = True
     return response
 
 

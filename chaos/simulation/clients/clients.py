@@ -66,6 +66,7 @@ class Client(Caller):
     """A client process that records its requests and the newest log index that it has seen."""
 
     is_done = True  # After the faults are healed, the run waits until this is true.
+    promise = "maintenance and erasures end once faults are healed"  # It is broken otherwise.
 
     def __init__(
         self,

@@ -4,7 +4,7 @@ Tasks that have not ended may use six eighths of `memory_bytes_max`; beyond that
 refused. When total use exceeds seven eighths, ended tasks are evicted, starting with those that
 ended first. The eighth between these two thresholds is therefore available for recently ended tasks
 and their results. The last eighth is headroom for data that is never refused: leases, results,
-errors and workers.
+errors and workers. `tasks/headroom.py` lets workflows use it to get to their end.
 
 Dead letters and the tasks that are kept for them are *protected* (`records/protected.py`). They are
 never evicted, and count with the unfinished tasks towards the six eighths. They hold up no work
@@ -25,7 +25,12 @@ from quorate.cluster.state_machine.memory import disk_quota
 from quorate.cluster.state_machine.new_task import NewTask, TaskSpec
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
-from quorate.cluster.state_machine.rule_versions import BOUNDED_BLOCKS_FROM, KEY_RETENTION_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    BOUNDED_BLOCKS_FROM,
+    HEADROOM_FROM,
+    KEY_RETENTION_FROM,
+)
+from quorate.cluster.state_machine.schedules.records import Schedules
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.store.records import Store
 from quorate.cluster.state_machine.unique.records import UniqueTasks
@@ -66,12 +71,16 @@ def claim(
     if with_meta and state.machine_version >= BOUNDED_BLOCKS_FROM:
         # A small request can make many specs, each with all the metadata of its type.
         later += sum([sizes.spec_bytes(spec) for spec in with_meta if not state.specs.find(spec)])
+    # The run of a schedule may be the one that deletes dead letters.
+    schedule = tasks[0].spec.schedule if tasks and state.machine_version >= HEADROOM_FROM else None
+    is_only_run = schedule is not None and not state.of(Schedules).is_busy(schedule)
     refused = claim_bytes(
         state,
         need + later,
         what="tasks to come need",
         cause=("no_memory_for_tasks",),
         stored=stored,
+        parts=_PARTS_KEPT if is_only_run else _PARTS_UNENDED,
     )
     if refused is None:
         state.bytes_used -= later  # `claim_bytes` has reserved these too.
@@ -79,7 +88,13 @@ def claim(
 
 
 def claim_bytes(
-    state: State, need: int, *, what: str, cause: tuple[str, ...], stored: int = 0
+    state: State,
+    need: int,
+    *,
+    what: str,
+    cause: tuple[str, ...],
+    stored: int = 0,
+    parts: int = _PARTS_UNENDED,
 ) -> Refused | None:
     """Reserve *need* bytes for new tasks or their data, or return a refusal.
 
@@ -88,13 +103,13 @@ def claim_bytes(
     """
     bytes_max, protected = state.memory_bytes_max, state.protected
     taken = state.bytes_used - state.bytes_ended + protected.memory
-    left = min(unended_bytes_max(bytes_max) - taken, bytes_max - state.bytes_used)
+    left = min(bytes_max // _PARTS * parts - taken, bytes_max - state.bytes_used)
     if need > left and need > 0:
         advice = _protected_advice(protected.dead.memory, protected.kept.memory, taken)
         return _refusal(state, need, left, what, advice or _advice(state), cause)
     on_disk = disk_quota.need_of(need, stored)
     if on_disk > 0 and state.disk.quotas:
-        left = disk_quota.left(state, _PARTS_UNENDED) - disk_quota.protected(state)
+        left = disk_quota.left(state, parts) - disk_quota.protected(state)
         if on_disk > left:
             return disk_quota.refusal(state, on_disk, left, what, _disk_advice(state))
     state.bytes_used += need

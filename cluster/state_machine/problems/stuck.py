@@ -34,15 +34,17 @@ from quorate.cluster.state_machine.problems.progress import (
 from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.tasks import Task, key_of, tenant_of
+from quorate.cluster.state_machine.scheduling import stepping_aside
 from quorate.cluster.state_machine.searches.waiting import is_served
 from quorate.cluster.state_machine.sorted_records import Ordered
-from quorate.cluster.state_machine.tasks import suspects
+from quorate.cluster.state_machine.tasks import headroom, suspects
 from quorate.cluster.state_machine.workflows.records import Workflows
 
 NO_WORKER: Final = "no_worker"
 SMALL_LIMIT: Final = "small_limit"
 UNKNOWN_LIMIT: Final = "unknown_limit"
 FULL_QUEUE: Final = "full_queue"
+FULL_CLUSTER: Final = "full_cluster"
 DEAD_LETTER_SPACE: Final = "dead_letter_space"
 HELD_KEY: Final = "held_key"
 CRASHING_TASKS: Final = "crashing_tasks"
@@ -122,12 +124,18 @@ def _in_queue(view: Viewpoint, problems: Problems, judge: Judge, queue: Queue) -
 
 
 def _aside(view: Viewpoint, problems: Problems, judge: Judge) -> Work:
-    """Count the tasks that have stepped aside like those that wait for a slot."""
-    for line in list(view.state.ready.aside.lines.values()):
-        first = line.first
-        if first and view.sees(first.spec.queue) and view.may_start(first.spec.queue_record):
-            yield from _count_list(view, problems, judge, line, is_served(view.state, first.spec))
+    """Count the tasks that have stepped aside. Most of them wait for a slot."""
+    state = view.state
+    for line in list(state.ready.aside.lines.values()):
         yield _LIST_WORK
+        first = line.first
+        if not (first and view.sees(first.spec.queue) and view.may_start(first.spec.queue_record)):
+            continue
+        if stepping_aside.next_of(state, first) is not None:
+            yield from _count_list(view, problems, judge, line, is_served(state, first.spec))
+        else:
+            subject = Subject(FULL_CLUSTER, name=headroom.full_quota(state) or "")
+            yield from _add_list(view, tally_of(problems, subject, Tally), first, line)
 
 
 def _count_list(

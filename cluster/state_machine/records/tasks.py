@@ -259,8 +259,9 @@ class TaskRun:
     is_overdue: bool = False  # Whether the running task is past its timeout: see `timeouts.py`.
     checkpoint_digest: bytes | None = None  # As in the newest `Report` of an unfinished task.
     failed_only_on: str | None = None  # Of an unfinished task: see `last_attempts.py`.
-    # If the task has stepped aside: the tail that it shuns, and its `unstarted_by` at that time.
-    aside: tuple[str, tuple[int, ...]] | None = None
+    # If the task has stepped aside: the tail that it shuns, its `unstarted_by` at that time, and 0.
+    # If it waits for space, the first two are empty, and the last is the number of its workflow.
+    aside: tuple[str, tuple[int, ...], int] | None = None
     steps: Steps | None = None
     timeout: int | None = None  # The cluster time at which the run times out, encoded by `due_key`.
 
@@ -351,6 +352,11 @@ def batch_of(task: Task) -> Item | None:
         return None
     # A batch has consecutive tokens. A higher token is that of a later lease, outside the batch.
     return run.item if (run.lease_token or 0) < run.item.first_token + run.item.size else None
+
+
+def waits_for_space(task: Task) -> bool:
+    """Whether *task* was suspended before a step, because the cluster is full."""
+    return task.run is not None and task.run.aside is not None and task.run.aside[2] > 0
 
 
 def is_dead_letter(task: Task) -> bool:

@@ -112,7 +112,8 @@ class _SlotCounter:
     def missing_slots(self) -> int:
         partitions = self._partitions if self._may_start() else []
         lines = self._state.ready.aside.lines.items() if self._may_start() else ()
-        aside = sum([len(line) for key, line in lines if key[0] == self._queue.name])
+        # More workers would not help the lines that wait for space, which shun no tail.
+        aside = sum([len(line) for key, line in lines if key[0] == self._queue.name and key[3]])
         return aside + sum(map(self._starts_in, self._visit(partitions)))
 
     def _may_start(self) -> bool:

@@ -16,7 +16,14 @@ from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.ready.gathering import is_gathering
 from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroup
 from quorate.cluster.state_machine.records.steps import NO_ATTEMPTS, Steps
-from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, TaskRun, key_of, steps_of
+from quorate.cluster.state_machine.records.tasks import (
+    SharedSpec,
+    Task,
+    TaskRun,
+    key_of,
+    steps_of,
+    waits_for_space,
+)
 from quorate.cluster.state_machine.scheduling import batches, isolation
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
@@ -26,7 +33,7 @@ from quorate.cluster.state_machine.step_values import (
     SIGNAL_PREFIX,
     THIRD_REPLAY,
 )
-from quorate.cluster.state_machine.tasks import last_attempts
+from quorate.cluster.state_machine.tasks import headroom, last_attempts
 
 
 class Waiting(NamedTuple):
@@ -51,8 +58,8 @@ def waiting(state: State, task: Task) -> Waiting:
     """Return the first reason that explains why *task* is waiting.
 
     The reason is one of `paused`, `worker`, `key`, `earlier_run`, `limit:NAME`, `queue`, `tenant`,
-    `rate`, `notifications`, `batch`, `other_worker`, `free_worker` or `slot` for a pending task,
-    and `snooze` for a task that is retried without having failed.
+    `rate`, `notifications`, `batch`, `space`, `other_worker`, `free_worker` or `slot` for a pending
+    task, and `snooze` for a task that is retried without having failed.
     """
     if task.status is BLOCKED:
         return _for_steps(state, task)
@@ -75,6 +82,7 @@ def waiting(state: State, task: Task) -> Waiting:
         or _for_pause(state, spec)
         or _for_limiter(state, spec)
         or _for_notifications(state, task)
+        or _for_space(state, task)
         or _for_other_worker(state, task)
         or _for_saving(state, task)
         or _for_reports(state, task)
@@ -275,9 +283,15 @@ def _why_closed(limiter: Limiter, units: int, now_ms: int) -> str:
     return f"{in_use} are in use, and the task needs {units}"
 
 
+def _for_space(state: State, task: Task) -> Waiting | None:
+    if not waits_for_space(task) or headroom.may_go_on(state, task):
+        return None
+    detail = f"unfinished tasks fill the cluster ({headroom.full_quota(state)})"
+    return Waiting("space", f"{detail}, so the next step waits until other workflows have ended")
+
+
 def _for_other_worker(state: State, task: Task) -> Waiting | None:
-    is_aside = task.run is not None and task.run.aside is not None
-    if not is_aside and last_attempts.shunned(state, task) is None:
+    if last_attempts.shunned(state, task) is None:
         return None
     detail = "all attempts so far have failed on one worker, so the last one waits for another"
     return Waiting("other_worker", detail)

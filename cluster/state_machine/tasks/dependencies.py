@@ -20,15 +20,25 @@ from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.records import disk_use, sizes
 from quorate.cluster.state_machine.records.steps import Step, StepOutcome, outcome_size
 from quorate.cluster.state_machine.records.tasks import Task
-from quorate.cluster.state_machine.rule_versions import KEPT_DEPENDANTS_FROM, STEPS_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    KEPT_DEPENDANTS_FROM,
+    STEPS_FROM,
+)
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
     DEPENDENCY_PREFIX,
+    FIFTH_REPLAY,
     STEPS_BYTES_MAX,
     StepKind,
     StepStatus,
 )
-from quorate.cluster.state_machine.tasks import cancellation, step_space, steps, transitions
+from quorate.cluster.state_machine.tasks import (
+    cancellation,
+    headroom,
+    step_space,
+    steps,
+    transitions,
+)
 from quorate.cluster.state_machine.workflows.records import (
     NOTES_DEPENDANT,
     Ending,
@@ -141,7 +151,13 @@ def copy_ending(state: State, task: Task, step: Step, ending: Ending) -> None:
     """End the open *step* of *task* as its child or dependency has ended. This may end *task*."""
     outcome, status = ending.outcome, _step_status(ending.status)
     excess = _excess(state, task, outcome)
-    error = excess or _lack_of_space(state, step, ending)
+    is_result = status is StepStatus.COMPLETED and not step.is_dependency
+    if is_result and task.spec.plain.replay >= FIFTH_REPLAY:  # It shares the child's stored body.
+        error = excess
+        memory = sizes.RUN_BYTES + sizes.ENDED_BYTES + sizes.outcome_bytes(outcome)
+        headroom.charge(state, task, memory, disk_use.outcome_bytes(outcome))
+    else:
+        error = excess or _lack_of_space(state, step, ending)
     if error is not None and status is StepStatus.COMPLETED:  # The result does not fit.
         steps.end(state, task, step, StepStatus.FAILED, StepOutcome(error=error))
         goes_on = excess is None and step_space.survives_full_cluster(state, task)

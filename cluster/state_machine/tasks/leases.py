@@ -49,9 +49,10 @@ from quorate.cluster.state_machine.rule_versions import (
     WHOLE_LEASES_FROM,
 )
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import SECOND_REPLAY, StepPage
+from quorate.cluster.state_machine.step_values import FIFTH_REPLAY, SECOND_REPLAY, StepPage
 from quorate.cluster.state_machine.tasks import (
     durations,
+    headroom,
     step_output,
     step_pages,
     step_retries,
@@ -317,13 +318,17 @@ def with_bodies(
     tasks = state.tables.tasks
     held = []
     steps_left = step_pages.LEASES_STEPS_MAX
+    is_full = worker.replay >= FIFTH_REPLAY and headroom.full_quota(state) is not None
     for token, task_id in leases:
         task = tasks[task_id]
         page = None
         if task.run is not None and task.run.steps is not None:
             page = step_pages.page_for(state, task, task.run.steps, worker.id, steps_left)
             steps_left -= len(page.steps)
-        held.append(lease_of(state, task, worker, token, page))
+        lease = lease_of(state, task, worker, token, page)
+        if is_full and not headroom.may_go_on(state, task):
+            lease = lease._replace(lacks_space=True)
+        held.append(lease)
         if state.has_read(bytes_max):
             break
     return tuple(held)
@@ -384,6 +389,7 @@ def lease_of(state: State, task: Task, worker: Worker, token: int, steps: StepPa
         _first_attempt(state, task, run, worker),
         # A UUIDv7 has its date in itself. This is `terms.is_dated`, without a call for each task.
         None if task.id[14:15] == "7" else task.created.wall_ms + state.calendar_offset_ms,
+        False,  # lacks_space
     )
     return _new(Lease, values)
 

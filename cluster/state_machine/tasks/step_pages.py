@@ -25,7 +25,7 @@ from quorate.cluster.state_machine.step_values import (
     StepPage,
     StepView,
 )
-from quorate.cluster.state_machine.tasks import signal_reads, step_limits, step_output
+from quorate.cluster.state_machine.tasks import headroom, signal_reads, step_limits, step_output
 
 PAGE_BYTES_MAX: Final = 1 << 20  # A larger step gets a page of its own.
 LEASE_STEPS_MAX: Final = 100  # Few, because one command can grant a thousand leases.
@@ -67,6 +67,7 @@ def page_after(state: State, task: Task, after: StepCursor | None, limit: int) -
         _resumable(steps) if after is None and steps.resumable else (),
         _unread(task, steps) if steps.signal_counts else (),
         steps.read or (),
+        not headroom.may_go_on(state, task) and headroom.is_obeyed(state, task),  # lacks_space
     )
     return _new(StepPage, values)
 

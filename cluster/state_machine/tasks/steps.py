@@ -24,7 +24,7 @@ from quorate.cluster.state_machine.records.steps import (
     Wait,
     children_of,
 )
-from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.records.tasks import Task, waits_for_space
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import FIFTH_REPLAY, OPEN, StepStatus
 from quorate.cluster.state_machine.tasks import step_limits, transitions, urgency
@@ -156,6 +156,8 @@ def announce(state: State, task: Task, step: Step) -> None:
     next_attempt = None if attempts is None else attempts.failed + 1
     state.emit_event("step", task, attempt=next_attempt, detail=step.name)
     steps = of(state, task)
+    if waits_for_space(task):  # It may now get to its end without a further step.
+        transitions.return_to_line(state, task)
     is_urgent = urgency.is_urgent(step)
     if is_urgent:  # Even if it does not wake the task, which a child's end may have made pending.
         urgency.mark(state, task, is_urgent=True)

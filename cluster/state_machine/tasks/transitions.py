@@ -140,7 +140,7 @@ def offer_to_scheduler(state: State, task: Task) -> None:
     if keys.is_held_back(task):
         return
     run = task.run
-    if run is not None and run.aside is not None:  # It is being loaded.
+    if run is not None and run.aside is not None:
         state.ready.aside.add(task)
     elif run is not None and run.is_suspect:
         state.groups.wait_as_suspect(task, state.ready)

@@ -54,6 +54,7 @@ from quorate.cluster.state_machine.tasks import (
     cancellation,
     dependencies,
     family,
+    headroom,
     leases,
     outcomes,
     step_attempts,
@@ -167,9 +168,10 @@ def _save(
     """Add *new_steps*. Return a reply only if they are refused or make the task fail."""
     child_tasks = [command.tasks[new.task] for new in new_steps if new.task is not None]
     added = [new for new in child_tasks if new.spec.type not in state.of(Maintenance).refused_types]
-    if refused := _refusal(state, task, command, new_steps, added):
-        return refused
-    if added and _has_new_child(new_steps, plan) and (refused := quota.refuse_children(state)):
+    need = _need_of(state, task, command, new_steps, added)
+    if isinstance(need, Refused):
+        return need
+    if refused := _claim(state, task, need, bool(added), _has_new_child(new_steps, plan)):
         return refused
     if child_tasks and state.machine_version >= SAFE_RESUME_FROM:
         command = _with_kept_ids(state, task, command, new_steps, plan)
@@ -186,6 +188,21 @@ def _save(
         if task_steps is not None and BEGUN_PREFIX + new.name in task_steps.by_name:
             step_retries.warn_of_kept_key(state, task, task_steps, task_steps.by_name[new.name])
     return None
+
+
+def _claim(
+    state: State, task: Task, need: tuple[int, int, int], has_children: bool, has_new_child: bool
+) -> Refused | None:
+    """Check the quotas for what `_need_of` has found."""
+    memory, stored, uploaded = need
+    if not headroom.is_obeyed(state, task):
+        parts = step_space.disk_parts(state, task)
+        refused = quota.refuse_steps(state, memory, stored, "the steps need", parts)
+        return refused or (quota.refuse_children(state) if has_children and has_new_child else None)
+    refused = headroom.refuse_children(state, task) if has_children else None
+    if refused is None:
+        headroom.charge(state, task, memory, stored + uploaded)
+    return refused
 
 
 def _has_new_child(new_steps: list[NewStep], plan: resuming.Plan) -> bool:
@@ -246,16 +263,16 @@ def _step_size(state: State, new: NewStep) -> int:
     return size + len(new.name) + len(new.error or "")
 
 
-def _refusal(
+def _need_of(
     state: State,
     task: Task,
     command: AddSteps,
     new_steps: list[NewStep],
     child_tasks: list[NewTask],
-) -> Refused | None:
-    """Check the steps' uploads, sizes and children, and the memory and disk quotas."""
+) -> tuple[int, int, int] | Refused:
+    """Check the steps. Return their bytes in memory, on disk, and in uploads that count already."""
     version = state.machine_version
-    need = stored = 0  # The bytes in memory, and those on disk.
+    need = stored = uploaded = 0
     taken: dict[str, None] = {}
     for new in new_steps:
         if new.uploaded_by is not None:  # The upload already counts towards the quotas.
@@ -263,6 +280,7 @@ def _refusal(
             if upload is None or upload.result_of not in (None, task.id) or upload.id in taken:
                 return uploads.unknown(payloads.read_ticket(new.result or b"")[0])
             taken[upload.id] = None
+            uploaded += uploads.disk_bytes(upload)
         size = max(payloads.size_of(new.result), len(new.error or ""))
         if size > PAYLOAD_BYTES_MAX:
             return outcomes.too_large(f"step {new.name!r}", command.task_id, size)
@@ -277,9 +295,7 @@ def _refusal(
         need += sum([sizes.new_task_bytes(child, version) for child in child_tasks])
         need += dependencies.bytes_needed(child_tasks)
         stored += sum([payloads.new_stored_size(child.payload) for child in child_tasks])
-    return quota.refuse_steps(
-        state, need, stored, "the steps need", step_space.disk_parts(state, task)
-    )
+    return need, stored, uploaded
 
 
 def _step_limit_error(

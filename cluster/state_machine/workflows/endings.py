@@ -21,6 +21,7 @@ from quorate.cluster.state_machine.tasks import (
     dependencies,
     erased_children,
     family,
+    headroom,
     holds,
     step_attempts,
     steps,
@@ -35,6 +36,7 @@ def task_ended(state: State, task: Task) -> None:
     task_steps = None if task.run is None else task.run.steps
     if task_steps is not None:
         steps.stop_waiting(state, task)
+        headroom.repay(state, task)
         steps.count_shared(state, task, users=0, unfinished=-1)
         cancellation.cancel_open_steps(state, task, is_end=True)
     if spec.is_child or spec.has_steps:

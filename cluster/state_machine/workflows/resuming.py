@@ -61,6 +61,7 @@ from quorate.cluster.state_machine.tasks import (
     cancellation,
     child_retries,
     family,
+    headroom,
     leases,
     step_losses,
     step_retries,
@@ -145,7 +146,7 @@ def plan(
             _plan_formerly(state, result, new, submitted, earlier, child, keeps_keys=keeps_keys)
     if result.stops and state.machine_version < CHILD_RETRIES_FROM:
         return result  # These rules start no sibling beside a stop, so no quota is needed.
-    return _refusal(state, list(filter(None, result.resumed.values()))) or result
+    return _refusal(state, task, list(filter(None, result.resumed.values()))) or result
 
 
 def _hides_cancel(task_steps: Steps, earlier: Resumable) -> bool:
@@ -371,10 +372,12 @@ def _difference(child: Task, earlier: Resumable, new: NewStep, submitted: NewTas
     return None if is_same else f"{_CHANGED} data have changed"
 
 
-def _refusal(state: State, resumed: list[Task]) -> Refused | None:
+def _refusal(state: State, task: Task, resumed: list[Task]) -> Refused | None:
     count = sum([len(record.by_name) for record in map(steps_of, resumed) if record is not None])
     if count > STEPS_MAX and len(resumed) > 1:
         return _too_many("steps of children", count, STEPS_MAX)
+    if headroom.is_obeyed(state, task):
+        return None  # They count like new children.
     archived = [child for child in resumed if state.task(child.id) is None]
     need = sum([sizes.task_bytes(child) for child in archived])
     stored = sum([disk_use.task_bytes(child) for child in archived])

@@ -14,7 +14,7 @@ from quorate.cluster.state_machine.holding_back import streaks
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import BLOCKED, PENDING, TaskStatus
 from quorate.cluster.state_machine.new_task import with_steps
-from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records import keys, sizes
 from quorate.cluster.state_machine.records.steps import Steps, children_of
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.registry import UPKEEP, handles
@@ -25,6 +25,7 @@ from quorate.cluster.state_machine.step_values import CANCEL, SIGNAL_PREFIX, Ste
 from quorate.cluster.state_machine.tasks import (
     cancellation,
     exceptions,
+    headroom,
     later_signals,
     leases,
     outcomes,
@@ -117,6 +118,9 @@ def suspend(state: State, command: Suspend) -> Accepted | Refused:
                 return Refused(Refusal.STEP_UNKNOWN, field.to_text())
 
     task_steps = begin(state, task, run, command.replay)
+    # A run that leaves without waiting for anything has come to a step that it may not begin.
+    is_told = () in command.until and headroom.is_obeyed(state, task)
+    needs_space = is_told and not (headroom.may_go_on(state, task) or keys.is_held_back(task))
     # If a function waits for a limit, the code that has crashed workers may not have run yet.
     if not (run.losses and _waits_for_limit(task_steps)):
         advance(state, task, run)
@@ -137,6 +141,7 @@ def suspend(state: State, command: Suspend) -> Accepted | Refused:
         # The handler has not reacted to the cancellation yet.
         cancellation.wait_for_children(state, task)
     else:
+        run.aside = ("", (), headroom.root_of(state, task)) if needs_space else None
         steps.block(state, task, command.until)
     return Accepted(task.id, task.status)
 
@@ -160,7 +165,8 @@ def restart(state: State, command: Restart) -> Accepted | Refused:
         return outcomes.too_large("checkpoint", task.id, payloads.size_of(checkpoint))
     grown = sizes.new_blob_bytes(checkpoint, state.machine_version) - sizes.blob_bytes(run.progress)
     stored = payloads.new_stored_size(checkpoint) - payloads.stored_size(run.progress)
-    if refused := quota.refuse_steps(state, grown, stored, "the checkpoint needs"):
+    refused = quota.refuse_steps(state, grown, stored, "the checkpoint needs")
+    if refused and not headroom.is_obeyed(state, task):  # Otherwise it counts as a result.
         return refused
 
     replay = task.spec.tables.workers[run.worker_id or ""].replay
@@ -183,6 +189,7 @@ def restart(state: State, command: Restart) -> Accepted | Refused:
     signal_reads.record(state, task, task_steps, command.read)
     _start_over(state, task, task_steps, dict(command.read))
     step_output.restarted(state, run)
+    headroom.repay(state, task)
     attempt = run.attempts + 1
     reset_attempts(state, run)
     run.worker_id = None

@@ -16,6 +16,7 @@ from quorate.cluster.state_machine.records.steps import Step, StepOutcome, Steps
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.registry import SUBMISSION, handles
 from quorate.cluster.state_machine.rule_versions import (
+    HEADROOM_FROM,
     NAMED_IDS_FROM,
     STEPS_FROM,
     STORED_SIGNALS_FROM,
@@ -44,6 +45,7 @@ from quorate.cluster.state_machine.workflows.commands import Signal, Signalled
 
 # Signals are refused beyond this share of a task's limits, so that its handler can still restart.
 SHARE_PERCENT: Final = 90
+SMALL_BYTES_MAX: Final = 1_024  # Even a full cluster takes such a signal.
 
 
 @handles(Signal, code=47, since=STEPS_FROM, traffic=SUBMISSION, scope=of_task, describe=all_fields)
@@ -103,9 +105,14 @@ def lack_of_space(state: State, task_id: str, task_steps: Steps, content: bytes)
     if size > PAYLOAD_BYTES_MAX:
         return outcomes.too_large("signal", task_id, size)
     need = sizes.STEP_BYTES + sizes.new_blob_bytes(content, state.machine_version)
-    return excess(state, task_id, task_steps, count=1, size=size) or quota.refuse_steps(
-        state, need, payloads.new_stored_size(content), "the signal needs"
-    )
+    if refused := excess(state, task_id, task_steps, count=1, size=size):
+        return refused
+    # A workflow may need this signal to end. Each gets one at a time, so they take little space.
+    read = sum([count for _, count in task_steps.read or ()])
+    has_read_all = sum((task_steps.signal_counts or {}).values()) <= read
+    if has_read_all and size <= SMALL_BYTES_MAX and state.machine_version >= HEADROOM_FROM:
+        return None
+    return quota.refuse_steps(state, need, payloads.new_stored_size(content), "the signal needs")
 
 
 def excess(state: State, task_id: str, task_steps: Steps, count: int, size: int) -> Refused | None:

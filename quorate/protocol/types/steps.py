@@ -83,6 +83,7 @@ class StepPage(TypedDict):
         ]
     ]
     worker_lost: NotRequired[Annotated[bool, "Whether a worker was lost since the last step."]]
+    cluster_full: NotRequired[Annotated[bool, "Present if the run may begin no further step."]]
 
 
 class Signalled(TypedDict):

@@ -20,7 +20,7 @@ from quorate.protocol.types.values import (
 # The reasons why a pending or snoozed task does not run.
 _REASONS = (
     "paused", "worker", "key", "earlier_run", "queue", "tenant", "rate", "notifications", "batch",
-    "other_worker", "free_worker", "slot", "snooze",
+    "space", "other_worker", "free_worker", "slot", "snooze",
 )  # fmt: skip
 WaitingFor = (
     Annotated[str, Keywords(enum=list(_REASONS))]

@@ -129,6 +129,7 @@ class LeasedTask(TypedDict):
     holds_units: NotRequired[
         Annotated[bool, "Present if a named limit, or one of the queue, counts this run."]
     ]
+    cluster_full: NotRequired[Annotated[bool, "Present if the run may begin no step."]]
     first_attempt: NotRequired[FirstAttempt]
 
 

@@ -9,7 +9,7 @@ from functools import partial
 
 import pytest
 
-from quorate import BlockingClient, GiveUp, StepFailed, task
+from quorate import BlockingClient, GiveUp, task
 from quorate.cluster.settings import ReplicaSettings
 from tests.waiting import until
 from tests.worker.steps.trail import settle, started
@@ -143,8 +143,8 @@ def small_disk(monkeypatch):
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("small_disk")
-def test_a_workflow_compensates_if_the_disk_has_no_room_for_a_result(quorate_cluster):
-    undone = []
+def test_a_workflow_gets_the_results_of_its_children_although_they_fill_the_disk(quorate_cluster):
+    sizes = []
 
     @task("text")
     def text() -> str:
@@ -152,14 +152,12 @@ def test_a_workflow_compensates_if_the_disk_has_no_room_for_a_result(quorate_clu
 
     @task("flow")
     async def flow(context):
-        try:
-            await context.all(context.step("text", text) for _ in range(60))
-        except StepFailed as failure:
-            undone.append(await context.step("undo", str, failure.error))
+        texts = await context.all(context.step("text", text) for _ in range(60))
+        sizes.append(await context.step("add", sum, list(map(len, texts))))
 
     started(quorate_cluster, flow, text)
 
-    assert [error.partition(":")[0] for error in undone] == ["cluster_full"]
+    assert sizes == [6_000_000]
 
 
 @pytest.mark.parametrize("action", ["retry", "delete_task"])

@@ -29,7 +29,9 @@ from quorate.cluster.state_machine.output.commands import Emit, KeepLogs
 from quorate.cluster.state_machine.records import disk_use
 from quorate.cluster.state_machine.records.sizes import task_bytes
 from quorate.cluster.state_machine.records.tasks import Task, is_dead_letter
+from quorate.cluster.state_machine.rule_versions import HEADROOM_FROM
 from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import FIFTH_REPLAY
 from quorate.cluster.state_machine.store.records import Store
 from quorate.cluster.state_machine.tasks import uploads
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Report, Submit
@@ -44,6 +46,7 @@ _EIGHTHS: dict[type, int] = {
     KeepLogs: 4, Fail: 4, Submit: 6, AddSteps: 7, Restart: 7, Signal: 7, Emit: 7, Report: 8,
     AddChunk: 6,
 }  # fmt: skip
+_SMALL_SIGNAL_BYTES = 1_024
 _RECORD_BYTES_MAX = 10_000  # More than a task needs beside its data and its texts.
 _CHARACTER_BYTES_MAX = 24  # With its share of a string's overhead, and in two snapshots.
 
@@ -97,6 +100,13 @@ class _Scan:
         self.notifying = {  # The running tasks with `notify`.
             task.id for task in state.all_tasks() if task.spec.notify and task.status is PROCESSING
         }
+        self.obeying = {  # The running tasks whose workers begin no step if they are told so.
+            task_id
+            for worker in state.sessions.values()
+            if worker.replay >= FIFTH_REPLAY
+            for task_id in worker.leases.values()
+        }
+        self.has_headroom = state.machine_version >= HEADROOM_FROM
         self.suspects = {task.id for task in state.all_tasks() if task.run and task.run.is_suspect}
 
     def _set_protected_aside(self, state: State) -> None:
@@ -136,6 +146,8 @@ class DiskPromises:
                 self._quotas[command.node] = command.bytes_max
             elif isinstance(command, Complete) and _is_full(reply):
                 yield "results are accepted on a full disk", reply.detail
+            elif _saves_results(command, before) and _is_full(reply):
+                yield "a full cluster accepts a step's result", reply.detail
         state = self._machine.state
         self._capacity = disk_use.capacity_of(min(filter(None, self._quotas.values()), default=0))
         after = self._scan = _Scan(state) if self._capacity else None
@@ -177,7 +189,10 @@ def _check_admission(
     before: _Scan, after: _Scan, capacity: int, command: Any, reply: Any
 ) -> Iterator[Finding]:
     """Check that an entry's only command was refused only if needed, and took only free space."""
-    if type(command) not in _EIGHTHS:
+    is_small = isinstance(command, Signal) and len(command.payload) <= _SMALL_SIGNAL_BYTES
+    lets_end = before.has_headroom and is_small
+    lets_end |= isinstance(command, AddSteps | Restart) and command.task_id in before.obeying
+    if type(command) not in _EIGHTHS or lets_end:
         return
     may_undo = isinstance(command, AddSteps) and command.task_id in before.undoing
     taken = before.unended
@@ -287,6 +302,11 @@ def _usage_of(task: Task) -> _TaskUsage:
         is_kept=task.status.is_final and task.run is not None and task.run.is_kept,
         streams=tuple((0, 0) if log is None else (log.lease_token, log.size) for log in streams),
     )
+
+
+def _saves_results(command: Any, before: _Scan | None) -> bool:
+    is_plain = isinstance(command, AddSteps) and not command.tasks
+    return is_plain and before is not None and command.task_id in before.obeying
 
 
 def _is_full(reply: Any) -> bool:

@@ -46,18 +46,18 @@ class Aside:
         return self.lines[_key(task)]
 
 
-def reason_of(task: Task) -> tuple[str, tuple[int, ...]]:
+def reason_of(task: Task) -> tuple[str, tuple[int, ...], int]:
     """The `TaskRun.aside` of a task that has stepped aside."""
     assert task.run is not None, "a task that has stepped aside must have a Run record"
     assert task.run.aside is not None, "the task must have stepped aside"
     return task.run.aside
 
 
-def order_of(task: Task) -> int:
-    """Sorts the tasks of a line."""
-    return task.sort_key
+def order_of(task: Task) -> tuple[int, int]:
+    """Sorts the tasks by their places, but those that wait for space by their workflows first."""
+    return reason_of(task)[2], task.sort_key
 
 
 def _key(task: Task) -> LineKey:
-    tail, rejected_by = reason_of(task)
+    tail, rejected_by, _ = reason_of(task)
     return task.spec.queue, task.spec.type, task.spec.requires, tail, rejected_by

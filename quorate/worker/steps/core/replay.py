@@ -84,6 +84,8 @@ class Replay:
         self._stopping: list[str] = []
         if CANCEL in self.saved:
             self.phases.take("request cancel")
+        if "cluster_full" in lease:
+            self.phases.take("leave")
         if is_loaded:
             self._load()
 
@@ -591,6 +593,8 @@ class Replay:
         """Add pages to the journal. The last one must have no `more`."""
         for page in pages:
             self.journal.read(page)
+            if "cluster_full" in page:
+                self.phases.take("leave")
             if self._backing_off:
                 # The cluster clears `until` when a function's backoff is over.
                 names = [step["name"] for step in page["steps"] if step["until"] is None]

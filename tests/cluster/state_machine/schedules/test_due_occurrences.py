@@ -427,3 +427,19 @@ def test_a_thousand_moments_of_the_same_second_take_a_few_entries(planner):
 
     assert planner.minutes() == [1] * 1_000
     assert planner.machine.next_deadline().wall_ms == START_MS + 2 * MINUTE_MS
+
+
+@pytest.mark.parametrize(("version", "runs"), [(12, 1), (11, 0)])
+def test_one_run_is_submitted_although_dead_letters_fill_the_cluster(version, runs):
+    planner = Planner(version)
+    planner.put(overlap=Overlap.ALLOW, queue="cleanup")
+    planner.worker(slots=40)
+    for task_id in map(str, range(40)):
+        planner.submit(task_id)
+        planner.fail(task_id, retry=False)
+    planner.do(BeginTerm("n1", memory_bytes_max=planner.machine.bytes_used * 4 // 3))
+
+    planner.pass_time(MINUTE_MS)
+    planner.pass_time(MINUTE_MS)
+
+    assert planner.schedule().submitted == runs

@@ -3,6 +3,7 @@
 import pytest
 
 from quorate.cluster.state_machine import timers
+from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.new_task import Backoff
 from quorate.cluster.state_machine.rule_versions import LAST_ATTEMPTS_FROM
 from quorate.cluster.state_machine.scheduling.commands import (
@@ -160,6 +161,25 @@ def test_prefetched_tasks_do_not_overtake_it():
 
     assert driver.held("sound") == ["early", "early2", "early3"]
     assert driver.work_off("sound")[3:] == ["a", "late"]
+
+
+def test_a_worker_that_never_has_a_free_slot_stops_prefetching_for_it():
+    driver = fail(beside_a_busy_worker(), 1)
+    driver.do(Offer("sound", 2, 1, is_standing=True, ahead=(("t", 1),)))
+    driver.submit("b", "c")
+    driver.complete("long")
+    fail(driver, 1).submit("busy", "late")
+
+    assert driver.work_off("sound") == ["b", "c", "a", "late"]
+
+
+def test_a_replaced_state_frees_the_tasks_that_wait():
+    driver = fail(beside_a_busy_worker())
+    (line,) = driver.machine.state.ready.aside.lines.values()
+
+    list(driver.machine.become(StateMachine()))
+
+    assert line.first is None
 
 
 @pytest.mark.parametrize("offer", [{"ahead": (("t", 5),)}, {"batching": (("t", 2, 0, False),)}])

@@ -130,6 +130,7 @@ def test_steps_and_children_may_use_more_memory_than_submissions(driver):
     assert driver.add("a", NewStep("g", error="é" * 10_000)).refusal is Refusal.CLUSTER_FULL
     driver.do(BeginTerm(memory_bytes_max=(driver.machine.bytes_used + 500) * 8 // 7))
     over = bytes(512)
+    driver.signal("a")  # A full cluster takes one small signal.
 
     replies = (
         driver.add("a", saved("g", over)),

@@ -34,6 +34,7 @@ def retry(driver, from_step=None):
 
 
 def test_a_workflow_waits_for_a_worker_that_has_its_version(driver):
+    driver.replay = 4
     driver.run(saved("s"))
     driver.suspend("a", "s")
     driver.after(3_600_000)

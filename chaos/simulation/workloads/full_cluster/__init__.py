@@ -1,0 +1,1 @@
+"""Workflows that together need more than the disk quota."""
