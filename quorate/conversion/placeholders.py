@@ -5,15 +5,8 @@ It must never pass for a value: all that Python lets an object notice ends the r
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable
-from contextlib import suppress
-from functools import partial
-from types import CellType, FunctionType, MethodType
-from typing import Any, NoReturn
-
-from quorate.conversion.encryption.places import entries_of
-from quorate.conversion.shapes.members import has_members
+from typing import NoReturn
 
 _OPERATORS = "add sub mul matmul truediv floordiv mod divmod pow lshift rshift and or xor"
 _USES = (
@@ -45,31 +38,3 @@ class Placeholder:
 
 for _name in (*_USES.split(), *(side + name for name in _OPERATORS.split() for side in ("", "r"))):
     setattr(Placeholder, f"__{_name}__", lambda self, *_args, **_kwargs: self._stop())
-
-
-def refuse_in(value: Any) -> None:
-    """Use the first placeholder in *value*: in its items, fields or captured variables."""
-    queue, seen = [value], {id(value)}
-    for item in queue:  # The list grows.
-        if type(item) is Placeholder:
-            item._stop()
-        new = {id(part): part for part in _parts_of(item) if id(part) not in seen}
-        seen.update(new)
-        queue += new.values()
-
-
-def _parts_of(value: Any) -> Any:
-    """It checks only classes, so no lazy object is evaluated."""
-    kind = type(value)
-    if issubclass(kind, list | tuple | deque):
-        return list(value)
-    if issubclass(kind, dict) or has_members(kind):
-        return [part for _, part in list(entries_of(value))]
-    if kind is partial:
-        return value.func, value.args, value.keywords
-    if kind is FunctionType:
-        return value.__closure__, value.__defaults__, value.__kwdefaults__
-    if kind is CellType:
-        with suppress(ValueError):  # The variable has no value yet.
-            return (value.cell_contents,)
-    return (value.__self__, value.__func__) if kind is MethodType else ()

@@ -141,7 +141,6 @@ class Workflow:
         self.lock = threading.RLock() if engine is None else engine.lock
         self._branches = Branches(None) if engine is None else engine.branches
         self._depends_on = depends_on
-        self._has_placeholders = False
         self._patches: dict[str, Patch] = {}
         if engine is not None:
             context.__class__ = StepContext
@@ -176,7 +175,6 @@ class Workflow:
                 self.engine.schedule()
             raise asyncio.CancelledError
 
-        self._has_placeholders = True
         return placeholders.Placeholder(classes.find(lost.args[0]), stop)
 
     def on_effect(self, effect: Effect) -> None:
@@ -194,8 +192,6 @@ class Workflow:
 
     def step(self, name: str, work: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Part:
         """Create the step of a function or a child."""
-        if self._has_placeholders:
-            placeholders.refuse_in((name, work, args, kwargs))
         name = self.scoped(name)
         for check in step_checks:
             if self.engine is not None and not self.is_in_step and (mistake := check()):

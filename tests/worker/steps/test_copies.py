@@ -91,6 +91,7 @@ CHANGES = {
     "extra field": (lambda: Invoice(more=[]), lambda invoice: fill(invoice.more)),
     "private field": (Invoice, lambda invoice: fill(invoice._notes)),
     "item 200": (lambda: [Order() for _ in range(500)], lambda orders: discount(orders[200])),
+    "row of a table": (lambda: [{"a": 1}, {"a": 2}], lambda rows: rows[1].update(a=3)),
     "tuple": (lambda: (1, {"a": []}), lambda pair: fill(pair[1]["a"])),
     "named tuple": (lambda: Pair("a", []), lambda pair: fill(pair.items)),
 }
@@ -132,6 +133,14 @@ def test_copies_have_in_common_what_the_originals_have():
         return one is other["items"] is one[0]
 
     assert Context().step("compare", are_same, items, {"items": items}).result()
+
+
+def test_a_row_that_two_tables_have_is_copied_once():
+    row = {"a": 1}
+
+    one, other, twice = Copier(frozenset()).copy([[row], [row], [row, row]])
+
+    assert one[0] is other[0] is twice[0] is twice[1] is not row
 
 
 def test_very_deep_data_are_copied():
