@@ -118,12 +118,12 @@ class QuorateTask(Task):  # type: ignore[type-arg]  # Django's own class has no 
     def call(self, *args: Any, **kwargs: Any) -> Any:
         """Run the function here. In a workflow, that belongs into a step, like `enqueue`."""
         self._begin_call()
-        return super().call(*args, **kwargs)
+        return Task.call(self, *args, **kwargs)
 
     async def acall(self, *args: Any, **kwargs: Any) -> Any:
         """Like `call`, for async code."""
         self._begin_call()
-        return await super().acall(*args, **kwargs)
+        return await Task.acall(self, *args, **kwargs)
 
     def _begin_call(self) -> None:
         if not self.takes_context:  # With its caller's context, it may make steps.

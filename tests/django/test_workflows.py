@@ -47,7 +47,7 @@ def test_a_replay_stops_at_the_row_of_another_order(shop, work):
 
     error = error_after_a_signal(shop, tasks.remind_each.enqueue(False), first.delete)
 
-    assert "step 'remind#1' has other inputs" in error
+    assert "steps_changed: step 'remind#1'" in error
 
 
 @pytest.mark.usefixtures("shop")
@@ -57,6 +57,25 @@ def test_a_step_that_creates_a_row_completes_and_gives_a_placeholder():
     with pytest.raises(GiveUp, match=r"has completed.*Order has no form in JSON.*such as an id"):
         Order.objects.get(pk=order.pk)
     assert Order.objects.count() == 1
+
+
+@pytest.mark.usefixtures("shop")
+def test_a_step_does_not_get_a_row_that_is_not_stored():
+    with pytest.raises(GiveUp, match="a row of Order that is not stored yet"):
+        Context().step("create", Order().save).result()
+
+    assert Order.objects.count() == 0
+
+
+def test_calling_a_task_between_steps_counts_as_enqueueing_it(shop, work):
+    work(processes=False)
+
+    result = tasks.call_between_steps.enqueue()
+    shop.run_until_idle(raise_failures=False)
+    with BlockingClient(shop.url) as client:
+        error = client.task(result.id)["error"]
+
+    assert "calls the task 'shop.tasks.repeat' outside a step" in error
 
 
 @pytest.mark.parametrize("enqueues", [False, True])
@@ -132,7 +151,7 @@ def test_the_webhooks_of_the_project_are_served(shop, monkeypatch):
 
 
 def test_steps_on_threads_have_their_own_connections_and_close_them(work, finish):
-    work(middleware=[own_connections])
+    work(middleware=[own_connections], replay=False)
 
     assert finish(tasks.count_connections.enqueue()).return_value == [3, 0]
 

@@ -241,3 +241,9 @@ def remind_each(enqueues):
     if enqueues:
         repeat.enqueue(1)
     context.signal("go").result()
+
+
+@task
+def call_between_steps():
+    repeat.call(1)
+    current_context().sleep("rest", 60).result()
