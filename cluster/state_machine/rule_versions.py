@@ -358,3 +358,8 @@ ADVANCING_FROM: Final = 12
 LAST_ATTEMPTS_FROM: Final = 12
 # A full cluster accepts what lets workflows end, and the run of a schedule (`tasks/headroom.py`).
 HEADROOM_FROM: Final = 12
+# With `CatchUp.ALL`, an occurrence joins the backlog instead of being skipped
+# (`schedules/due_occurrences.py`).
+WAITING_RUNS_FROM: Final = 12
+# A task that submits itself with other data is not its own duplicate (`unique/duplicates.py`).
+NEXT_PAGES_FROM: Final = 12

@@ -106,6 +106,8 @@ def add_skips(problem: types.WorkProblem, skips: Skips) -> None:
     """Say that the schedule has submitted nothing since."""
     runs = "latest run was" if skips.count == 1 else f"latest {skips.count:,} runs were"
     problem["summary"] = f"a schedule's {runs} skipped"
+    if skips.waiting:
+        problem["summary"] += f", because {skips.waiting:,} runs are waiting already"
 
 
 def _add_old_runs(problem: types.WorkProblem, runs: Obstacle) -> None:

@@ -154,7 +154,8 @@ CATCH_UP = Field(
     "catch_up",
     field_types.one_of({policy.value: policy for policy in CatchUp}),
     "Which missed tasks to submit after an outage or a pause: the `latest`, `all` (the newest "
-    "100), or `none`. If omitted: the latest after an outage, and none after a pause.",
+    "100), or `none`. If omitted: the latest after an outage, and none after a pause. With "
+    "`all`, up to 100 runs also wait for an unfinished task, instead of being skipped.",
 )
 JITTER = Field(
     "jitter",

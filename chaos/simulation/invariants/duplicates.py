@@ -17,6 +17,7 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.model import FINAL
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, Idempotency, NewTask
+from quorate.cluster.state_machine.rule_versions import NEXT_PAGES_FROM
 from quorate.cluster.state_machine.tasks.commands import (
     SetKeyRetention,
     Submit,
@@ -53,6 +54,7 @@ class DuplicatePromises:
         # The tenant of each task that was added, by id.
         self._tenants: dict[str, str | None] = {}
         self._types: dict[str, str] = {}
+        self._data: dict[str, bytes] = {}  # Only of unique tasks.
         self._queues: dict[str, str | None] = {}
         self._withdrawn: set[str] = set()  # Those of them that are cancelled or deleted.
         self._purged: set[str] = set()  # Those that were deleted before they had ended.
@@ -90,6 +92,8 @@ class DuplicatePromises:
             if not submitted.is_duplicate:
                 self._tenants[task.id] = task.spec.tenant
                 self._types[task.id] = task.spec.type
+                if task.extras and task.extras.unique:
+                    self._data[task.id] = task.payload
             elif submitted.task_id != task.id and submitted.task_id in self._queues:
                 yield from self._check_duplicate(task, submitted.task_id, command.visible)
             if task.idempotency is not None:
@@ -112,9 +116,10 @@ class DuplicatePromises:
         is_alike = owner == (task.spec.type, task.spec.tenant)
         if not (unique.in_queue or is_alike):
             yield "a unique key counts within one type and tenant", what
-        is_next_run = extras.origin == earlier and task.delay_ms and not unique.period_ms
-        if is_next_run:
-            yield "a unique task can submit its next run", what
+        if extras.origin == earlier and not unique.period_ms:
+            has_other_data = self._data.get(earlier, task.payload) != task.payload
+            if task.delay_ms or (has_other_data and self._rules >= NEXT_PAGES_FROM):
+                yield "a unique task can submit its next run", what
         if earlier in self._withdrawn:
             yield "a cancelled or deleted task has no duplicates", what
 

@@ -70,7 +70,7 @@ def equal_task(state: State, task: Task, unread: list[Step]) -> Task | None:
     assert unique is not None, "only a unique task gets messages"
     is_scoped = duplicates.is_scoped(state, task, unique)
     unfinished = unique._replace(among=UniqueAmong.UNFINISHED)
-    like = NewTask(task.id, b"", spec.plain, extras=task.extras)
+    like = duplicates.as_duplicate(NewTask(task.id, b"", spec.plain, extras=task.extras), None)
     other = state.task(duplicates.find_equal(state, like, unfinished, (spec.queue,)) or "")
     if other is None or (other.spec.tenant != spec.tenant and not is_scoped):
         return None

@@ -97,16 +97,17 @@ def send(state: State, command: Send) -> Sent | Refused:
         if earlier := idempotency_keys.find_key(state, key, visible):
             return Sent(earlier.task_id, has_started=False, is_duplicate=True)
     # A message goes to the equal task even if that has sent it. It never asks for a next run.
-    found = state.task(duplicates.find_equal(state, _at_once(new), _unique_of(new), visible) or "")
+    equal = duplicates.as_duplicate(new, tenant_of(new))
+    found = state.task(duplicates.find_equal(state, equal, _unique_of(new), visible) or "")
     if refused := _refusal(state, new, found, visible, command.payload):
         return refused
 
     # Workers with earlier versions of replays do not say which messages they have read.
     spec = submitted.spec._replace(replay=THIRD_REPLAY)
     submitted = submitted._replace(spec=spec, idempotency=keys[0] if keys else None)
-    reply = submissions.submit(
-        state, Submit((submitted if found is None else _at_once(submitted),), command.visible)
-    )
+    if found is not None:
+        submitted = duplicates.as_duplicate(submitted, tenant_of(new))
+    reply = submissions.submit(state, Submit((submitted,), command.visible))
     if isinstance(reply, Refused):
         return reply
     task = state.tables.tasks[reply.tasks[0].task_id]
@@ -115,10 +116,6 @@ def send(state: State, command: Send) -> Sent | Refused:
     # Each message allows one follow-up task if it stays unread: see `hand_over.py`.
     steps.of(state, task).hand_overs += 1
     return Sent(task.id, has_started=not reply.tasks[0].is_duplicate, is_duplicate=False)
-
-
-def _at_once(new: NewTask) -> NewTask:
-    return new._replace(delay_ms=0, run_at_ms=None)
 
 
 def _unique_of(new: NewTask) -> Unique:

@@ -29,6 +29,7 @@ from quorate.cluster.state_machine.problems.progress import (
     held_up_by,
 )
 from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.schedules.due_occurrences import has_full_backlog
 from quorate.cluster.state_machine.schedules.records import Schedules
 from quorate.cluster.state_machine.statistics import repeats
 from quorate.cluster.state_machine.statistics.lapses import SKIPPED
@@ -50,9 +51,12 @@ _Rows = dict[int, tuple[Task, int, int]]
 class Skips(Tally):
     """The newest runs of a schedule, all of which were skipped."""
 
+    waiting = 0  # The runs of a backlog that is full.
+
     def is_warning(self, now_ms: int) -> bool:
         """Whether it is more than one overlap, or than a slow task of a frequent schedule."""
-        return self.count > 1 and now_ms - (self.since_ms or 0) >= _STOPPED_MS
+        has_stopped = self.count > 1 and now_ms - (self.since_ms or 0) >= _STOPPED_MS
+        return has_stopped or self.waiting > 0
 
 
 def count(view: Viewpoint, problems: Problems, judge: Judge) -> Work:
@@ -112,5 +116,6 @@ def _skipping_schedules(view: Viewpoint, problems: Problems) -> Work:
             if view.sees(queue := state.of(OptionsByType).queue_of(spec)):
                 skips = tally_of(problems, Subject(SKIPPED, queue, spec.type, schedule.name), Skips)
                 skips.count, skips.task_id = schedule.skipped_in_row, schedule.last_task_id
+                skips.waiting = len(schedule.backlog) if has_full_backlog(schedule) else 0
                 skips.since_ms = schedule.last_ms and schedule.last_ms - state.calendar_offset_ms
         yield CHUNK

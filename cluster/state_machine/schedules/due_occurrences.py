@@ -22,6 +22,7 @@ from quorate.cluster.state_machine.rule_versions import (
     DIAGNOSES_FROM,
     SCHEDULES_FROM,
     TYPE_QUEUES_FROM,
+    WAITING_RUNS_FROM,
 )
 from quorate.cluster.state_machine.schedules.commands import Plan, PlanSchedules
 from quorate.cluster.state_machine.schedules.records import (
@@ -52,6 +53,7 @@ CAUGHT_UP_MAX: Mapping[CatchUp, int] = MappingProxyType(
 # Handling an occurrence is slow, so it costs this many units of a log entry's work budget.
 UNITS = 8
 OVERLAPPED = "an earlier task has not ended"  # The usual reason for `schedule_skipped`.
+BACKLOG_FULL = f"{CAUGHT_UP_MAX[CatchUp.ALL]} earlier runs are waiting"
 
 
 @handles(
@@ -183,6 +185,9 @@ def _take(state: State, schedule: Schedule, occurrence_ms: int, now_ms: int) -> 
         return True
     if overlap is Overlap.ALLOW or not state.of(Schedules).is_busy(schedule.name):
         return _submit(state, schedule, occurrence_ms, now_ms)
+    if _has_backlog(state, schedule) and state.machine_version >= WAITING_RUNS_FROM:
+        _join_backlog(state, schedule, occurrence_ms)
+        return True
     # Only one occurrence can wait. If one does, QUEUE skips the new one and REPLACE the old one.
     if overlap is Overlap.SKIP or schedule.queued_ms is not None:
         _skip(state, schedule, OVERLAPPED)
@@ -191,6 +196,20 @@ def _take(state: State, schedule: Schedule, occurrence_ms: int, now_ms: int) -> 
     if overlap is Overlap.REPLACE or (overlap is Overlap.QUEUE and schedule.queued_ms is None):
         schedule.queued_ms = occurrence_ms  # Submit the task once the earlier task has ended.
     return True
+
+
+def has_full_backlog(schedule: Schedule) -> bool:
+    """Whether no further occurrence can wait."""
+    return len(schedule.backlog) >= CAUGHT_UP_MAX[CatchUp.ALL]
+
+
+def _join_backlog(state: State, schedule: Schedule, occurrence_ms: int) -> None:
+    if has_full_backlog(schedule):
+        _skip(state, schedule, BACKLOG_FULL)
+    else:
+        schedule.backlog += (occurrence_ms,)
+    if schedule.definition.overlap is Overlap.REPLACE:
+        _cancel_open(state, schedule)
 
 
 def _skip_if_refused(state: State, schedule: Schedule) -> bool:

@@ -47,7 +47,7 @@ class CatchUp(StrEnum):
     """Which missed occurrences are run after an outage or a pause."""
 
     LATEST = "latest"
-    ALL = "all"  # Run all missed occurrences, up to the 100 most recent.
+    ALL = "all"  # Up to the 100 most recent. They also wait for an unfinished task.
     NONE = "none"
 
 
@@ -127,7 +127,7 @@ class Schedule:
     submitted: int = 0  # How many tasks the schedule has submitted.
     missed: int = 0  # Occurrences that passed during an outage or a pause.
     skipped: int = 0  # Occurrences that were skipped because an earlier task had not ended.
-    # Missed occurrences that run one after the other because of `CatchUp.ALL`, oldest first.
+    # The occurrences that run one after the other because of `CatchUp.ALL`, oldest first.
     backlog: tuple[int, ...] = ()
     resumed_by: str | None = None  # The `RunSchedule.task_id` that has resumed `last_task_id`.
     paused_until_ms: int = 0  # The occurrences up to this time are missed because of a pause.

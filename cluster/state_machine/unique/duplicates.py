@@ -23,13 +23,16 @@ from hashlib import blake2b
 from operator import attrgetter
 from typing import Final
 
+from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.model import PROCESSING, TaskStatus
 from quorate.cluster.state_machine.new_task import (
     DIGEST_BYTES,
+    NO_EXTRAS,
     NewTask,
     TaskSpec,
     Unique,
     UniqueAmong,
+    with_origin_tenant,
 )
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.records import sizes
@@ -38,6 +41,7 @@ from quorate.cluster.state_machine.records.tasks import Task, tenant_of
 from quorate.cluster.state_machine.rule_versions import (
     CANCELLED_UNIQUE_FROM,
     DUPLICATE_SCOPES_FROM,
+    NEXT_PAGES_FROM,
     NEXT_RUNS_FROM,
     SCOPED_KEYS_FROM,
 )
@@ -113,20 +117,32 @@ def find_equal(state: State, new: NewTask, unique: Unique, visible: Patterns) ->
     if not equal:
         return None
     # Only the newest decides: the earlier runs of a chain may not have ended yet.
-    newest = max(equal, key=by_number).id
-    return None if is_next_run(state, new, unique, newest) else newest
+    newest = max(equal, key=by_number)
+    return None if is_next_run(state, new, unique, newest) else newest.id
 
 
-def is_next_run(state: State, new: NewTask, unique: Unique, task_id: str) -> bool:
-    """Whether the equal task *task_id* has submitted *new* for later, and so cannot stand for it.
+def is_next_run(state: State, new: NewTask, unique: Unique, task: Task) -> bool:
+    """Whether the equal *task* has submitted *new* for later or with other data.
 
-    Without a delay, `unique` may be what ends a recursion, such as a handler that saves the record
-    whose changes submit it. A period limits how often the work is done, whoever asks for it.
+    It then cannot stand for *new*. Otherwise `unique` may be what ends a recursion, such as a
+    handler that saves the record whose changes submit it. A period limits how often the work is
+    done, whoever asks for it.
     """
-    if new.extras is None or new.extras.origin != task_id or unique.among is UniqueAmong.RECENT:
+    if new.extras is None or new.extras.origin != task.id or unique.among is UniqueAmong.RECENT:
         return False
-    is_later = new.delay_ms > 0 or new.run_at_ms is not None
-    return is_later and state.machine_version >= NEXT_RUNS_FROM
+    if new.delay_ms > 0 or new.run_at_ms is not None:
+        return state.machine_version >= NEXT_RUNS_FROM
+    # Without a `unique_key`, equal tasks have equal data, although the bytes may differ.
+    may_differ = not unique.in_queue and state.machine_version >= NEXT_PAGES_FROM
+    return may_differ and not payloads.is_same(task.payload, new.payload)
+
+
+def as_duplicate(new: NewTask, tenant: str | None) -> NewTask:
+    """*new* in a form that is no next run. *tenant* is its own, or that of its origin."""
+    extras = (new.extras or NO_EXTRAS)._replace(origin=None)
+    if tenant is not None and tenant_of(new) is None:
+        extras = with_origin_tenant(extras, tenant)
+    return new._replace(delay_ms=0, run_at_ms=None, extras=extras)
 
 
 def foreign_part(state: State, new: NewTask, unique: Unique, visible: Patterns) -> str | None:

@@ -84,8 +84,7 @@ function reasons(schedule) {
 		since(next[0]) > schedule.jitter + LATE_SECONDS &&
 			"It is due, but gets no task: there is no leader, or the memory for tasks is full.",
 		queued && ["The task of ", moment(queued, schedule), " waits until the last one has ended."],
-		backlog > 0 &&
-			`It is catching up on ${counted(backlog, "missed due time")}, one after the other.`,
+		backlog > 0 && `It is catching up on ${counted(backlog, "due time")}, one after the other.`,
 		last &&
 			OPEN.includes(last.status) && [
 				link(["tasks", last.task_id], "The last task"),

@@ -138,7 +138,7 @@ class Schedule(TypedDict):
     queued: Annotated[
         Time | None, "Due time of the run that is waiting for the previous task to end."
     ]
-    backlog: Annotated[Count, "Number of missed runs that still wait to be caught up."]
+    backlog: Annotated[Count, "Number of runs that wait because of `catch_up`."]
     last: LastRun | None
     submitted: Annotated[Count, "Number of tasks."]
     missed: Annotated[Count, "Number of scheduled runs missed because of an outage or a pause."]

@@ -131,6 +131,11 @@ def _next_runs_dropped(stack: ExitStack) -> None:
     replace(stack, duplicates, "is_next_run", constant(False))
 
 
+@planted("next-pages-dropped", removes="a unique task can submit its next run", profile=PROFILE)
+def _next_pages_dropped(stack: ExitStack) -> None:
+    replace(stack, duplicates, "NEXT_PAGES_FROM", lambda version: version + 1)
+
+
 @planted(
     "periods-outlive-tasks",
     removes="a cancelled or deleted task has no duplicates",

@@ -59,13 +59,18 @@ class LimitAdmin(Client):
                 await self.propose(SetKeyRetention(1_000))
 
     async def _chain(self) -> None:
-        """Submit equal tasks, each in the name of the one before it."""
-        unique = Unique(self.name.encode(), UniqueAmong.UNFINISHED)
+        """Submit equal tasks, each in the name of the one before it.
+
+        Half of the clients submit them at once, under one key and with other data.
+        """
+        has_pages = self.rng.random() < 0.5
+        unique = Unique(self.name.encode(), UniqueAmong.UNFINISHED, in_queue=not has_pages)
         for number in count(1):
-            await self.rest(5 * self.plan.pause_seconds)
+            await self.rest((1 if has_pages else 5) * self.plan.pause_seconds)
             task_id, origin = (f"{self.name}-run-{n}" for n in (number, number - 1))
+            data, delay_ms = (task_id.encode(), 0) if has_pages else (b"", 500)
             task = NewTask.of(
-                task_id, "echo", b"", "text/plain", unique=unique, origin=origin, delay_ms=500
+                task_id, "echo", data, "text/plain", unique=unique, origin=origin, delay_ms=delay_ms
             )
             await self.propose(Submit((task,)))
 

@@ -142,8 +142,8 @@ class FlowPromises:
             origin = self._machine.state.task(extras.origin or "")
             steps = origin and steps_of(origin)
             if not (steps and steps.next_task == task.id):  # `messages/` checks such a task.
-                is_later = task.run_at_ms is not None
-                yield from self._check_unique(new, extras.origin if is_later else None)
+                is_next = task.run_at_ms is not None or not origin or origin.payload != task.payload
+                yield from self._check_unique(new, extras.origin if is_next else None)
         submitted = self._tasks.get(event.task_id or "")
         if submitted is not None and shows_steps(event):
             submitted = submitted._replace(spec=submitted.spec._replace(has_steps=True))
@@ -203,7 +203,7 @@ class FlowPromises:
     def _check_unique(self, new: _Submitted, origin: str | None) -> Iterator[Finding]:
         """If *new* must be unique, check that it had no duplicate, and begin its period if any.
 
-        *origin* has submitted it for later.
+        *origin* has submitted it for later, or with other data.
         """
         unique = new.unique
         if unique is None:

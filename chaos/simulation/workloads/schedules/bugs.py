@@ -9,6 +9,7 @@ from contextlib import ExitStack
 from typing import Any
 
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace, skip_sections, wrap
+from quorate.chaos.simulation.workloads.schedules.invariants import RUNS_WAIT
 from quorate.cluster.replication import schedule_planner
 from quorate.cluster.replication.schedule_planner import SchedulePlanner
 from quorate.cluster.state_machine.commands import Refused
@@ -86,6 +87,11 @@ def _schedules_overlap(stack: ExitStack) -> None:
 )
 def _missed_moments_skipped(stack: ExitStack) -> None:
     replace(stack, due_occurrences, "_has_backlog", constant(False))
+
+
+@planted("waiting-runs-skipped", removes=RUNS_WAIT, profile=PROFILE)
+def _waiting_runs_skipped(stack: ExitStack) -> None:
+    replace(stack, due_occurrences, "WAITING_RUNS_FROM", lambda version: version + 1)
 
 
 @planted(

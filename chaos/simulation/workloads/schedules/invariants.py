@@ -21,6 +21,7 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.mode import EndMaintenance
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.model import FINAL, TaskStatus
+from quorate.cluster.state_machine.rule_versions import WAITING_RUNS_FROM
 from quorate.cluster.state_machine.schedules.commands import (
     PutSchedule,
     RunSchedule,
@@ -38,6 +39,7 @@ from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import SubmittedTask
 from quorate.cluster.state_machine.type_options.records import OptionsByType
 
+RUNS_WAIT = "with `catch_up` all, runs wait for an earlier task"
 ON_TIME_MS = 10_000  # A scheduled task counts as on time if it is at most this late.
 SLACK_MS = 5_000  # While there is a leader, a schedule may fall behind by at most this much.
 # A schedule may miss this much more time than has passed, because a backlog may have had another
@@ -144,6 +146,8 @@ class SchedulePromises:
                 yield from self._check_event(event, event.schedule)
                 if event.error == OVERLAPPED and self._has_backlog(event.schedule):
                     skips[event.schedule] += 1
+                    if self._rules >= WAITING_RUNS_FROM:
+                        yield RUNS_WAIT, f"{event.schedule} skipped a run"
             else:
                 if event.kind == "submitted" and event.task_id not in by_hand:
                     yield from self._check_submission(event.schedule, event.task_id)

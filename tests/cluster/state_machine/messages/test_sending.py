@@ -16,7 +16,7 @@ from quorate.cluster.state_machine.scheduling.commands import BeginTerm, SetType
 from quorate.cluster.state_machine.tasks.commands import Cancel
 from quorate.cluster.state_machine.workflows import signals
 from tests.cluster.state_machine.messages.conftest import CHAT, Messenger
-from tests.cluster.state_machine.workflows.conftest import new
+from tests.cluster.state_machine.workflows.conftest import JSON, new
 
 
 def test_the_first_message_starts_the_task_and_the_second_finds_it(driver):
@@ -47,6 +47,15 @@ def test_a_task_gets_its_own_message_even_if_its_inbox_has_a_delay(driver):
 
     assert driver.send("b", delay_ms=5, origin="a") == Sent("a", False, False)
     assert driver.status("a") == "scheduled"
+
+
+@pytest.mark.parametrize("tenant", [None, "acme"])
+def test_a_task_gets_its_own_message_even_with_other_data(driver, tenant):
+    driver.send("a", tenant=tenant)
+    own = new("b", type="chat", unique=CHAT, origin="a")._replace(payload=b"other")
+
+    assert driver.do(Send((own,), "m", b"b", JSON)) == Sent("a", False, False)
+    assert (driver.inbox("a"), driver.find("b")) == (["a", "b"], None)
 
 
 def test_a_repetition_is_not_stored(driver):

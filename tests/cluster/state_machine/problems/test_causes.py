@@ -7,7 +7,7 @@ from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
 from quorate.cluster.state_machine.rule_versions import DIAGNOSES_FROM
 from quorate.cluster.state_machine.schedules.commands import Plan, PlanSchedules, PutSchedule
-from quorate.cluster.state_machine.schedules.records import Definition, Schedules, Timing
+from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Schedules, Timing
 from quorate.cluster.state_machine.scheduling.commands import Drain, Heartbeat, Leave
 from quorate.cluster.state_machine.statistics import known_signals
 from quorate.cluster.state_machine.statistics.symptoms import recent_dead_letters
@@ -371,6 +371,29 @@ def test_a_schedule_is_listed_until_it_runs_again(site):
     once = [f"notice skipped_occurrences: a schedule's latest run was skipped: {subject}"]
     twice = [f"warning skipped_occurrences: a schedule's latest 2 runs were skipped: {subject}"]
     assert seen == [[], [], [], once, once, twice, twice, []]
+
+
+def test_the_first_run_that_cannot_wait_is_a_warning(site):
+    spec = NewTask.of("x", "bill", b"1", "json").spec._replace(schedule="often")
+    definition = Definition(Timing(every_ms=1_000), b"1", spec, catch_up=CatchUp.ALL)
+    site.handler = lambda *_: HANGS
+    site.do(PutSchedule("often", definition))
+    schedule = site.machine.state.of(Schedules).by_key["often"]
+    times = tuple(schedule.after_ms + second * 1_000 for second in range(1, 200))
+    plan = Plan("default", "often", schedule.number, schedule.after_ms, times, False)
+    site.do(PlanSchedules((plan,)))
+    site.run(101)
+    before = site.texts()
+
+    site.run(1)
+
+    assert before == []
+    assert site.texts() == [
+        (
+            "warning skipped_occurrences: a schedule's latest run was skipped, because 100 runs are"
+            " waiting already: bill in the queue default, of the schedule often"
+        )
+    ]
 
 
 def test_a_stopped_schedule_of_a_hidden_queue_is_not_listed(site):

@@ -2,7 +2,8 @@
 
 import pytest
 
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
+from quorate.cluster.state_machine.commands import RaiseVersion
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION, WAITING_RUNS_FROM
 from quorate.cluster.state_machine.schedules.commands import PauseSchedule, ResumeSchedule
 from quorate.cluster.state_machine.schedules.records import CatchUp, Overlap
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
@@ -65,8 +66,8 @@ def test_missed_occurrences_wait_for_a_task_from_before_the_pause():
 @pytest.mark.parametrize(
     ("overlap", "minutes"), [(Overlap.SKIP, [1, 2, 3]), (Overlap.QUEUE, [1, 2, 3, 4])]
 )
-def test_overlap_applies_to_occurrences_that_become_due_meanwhile(overlap, minutes):
-    planner = after_outage(3.5, overlap=overlap)
+def test_under_older_rules_overlap_applies_to_what_becomes_due_meanwhile(overlap, minutes):
+    planner = after_outage(3.5, overlap=overlap, version=WAITING_RUNS_FROM - 1)
     planner.pass_time(30_000)
 
     work_off_singly(planner)
@@ -75,8 +76,9 @@ def test_overlap_applies_to_occurrences_that_become_due_meanwhile(overlap, minut
 
 
 def test_an_occurrence_that_was_queued_before_the_outage_runs_first():
-    planner = after_outage(1, overlap=Overlap.QUEUE)
+    planner = after_outage(1, overlap=Overlap.QUEUE, version=WAITING_RUNS_FROM - 1)
     planner.pass_time(MINUTE_MS)
+    planner.do(RaiseVersion(WAITING_RUNS_FROM))
     planner.pass_time(2 * MINUTE_MS)
 
     work_off_singly(planner)
@@ -121,3 +123,34 @@ def test_another_timing_or_catch_up_drops_the_backlog(change, backlog, missed):
     planner.put(**change)
 
     assert (planner.schedule().backlog, planner.schedule().missed) == (backlog, missed)
+
+
+def without_a_worker(minutes, **fields):
+    planner = Planner()
+    planner.put(catch_up=CatchUp.ALL, **fields)
+    for _ in range(minutes):
+        planner.pass_time(MINUTE_MS)
+    planner.machine = copy_of(planner.machine)
+    planner.worker(slots=9)
+    return planner
+
+
+@pytest.mark.parametrize("overlap", [Overlap.SKIP, Overlap.QUEUE])
+def test_each_period_runs_when_a_worker_returns(overlap):
+    planner = without_a_worker(8, overlap=overlap)
+
+    work_off_singly(planner)
+
+    assert (planner.minutes(), planner.counts()) == ([1, 2, 3, 4, 5, 6, 7, 8], (8, 0, 0))
+
+
+def test_each_period_still_replaces_the_one_before_if_the_schedule_says_so():
+    planner = without_a_worker(3, overlap=Overlap.REPLACE)
+
+    assert [task.status for task in planner.tasks()] == ["cancelled", "cancelled", "processing"]
+
+
+def test_a_hundred_runs_wait_and_later_ones_are_skipped():
+    planner = without_a_worker(103)
+
+    assert (planner.schedule().backlog, planner.counts()) == (100, (1, 0, 2))

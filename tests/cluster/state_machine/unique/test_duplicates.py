@@ -14,6 +14,7 @@ from tests.cluster.state_machine.flow_control.conftest import FlowDriver
 
 HOUR = Unique(b"d", UniqueAmong.RECENT, 3_600_000)
 UNIQUES = (Unique(b"d", UniqueAmong.WAITING), Unique(b"d", UniqueAmong.UNFINISHED), HOUR)
+KEYED = Unique(b"d", UniqueAmong.UNFINISHED, in_queue=False)
 BRIEFLY = Policy(retention_ms=1_000)
 NAMES = (
     *({"unique": unique._replace(in_queue=False)} for unique in UNIQUES),
@@ -76,6 +77,31 @@ def test_a_task_that_submits_itself_gets_itself(version, unique, delay_ms):
     submitted(driver, "a", unique=unique)
 
     assert submitted(driver, "b", unique=unique, origin="a", delay_ms=delay_ms) == "a"
+
+
+def pages(driver, unique, *submissions):
+    """The id in the reply to each submission, which is an id, an origin and data."""
+    tasks = (new(id_, unique=unique, origin=by)._replace(payload=d) for id_, by, d in submissions)
+    return [driver.do(Submit((task,))).tasks[0].task_id for task in tasks]
+
+
+@pytest.mark.parametrize("size", [1, 5_000])
+def test_a_task_submits_itself_once_for_its_next_page(driver, size):
+    one, two, three = (digit * size for digit in (b"1", b"2", b"3"))
+    submissions = ("a", None, one), ("same", "a", one), ("b", "a", two), ("again", "a", two)
+
+    found = pages(driver, KEYED, *submissions, ("stranger", None, three), ("c", "b", three))
+
+    assert found == ["a", "a", "b", "b", "b", "c"]
+
+
+@pytest.mark.parametrize(
+    ("version", "unique"),
+    [(11, KEYED), (NEWEST_VERSION, HOUR._replace(in_queue=False)), (NEWEST_VERSION, UNIQUES[1])],
+    ids=["under older rules", "within its period", "equal data in other bytes"],
+)
+def test_other_bytes_do_not_always_make_a_next_page(version, unique):
+    assert pages(FlowDriver(version), unique, ("a", None, b"1"), ("b", "a", b"2")) == ["a", "a"]
 
 
 @pytest.mark.parametrize("unique", UNIQUES)
