@@ -58,9 +58,11 @@ def test_a_paused_queue_stops_a_workflow_at_its_next_wait(quorate_cluster, clien
     assert handle.ended(timeout=30)["status"] == "completed"
 
 
-@pytest.mark.parametrize(("overlap", "count"), [("skip", 1), ("allow", 3)])
-def test_a_schedule_without_workers(quorate_cluster, client, overlap, count):
-    client.set_schedule("sums", add.submission(1, 2), every=3600, overlap=overlap, catch_up="all")
+@pytest.mark.parametrize(
+    ("options", "count"), [({}, 1), ({"catch_up": "all"}, 3), ({"overlap": "allow"}, 3)]
+)
+def test_a_schedule_without_workers(quorate_cluster, client, options, count):
+    client.set_schedule("sums", add.submission(1, 2), every=3600, **options)
 
     quorate_cluster.advance(3 * 3600)
     quorate_cluster.serve(add)

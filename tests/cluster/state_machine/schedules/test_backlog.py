@@ -98,7 +98,7 @@ def test_repeated_outages_keep_the_hundred_most_recent_occurrences():
 
 def test_the_backlog_waits_while_the_memory_is_full():
     planner = after_outage(3.5, payload=b"x" * 10_000)
-    planner.do(BeginTerm("n1", memory_bytes_max=20_000))
+    planner.do(BeginTerm("n1", memory_bytes_max=10_000))
     work_off_singly(planner)
     waiting = planner.schedule().backlog
 

@@ -44,7 +44,7 @@ def test_a_workflow_waits_for_a_worker_that_has_its_version(driver):
 
     driver.register(runs_steps=True, replay=4)
 
-    assert "run steps as Quorate 0.11 does" in before
+    assert "run steps as Quorate 0.10 does" in before
     assert [lease.replay for lease in driver.leases()] == [4]
 
 
