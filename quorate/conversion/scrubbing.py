@@ -37,12 +37,17 @@ _OWN_MAX = 8  # How many versions of a token are masked, if its file is renewed 
 
 # aiohttp's exceptions have the headers of their request in their `repr`.
 _HEADERS = re.compile(r"(<CIMultiDict(?:Proxy)?\()(?:.*?(?=\)>)|.*)")
+# HTTP libraries quote a header that they refuse, such as a key that ends with a line break. The
+# rest of the line is masked, because the message may itself be quoted, or cut off.
+_REFUSED_HEADER = re.compile(
+    r"(header (?:name|value)(?: surrounded by whitespace)?:? (?=b?\\*['\"])|Header part (?=\()).*"
+)
 _IN_URLS = (
     re.compile(r"(://[^\s/:'\"]*:)[^\s/\"]+(?=@)"),  # postgres://user:password@host
     re.compile(r"(https?://)[^\s/:@?'\"]+(?=:?@)"),  # https://token@host
-    re.compile(
-        r"([?&#][\w.-]{0,40}(?:token|key|secret|password|passwd|pwd|signature|sig|auth"
-        r"|credentials?)=)[^\s&#'\"]+",
+    re.compile(  # Also auth[token], and a URL that is the value of another parameter.
+        r"((?:[?&#]|%3F|%26)[][\w.%;-]{0,80}(?:token|key|secret|password|passwd|pwd|signature|sig"
+        r"|auth|credentials?)(?:(?:[][]|%(?:25)?5[BD])[][\w.%-]{0,80}?)?(?:=|%3D))[^\s&#'\"]+",
         re.IGNORECASE,
     ),
 )
@@ -111,10 +116,12 @@ class RunSecrets:
         text = OWN.scrub(text)
         if "<CIMultiDict" in text:
             text = _HEADERS.sub(rf"\1{MASK}", text)
+        if "eader " in text:
+            text = _REFUSED_HEADER.sub(rf"\1{MASK}", text)
         if self._known is not None:
             known = [run._known for run in (self, *self._reported) if run._known is not None]
             text = _masked(text, (span for texts in known for span in texts.spans(text)))
-        if "@" in text or "=" in text:
+        if "@" in text or "=" in text or "%3" in text:
             for pattern in _IN_URLS:
                 text = pattern.sub(rf"\1{MASK}", text)
         for scrubber in self.scrubbers:

@@ -2,10 +2,16 @@
 
 import json
 import logging
+import socket
+import traceback
 import tracemalloc
+import urllib.request
+from itertools import product
 from urllib.parse import quote_plus
 
+import httpx
 import pytest
+import requests
 
 from quorate import Encrypted, Retry, middleware, scrubber, task
 from quorate.conversion.scrubbing import REPORTED_BYTES_MIN, RunSecrets, scrubbed
@@ -24,6 +30,11 @@ LONG = "".join(f"{number}x" for number in range(300))
         ("'https://abc@example.com/a'", "'https://***@example.com/a'"),
         ("url: /v1?page=2&api_key=abc&q=1 failed", "url: /v1?page=2&api_key=***&q=1 failed"),
         ("/a?X-Amz-Signature=abc#access_token=d", "/a?X-Amz-Signature=***#access_token=***"),
+        ("/a?auth%5Btoken%5D=abc&q%5B0%5D=1", "/a?auth%5Btoken%5D=***&q%5B0%5D=1"),
+        ("/a?user[password]=a&key[]=b&auth[id]=c", "/a?user[password]=***&key[]=***&auth[id]=***"),
+        ("/a?api%20key=abc&amp;token=d", "/a?api%20key=***&amp;token=***"),
+        ("to %2Fb%3Fuser%255Bkey%255D%3Dabc", "to %2Fb%3Fuser%255Bkey%255D%3D***"),
+        ("the header value is missing", None),
         ("h=<CIMultiDictProxy('X': 'a)b')>, u=1", "h=<CIMultiDictProxy(***)>, u=1"),
         ("h=<CIMultiDict('X': 'cut o…", "h=<CIMultiDict(***"),
         ("http://example.com:80/ada@example.com?keyword=a key=b", None),
@@ -31,6 +42,29 @@ LONG = "".join(f"{number}x" for number in range(300))
 )
 def test_requests_lose_their_passwords_tokens_and_headers(text, expected):
     assert scrubbed(text) == (expected or text)
+
+
+def with_urllib(url, headers):
+    urllib.request.urlopen(urllib.request.Request(url, headers=headers))  # noqa: S310
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("get", "value"),
+    [
+        *product([httpx.get, requests.get, with_urllib], ["Bearer hunter2\n", "'\"\r\nhunter2"]),
+        (requests.get, ("hunter2",)),
+    ],
+)
+def test_a_header_that_a_library_refuses_is_masked(get, value):
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        url = "http://{}:{}".format(*server.getsockname())
+        with pytest.raises(Exception, match="hunter2") as raised:
+            get(url, headers={"Authorization": value})
+
+    shown = scrubbed("".join([*traceback.format_exception(raised.value), repr(raised.value)]))
+    assert "hunter2" not in shown
+    assert type(raised.value).__name__ in shown
 
 
 @pytest.mark.parametrize(
