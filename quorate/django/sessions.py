@@ -1,6 +1,7 @@
 """Passes a worker's connections to PostgreSQL on to later runs, after a reset of their sessions.
 
-Django does not notice it. Each run connects as usual, and so gets Django's own set-up and
+It never resets a session behind a pooler, which other clients may share, and which the pooler may
+have set up. Django notices nothing. Each run connects as usual, and so gets Django's own set-up and
 `connection_created`, but the driver's `connect` returns a connection that an earlier run has used.
 """
 
@@ -23,9 +24,9 @@ AGE_SECONDS_MAX = 60.0  # So that a failover or a revoked password takes effect.
 # What Django or a task may set on a connection of psycopg 2 or 3. A reset restores these, in order.
 _ATTRIBUTES = (
     "autocommit", "isolation_level", "read_only", "readonly", "deferrable", "cursor_factory",
-    "row_factory",
+    "row_factory", "prepare_threshold", "prepared_max",
 )  # fmt: skip
-# What a driver or PgBouncer may set when it connects, and a reset would then lose.
+# What a driver may set when it connects, and a reset would then lose.
 _PARAMETERS = ("client_encoding", "DateStyle", "application_name")
 # The driver's lists of a task's callbacks, and of notifications that the task has not read.
 _LISTS = ("_notice_handlers", "_notify_handlers", "_notifies_backlog", "notifies")
@@ -84,6 +85,7 @@ class _Session:
         self.connection = connection
         self.parameters = parameters
         self.idle_until = 0.0
+        self._is_direct = False  # Until the server has confirmed it.
         self._too_old_at = time.monotonic() + AGE_SECONDS_MAX
         names = [name for name in _ATTRIBUTES if hasattr(connection, name)]
         self._attributes = [(name, getattr(connection, name)) for name in names]
@@ -97,7 +99,14 @@ class _Session:
         try:
             if not connection.autocommit:
                 connection.autocommit = True  # This fails in a transaction, as does the statement.
+            if hasattr(connection, "_prepared"):  # Not each psycopg 3 notices `DISCARD ALL`.
+                connection._prepared = type(connection._prepared)()
             with connection.cursor() as cursor:
+                if not self._is_direct:  # A pooler tells the driver a process id of its own making.
+                    cursor.execute("SELECT pg_backend_pid()")
+                    if cursor.fetchone() != (connection.info.backend_pid,):
+                        return False
+                    self._is_direct = True
                 cursor.execute("DISCARD ALL")
             for name, value in self._attributes:
                 if getattr(connection, name) != value:

@@ -7,6 +7,7 @@ import tempfile
 from contextlib import contextmanager
 from pathlib import Path
 
+import psycopg
 import pytest
 
 from quorate import Submission
@@ -55,7 +56,7 @@ def left_behind(ledger, kind):
 
 
 @contextmanager
-def pgbouncer(settings, mode):
+def pgbouncer(settings, mode, more=""):
     """Yield the settings for the same database behind PgBouncer."""
     if (program := shutil.which("pgbouncer", path=f"{os.defpath}:/usr/sbin")) is None:
         pytest.skip("PgBouncer is not installed")
@@ -63,7 +64,7 @@ def pgbouncer(settings, mode):
     with tempfile.TemporaryDirectory() as home:
         Path(home).chmod(0o755)
         Path(home, "pgbouncer.ini").write_text(
-            f"[databases]\npostgres = host=127.0.0.1 port={settings['PORT']} user=test\n"
+            f"[databases]\npostgres = host=127.0.0.1 port={settings['PORT']} user=test {more}\n"
             f"[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\n"
             f"auth_type = any\npool_mode = {mode}\nlog_connections = 0\nlog_disconnections = 0\n"
             "server_login_retry = 1\n"
@@ -176,7 +177,42 @@ def test_no_state_reaches_the_next_task_behind_pgbouncer(server):
         found, shared = left_behind(ledger, "plain")
 
     assert found == {name: expected for name, (*_, expected) in STATES.items()}
-    assert shared == len(STATES)
+    assert shared == 0
+
+
+@pytest.mark.parametrize("driver", ["psycopg", "psycopg2"])
+@pytest.mark.parametrize("mode", ["session", "transaction"])
+def test_another_client_of_a_pooler_keeps_its_session(server, mode, driver):
+    # In transaction mode, all clients then share one session, which the pooler has set up.
+    size = 1 if mode == "transaction" else 5
+    set_up = f"pool_size={size} connect_query='SET statement_timeout = 70000'"
+    inserted = "SELECT count(*) FROM entries WHERE amount = 77"
+    server.connection.execute("DELETE FROM entries WHERE amount = 77")
+    with (
+        pgbouncer(server.settings, mode, set_up) as settings,
+        psycopg.connect(f"postgresql://test@127.0.0.1:{settings['PORT']}/postgres") as neighbour,
+        by_default(settings, slots=4, driver=driver) as ledger,
+    ):
+        neighbour.execute("DECLARE mine CURSOR WITH HOLD FOR SELECT 7; PREPARE own AS SELECT 8")
+        neighbour.commit()
+
+        tasks = [Submission("ledger.tasks.insert", {"args": [77]}, max_attempts=1)] * 100
+        ledger.client.submit_many(tasks)
+        until(lambda: server.connection.execute(inserted).fetchone()[0] == len(tasks))
+
+        queries = ("SHOW statement_timeout", "FETCH mine", "EXECUTE own")
+        assert [neighbour.execute(query).fetchone()[0] for query in queries] == ["70s", 7, 8]
+
+
+@pytest.mark.parametrize("threshold", [0, 2])
+def test_a_run_uses_no_statement_that_an_earlier_one_has_prepared(server, threshold):
+    options = {"server_side_binding": True, "prepare_threshold": threshold}
+    with by_default(server.settings | {"OPTIONS": options}) as ledger:
+        runs = [ledger.start("plain", *["SELECT 7"] * (number % 5 + 1)) for number in range(20)]
+        seen = [each.result(timeout=60) for each in runs]
+
+    assert [each["answer"] for each in seen] == [7] * 20
+    assert len({each["session"] for each in seen}) < 20
 
 
 @contextmanager
