@@ -165,7 +165,9 @@ class Workflow:
             mistake = GiveUp(
                 f"the handler uses the result of step {name!r}, which has completed, but its result"
                 f" cannot be restored: {lost.args[1]}. Let the step return only the data that you"
-                " need, such as an id. To repeat the step, resume the workflow with --from"
+                " need, such as an id, with a true annotation. To go on, deploy code that does not"
+                " use this result, and resume the workflow. Only if the step's effect may repeat,"
+                f" run it again with `quorate resume ID --from {name!r} --new-keys`"
             )
             # Unlike `reject`, this still saves the steps of other branches that have returned.
             with self.lock:

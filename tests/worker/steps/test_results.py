@@ -14,6 +14,7 @@ from datetime import UTC, datetime, time, timedelta
 from decimal import Decimal
 from fractions import Fraction
 from functools import partial
+from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from inspect import Parameter
 from ipaddress import ip_address
@@ -466,3 +467,11 @@ def test_an_unset_default_is_not_validated_in_the_result_of_a_task(quorate_clust
 
     assert [contact.submit().result(timeout=60) for _ in range(5)] == [[Contact()]] * 5
     assert flow.submit().result(timeout=60) is True
+
+
+@pytest.mark.parametrize("result", [None, False, HTTPStatus.OK])
+def test_what_a_handler_tests_with_is_comes_back_whatever_the_annotation_says(result):
+    def find() -> list[str]:
+        return result
+
+    assert Context().step("find", find).result() is result

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from enum import Enum
 from functools import partial
 from typing import Any
 
@@ -79,6 +80,10 @@ def _chosen(result: Any, returns: ResultType, owner: Callable[[], str]) -> Kept:
     annotation, plain = returns.annotation, kept_plain(result, LARGE_BYTES_MAX)
     if plain and type(result) in annotation.exact_types:
         return plain
+    # A handler tests these with `is`, which a placeholder could not notice.
+    is_tested = result is None or isinstance(result, bool | Enum)
+    if is_tested and not (annotation.is_untyped or returns.shape.holds(result)):
+        return _by_classes(result, returns)
     if plain and not annotation.is_encrypted and annotation.result_form(result, owner()) is result:
         returns.read(plain[0])
         return step_results.escaped(plain[0]), plain[1]

@@ -44,9 +44,10 @@ _OF_MIX_UP = (
     ' give the task match_steps="number"'
 )
 _OF_CHANGED = (
-    "Take what differs between runs, such as the rows of a query or a fresh id, from a step, and"
-    " put a change of the code behind context.patched. If it is the same call all the same, give"
-    ' the task match_steps="number"'
+    "Take what differs between runs, such as the rows of a query or a fresh id, from a step. Make a"
+    " client a @resource, and put a change of the code behind context.patched. Only if each saved"
+    ' result is right for any inputs, give the task match_steps="number": in a loop whose items'
+    " have changed, that would skip some"
 )
 _DIGITS = re.compile(r"\d+")
 _OF_OTHER_INPUTS = (

@@ -90,8 +90,8 @@ class Record:
             f"was {'read' if signal else 'saved'} by an earlier run, and this run has not come to"
             f" it{instead}. The code between steps must be quick, and take the same path in each"
             " run: take queries, the time and random values from a step, and sort sets."
-            f"{if_renamed} If you have removed it, set renamed_steps={removed}. Put any other"
-            " change of the code behind context.patched",
+            f"{if_renamed} If you have removed it, and no other step does its work, set"
+            f" renamed_steps={removed}. Put any other change of the code behind context.patched",
         )
 
     def _steps(self) -> Iterator[_Entry]:

@@ -165,16 +165,20 @@ class Trial:
                 yield from self.signals(block, times * (2 if node.kind == "loop" else 1))
 
 
+def _send_signals(trial, handle):
+    """A failed task takes none, so call this again after a resume."""
+    with suppress(TaskEnded):
+        for number, name in enumerate(trial.signals()):
+            handle.signal(name, id=str(number))
+
+
 def run(cluster, seeds):
     """Run the programs, and resume those that have lost an answer. Yields each with its task."""
     trials = [Trial(generate(seed)) for seed in seeds]
     cluster.serve(*(each.handler for each in trials), slots=len(trials), replay=True)
     handles = [each.handler.submit() for each in trials]
     for trial, handle in zip(trials, handles, strict=True):
-        for name in trial.signals():
-            if handle.status() not in ("completed", "failed"):
-                with suppress(TaskEnded):
-                    handle.signal(name)
+        _send_signals(trial, handle)
     for trial, handle in zip(trials, handles, strict=True):
         before = None
         while (ended := handle.ended(timeout=60))["status"] == "failed":
@@ -184,6 +188,7 @@ def run(cluster, seeds):
             failed = [step["name"] for step in handle.steps() if step["status"] == "failed"]
             handle.resume(from_step=failed[0] if ended["error"] == before else None)
             before = ended["error"]
+            _send_signals(trial, handle)
         yield trial, ended
 
 

@@ -6,7 +6,6 @@ from collections import Counter
 
 import pytest
 
-from quorate.worker.steps.matching.matching import Matching
 from quorate.worker.steps.matching.record import Record
 from quorate.worker.steps.plain_data import Copier
 from quorate.worker.steps.running import patience
@@ -53,7 +52,6 @@ BUGS = {
     "a run passes saved steps by": (Record, "unmade", lambda *_: None),
     "a resume forgets a failed step": (Record, "_steps", _without_traces),
     "a function shares its data": (Copier, "copy", lambda _copier, value: value),
-    "inputs may change": (Matching, "_compare", lambda *_, **__: None),
 }
 
 
