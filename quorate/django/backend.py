@@ -13,13 +13,14 @@ from typing import TYPE_CHECKING, Any
 
 from django.apps import apps
 from django.core import checks
+from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS
 from django.utils.module_loading import import_string
 
 from quorate.client.before_submit import prepared
 from quorate.client.blocking import BlockingClient, keep_open_at_exit
 from quorate.client.current_run import begin_effect
-from quorate.client.defaults import default_settings
+from quorate.client.defaults import default_settings, sources
 from quorate.client.errors import Forbidden, TaskUnknown
 from quorate.client.outbox.rows import TooLarge
 from quorate.client.submissions import Submission
@@ -34,6 +35,7 @@ from quorate.django.interface import (
     TaskResultDoesNotExist,
     task_enqueued,
 )
+from quorate.django.phases import is_preparing_test_database, is_under_test
 from quorate.django.results import (
     UNREAD,
     Runs,
@@ -52,6 +54,7 @@ from quorate.django.task import (
     signature_of,
     submission_of,
 )
+from quorate.protocol.wire.ids import new_id
 
 if TYPE_CHECKING:
     from quorate.django.outbox import Outbox
@@ -69,17 +72,35 @@ class QuorateBackend(BaseTaskBackend):
     supports_priority = True
 
     @property
-    def urls(self) -> Any:
-        """The nodes' URLs, as they are configured: a list or a comma-separated string."""
-        return self.options.get("url") or default_settings().urls
+    def urls(self) -> tuple[str, ...]:
+        """The nodes' URLs. In a test, they are never those of the real cluster.
+
+        Raises:
+            ImproperlyConfigured: a test is running, and there is no cluster for it.
+        """
+        return self._own_urls() or default_settings().urls
+
+    def _own_urls(self) -> tuple[str, ...] | None:
+        """The URLs in the settings that apply now. None stands for the default cluster."""
+        urls = parse_urls(url) if (url := self.options.get("url")) else None
+        if sources.tests:  # The last of them is the default cluster.
+            return urls if any(each.urls == urls for each in sources.tests) else None
+        if not is_under_test():
+            return urls
+        if url := self.options.get("test_url"):
+            return parse_urls(url)
+        raise ImproperlyConfigured(
+            "a test must not use the real cluster: use the fixture `quorate_cluster` or a"
+            ' `MemoryCluster`, or name a cluster for tests as "test_url" in the OPTIONS of'
+            f" TASKS[{self.alias!r}]"
+        )
 
     @property
     def client(self) -> BlockingClient:
         """The client that all threads share."""
         options = self.options
-        urls = parse_urls(self.urls) if options.get("url") else None
         patience = options.get("patience", PATIENCE_SECONDS)
-        client = _client(self.alias, urls, patience, options.get("token"))
+        client = _client(self.alias, self._own_urls(), patience, options.get("token"))
         client._original._deliver = self._deliver
         return client
 
@@ -120,10 +141,14 @@ class QuorateBackend(BaseTaskBackend):
         Raises:
             InvalidTask: an option is invalid.
             TypeError, ValueError: the arguments do not match the function, or are not JSON.
+            ImproperlyConfigured: a test is running, and there is no cluster for it.
             NotCommitted: no node could accept the task, so it was not submitted.
             OutcomeUnknown: the task may have been submitted.
         """
         submission = self.submission_of(task, args, kwargs)
+        if is_preparing_test_database():  # Such a task belongs to no test.
+            return result_of(in_outbox(new_id(), submission), task, Runs([], started_at=None))
+        self._own_urls()  # Its error must not wait for a commit.
         outbox = self.outbox
         own = DEFAULT_DB_ALIAS if outbox is None else outbox.database
         databases = [] if self.options.get("outbox") is False else awaited_databases(own)

@@ -10,6 +10,7 @@ from django.conf import settings
 from django.core import checks
 from django.db import Error, connections
 
+from quorate.client.defaults import default_settings
 from quorate.client.outbox.rows import TABLE
 from quorate.client.urls import parse_urls
 from quorate.cluster.errors import ConfigurationError
@@ -19,11 +20,13 @@ from quorate.protocol.validation.task_options import SECONDS_MAX
 if TYPE_CHECKING:
     from quorate.django.backend import QuorateBackend
 
+_URLS = ("url", "test_url")
+
 
 def check_settings(backend: QuorateBackend) -> list[checks.CheckMessage]:
     """Return an error for each mistake in the backend's settings."""
     options = backend.options
-    known = {"url", "token", "patience", "outbox", "reuse_connections", *BACKEND_OPTIONS}
+    known = {*_URLS, "token", "patience", "outbox", "reuse_connections", *BACKEND_OPTIONS}
     mistakes = [
         f"{name} is not an option; the options are: {', '.join(sorted(known))}"
         for name in options.keys() - known
@@ -41,10 +44,14 @@ def check_settings(backend: QuorateBackend) -> list[checks.CheckMessage]:
     is_per_tenant = "quorate.django" in getattr(settings, "TENANT_APPS", ())
     if is_per_tenant and options.get("outbox") is not False:
         mistakes.append("the outbox needs 'quorate.django' only in SHARED_APPS, not in TENANT_APPS")
-    try:
-        parse_urls(backend.urls)
-    except ConfigurationError as error:
-        mistakes.append(f"url: {error}")
+    for name in _URLS:
+        try:
+            if url := options.get(name):
+                parse_urls(url)
+            elif name == "url":
+                default_settings()  # It reads `QUORATE_URL`.
+        except ConfigurationError as error:
+            mistakes.append(f"{name}: {error}")
     for name in backend.queues:
         mistakes += mistakes_in({"queue": name})
     place = f"TASKS[{backend.alias!r}]"

@@ -34,7 +34,6 @@ def page(database, quorate_cluster, printed, stock):  # noqa: ARG001 - The block
     """The guide's tasks, with its settings. The workflow of order 7 has been enqueued."""
     settings = {}
     exec(block(GUIDE, "INSTALLED_APPS"), settings)  # noqa: S102 - Our own manual.
-    del settings["TASKS"]["default"]["OPTIONS"]["url"]  # As the page says for tests.
     blocks = [block(GUIDE, f"def {each}(") for each in ("confirm", "buy", "print_label", "fulfil")]
     if django.VERSION < (6, 0):
         blocks = [each.replace("from django.tasks", "from django_tasks") for each in blocks]

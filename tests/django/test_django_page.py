@@ -39,7 +39,6 @@ def page(database, quorate_cluster, monkeypatch):  # noqa: ARG001 - The blocks n
     OutboxRow.objects.create(id="refused", refusal="id_conflict")
 
     exec(settings, vars(module))  # noqa: S102 - Our own manual.
-    del module.TASKS["default"]["OPTIONS"]["url"]  # As the page says for tests.
     with override_settings(TASKS=module.TASKS, ROOT_URLCONF="page", ALLOWED_HOSTS=["testserver"]):
         exec(source, vars(module))  # noqa: S102
         module.urlpatterns = [path("buy/", module.buy), path("status/<task_id>", module.status)]

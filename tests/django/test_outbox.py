@@ -103,7 +103,7 @@ def test_a_result_is_ready_while_its_task_is_in_the_outbox(work, finish):
     assert finish(result).status == "SUCCESSFUL"
 
 
-@pytest.mark.usefixtures("shop")
+@pytest.mark.usefixtures("database")
 def test_a_cluster_that_is_down_does_not_fail_the_request():
     with socket.socket() as silent:
         silent.bind(("127.0.0.1", 0))  # The port is in use, but nothing listens on it.

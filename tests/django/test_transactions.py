@@ -249,7 +249,7 @@ def test_an_equal_unique_task_is_skipped(client):
         second.refresh()
 
 
-@pytest.mark.usefixtures("shop")
+@pytest.mark.usefixtures("database")
 def test_only_the_first_commit_waits_for_a_cluster_that_does_not_answer(monkeypatch):
     silent = socket.create_server(("127.0.0.1", 0))
     with silent, with_options(url="http://{}:{}".format(*silent.getsockname())):

@@ -84,9 +84,9 @@ class Courier:
         return delay
 
     def _unsent(self, ids: Iterable[str]) -> list[str]:
-        """Leave out delivered rows. If a test has replaced the cluster, also real ones."""
-        if sources.tests and isinstance(self._client._callers, DefaultCallers):
-            ids = filter(rows_of_tests.__contains__, ids)
+        """Leave out delivered rows. A test's cluster gets only rows of tests, and no other does."""
+        if isinstance(self._client._callers, DefaultCallers):
+            ids = (id_ for id_ in ids if (id_ in rows_of_tests) == bool(sources.tests))
         return [id_ for id_ in ids if id_ not in self._delivered]
 
     def _older_with_keys_of(self, rows: Sequence[Row]) -> list[str]:

@@ -12,7 +12,6 @@ import click
 from django.core.management.base import BaseCommand, CommandError
 from django.db import Error
 
-from quorate.client.urls import parse_urls
 from quorate.cluster.errors import QuorateError
 from quorate.django.backend import QuorateBackend
 from quorate.django.handlers import own_connections, project_handlers, project_objects
@@ -41,7 +40,7 @@ class TryingCommand(BaseCommand):
         try:
             status = type(self).run(
                 partial(_code_of, task_backend),
-                url=",".join(parse_urls(task_backend.urls)),
+                url=",".join(task_backend.urls),
                 token=task_backend.options.get("token"),
                 **self.parameters.parse(values),
             )

@@ -1,0 +1,28 @@
+"""Tells whether Django is running tests or migrations. It imports none of their modules."""
+
+from __future__ import annotations
+
+import inspect
+import sys
+
+_CREATE_TEST_DATABASE = ("django.db.backends.base.creation", "create_test_db")
+_FLUSH = ("django.core.management.commands.flush", "handle")  # It sends `post_migrate` again.
+
+
+def is_under_test() -> bool:
+    """Whether Django's test runner or pytest-django has set up the test environment."""
+    state = getattr(sys.modules.get("django.test.utils"), "_TestState", None)
+    return hasattr(state, "saved_data")
+
+
+def is_preparing_test_database() -> bool:
+    """Whether this thread migrates a test database, or empties it after a test."""
+    return is_under_test() and _is_called_by(_CREATE_TEST_DATABASE, _FLUSH)
+
+
+def _is_called_by(*functions: tuple[str, str]) -> bool:
+    """Signals would not do: none follows a failure, and other receivers may come after ours."""
+    frame = inspect.currentframe()
+    while frame and (frame.f_globals.get("__name__"), frame.f_code.co_name) not in functions:
+        frame = frame.f_back
+    return frame is not None
