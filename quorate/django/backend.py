@@ -35,7 +35,7 @@ from quorate.django.interface import (
     TaskResultDoesNotExist,
     task_enqueued,
 )
-from quorate.django.phases import is_preparing_test_database, is_under_test
+from quorate.django.phases import is_migrating, is_preparing_test_database, is_under_test
 from quorate.django.results import (
     UNREAD,
     Runs,
@@ -136,7 +136,7 @@ class QuorateBackend(BaseTaskBackend):
     ) -> TaskResult[Any]:
         """Submit the task, and return when a majority of the nodes has stored it.
 
-        Inside a transaction, the commit submits it instead: from a row of the outbox if possible.
+        Inside transactions, the last commit submits it instead: from the outbox if possible.
 
         Raises:
             InvalidTask: an option is invalid.
@@ -154,7 +154,7 @@ class QuorateBackend(BaseTaskBackend):
         databases = [] if self.options.get("outbox") is False else awaited_databases(own)
         if outbox is not None and self._needs_row(outbox, submission, databases):
             with suppress(TooLarge):
-                return self._add(outbox, task, submission)
+                return self._add(outbox, task, submission, databases)
         begin_effect("task", submission.type)
         body = prepared(submission).body()
         if not databases:
@@ -165,6 +165,8 @@ class QuorateBackend(BaseTaskBackend):
         return result_of(in_outbox(body["id"], submission), task, Runs([], started_at=None))
 
     def _needs_row(self, outbox: Outbox, submission: Submission[Any], databases: list[str]) -> bool:
+        if is_migrating() and not outbox.has_table:  # Another app's migration may come first.
+            return False
         if databases:
             return outbox.database in databases
         if self.options.get("outbox"):
@@ -240,16 +242,22 @@ class QuorateBackend(BaseTaskBackend):
         return check_settings(self) or check_table(self)
 
     def _add(
-        self, outbox: Outbox, task: Task[..., Any], submission: Submission[Any]
+        self,
+        outbox: Outbox,
+        task: Task[..., Any],
+        submission: Submission[Any],
+        databases: list[str],
     ) -> TaskResult[Any]:
         try:
-            task_id = outbox.add(submission)
+            task_id = outbox.add(submission, databases)
         except TooLarge:
             raise
         except ValueError as error:
             raise InvalidTask(str(error)) from None
         result = result_of(in_outbox(task_id, submission), task, Runs([], started_at=None))
-        outbox.on_commit(lambda: task_enqueued.send_robust(type(self), task_result=result))
+        outbox.on_commit(
+            lambda: task_enqueued.send_robust(type(self), task_result=result), databases
+        )
         return result
 
     def _deliver(self, task_id: str) -> None:

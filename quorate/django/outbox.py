@@ -9,20 +9,23 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import reduce
 from operator import or_
-from typing import TYPE_CHECKING, Any
-from weakref import WeakKeyDictionary
+from typing import TYPE_CHECKING, Any, cast
+from weakref import WeakKeyDictionary, ref
 
 from django.db import OperationalError, ProgrammingError, connections, router, transaction
 from django.db.models import Q
 
 from quorate.client.blocking import BlockingClient
+from quorate.client.outbox.courier import batches
 from quorate.client.outbox.mysql import ISOLATION_LEVEL_QUERY
 from quorate.client.outbox.relays import Relay, relay_of
 from quorate.client.outbox.rows import TABLE, Row, groups_to_write, new_row, text_of
 from quorate.client.submissions import Submission, requested
 from quorate.conversion.values import from_text
-from quorate.django.commits import on_commit
+from quorate.django.commits import after_all_commits, on_commit
+from quorate.django.holds import HELD, HOLD_MS, Hold
 from quorate.django.models import OutboxRow
+from quorate.protocol.wire.ids import uuid7, wall_ms
 
 if TYPE_CHECKING:
     from quorate.worker.resources import Resource
@@ -45,22 +48,40 @@ class Outbox:
         engine: str = connections[self.database].settings_dict["ENGINE"]
         return engine != "django.db.backends.dummy"
 
-    def add(self, submission: Submission[Any]) -> str:
-        """Store a task in the current transaction, and return its id. The commit submits it.
+    @property
+    def has_table(self) -> bool:
+        """Whether the migration of the outbox has run."""
+        return TABLE in connections[self.database].introspection.table_names()
+
+    def add(self, submission: Submission[Any], databases: Sequence[str] = ()) -> str:
+        """Store a task in the current transaction, and return its id.
+
+        It is submitted after the commits in *databases*, which include that of the outbox.
 
         Raises:
             ValueError: an option is invalid.
             TooLarge: the data does not fit into a row.
         """
         task_id, row = new_row(submission, self._client)
+        is_held = len(databases) > 1
         with _naming_migrate():
-            OutboxRow.objects.using(self.database).create(backend=self._backend, **row._asdict())
+            OutboxRow.objects.using(self.database).create(
+                backend=self._backend, last_error=HELD if is_held else None, **row._asdict()
+            )
         connection = connections[self.database]
         if not connection.run_on_commit:  # Earlier rows were committed or rolled back.
             self.end_request()
         ids = _uncommitted.setdefault(connection, {}).setdefault(self._backend, [])
         ids.append(row.id)
-        self.on_commit(lambda: self._submit(ids))
+
+        def submit() -> None:
+            self._submit(ids)
+
+        self.on_commit(submit, databases)
+        if is_held:
+            hold = self._holds[row.id] = Hold(databases, self.database)
+            pending = ref(submit)  # If Django drops it, the relay settles the row by itself.
+            self._relay().expect(row.id, lambda: pending() is not None or hold.is_open)
         return task_id
 
     def end_request(self) -> None:
@@ -78,9 +99,12 @@ class Outbox:
         with _naming_migrate():
             return bool(self._rows().filter(reduce(or_, conditions), refusal=None).exists())
 
-    def on_commit(self, callback: Callable[[], object]) -> None:
-        """Call *callback* after the commit in the outbox's database."""
-        on_commit(callback, self.database)
+    def on_commit(self, callback: Callable[[], object], databases: Sequence[str] = ()) -> None:
+        """Call *callback* after the commit in the outbox's database, and in all *databases*."""
+        if len(databases) > 1:
+            after_all_commits(callback, databases)
+        else:
+            on_commit(callback, self.database)
 
     def find(self, task_id: str) -> OutboxRow | None:
         """Return the row of a task, if the current transaction can see one."""
@@ -120,9 +144,17 @@ class Outbox:
 
     def _submit(self, ids: list[str]) -> None:
         """The first callback of a commit submits all its rows. The relay skips rolled-back ones."""
-        if committed := ids.copy():
-            ids.clear()
-            self._relay().submit_committed(committed)
+        if not ids:
+            return
+        holds = self._holds  # Without autocommit, a later row may wait for a later transaction.
+        still_open = {id_ for id_ in ids if (hold := holds.get(id_)) and hold.is_open}
+        committed = [id_ for id_ in ids if id_ not in still_open]
+        ids[:] = still_open
+        self._relay().submit_committed(committed)
+
+    @property
+    def _holds(self) -> dict[str, Hold]:
+        return cast("_ModelStore", self._relay().store).holds
 
     def _relay(self) -> Relay:
         return relay_of(
@@ -153,19 +185,21 @@ class _ModelStore:
         # In Django's test database, a second connection would make the first fail at random.
         self.is_private = connection.vendor == "sqlite" and connection.is_in_memory_db()
         self.has_one_writer = connection.vendor == "sqlite"
+        self.holds: dict[str, Hold] = {}  # Of this process's rows, until they are settled.
         self._database = database
         self._is_mysql = connection.vendor == "mysql"
         self._waiting = OutboxRow.objects.using(database).filter(backend=backend, refusal=None)
 
     def waiting(self, *, after: str, limit: int, containing: Sequence[str] = ()) -> list[str]:
         has_text = reduce(or_, (Q(submission__contains=text) for text in containing), Q())
-        rows = self._rows().filter(has_text, id__gt=after).order_by("id")
         with _naming_migrate():
+            rows = self._free_rows().filter(has_text, id__gt=after).order_by("id")
             return list(rows.values_list("id", flat=True)[:limit])
 
     def read(self, ids: Sequence[str]) -> list[Row]:
         with _naming_migrate():
-            return [Row(*row) for row in self._rows().filter(id__in=ids).values_list(*Row._fields)]
+            rows = self._free_rows().filter(id__in=ids)
+            return [Row(*row) for row in rows.values_list(*Row._fields)]
 
     def delete(self, ids: Sequence[str]) -> None:
         # `delete` would load the rows first, if the project listens to the deletion of any model.
@@ -179,6 +213,19 @@ class _ModelStore:
 
     def release(self) -> None:
         connections[self._database].close()
+
+    def _free_rows(self) -> Any:
+        """The waiting rows that are not held, after those of ended transactions are settled."""
+        # The newest come first, so that a commit in this moment frees no row before an older one.
+        ended = {id_: hold for id_, hold in reversed(self.holds.copy().items()) if not hold.is_open}
+        for batch in batches(sorted(ended)):
+            if committed := [id_ for id_ in batch if ended[id_].has_committed]:
+                self._write(committed, lambda rows: rows.update(last_error=None))
+            if rolled_back := [id_ for id_ in batch if not ended[id_].has_committed]:
+                self.delete(rolled_back)
+            for id_ in batch:
+                self.holds.pop(id_, None)
+        return self._rows().exclude(last_error=HELD, id__gt=uuid7(wall_ms() - HOLD_MS, 0))
 
     def _rows(self) -> Any:
         """The waiting rows. A new connection gets the relay's modes instead of the project's."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import sys
 
+_MIGRATE = ("django.core.management.commands.migrate", "handle")
 _CREATE_TEST_DATABASE = ("django.db.backends.base.creation", "create_test_db")
 _FLUSH = ("django.core.management.commands.flush", "handle")  # It sends `post_migrate` again.
 
@@ -13,6 +14,11 @@ def is_under_test() -> bool:
     """Whether Django's test runner or pytest-django has set up the test environment."""
     state = getattr(sys.modules.get("django.test.utils"), "_TestState", None)
     return hasattr(state, "saved_data")
+
+
+def is_migrating() -> bool:
+    """Whether this thread runs the command `migrate`."""
+    return _MIGRATE[0] in sys.modules and _is_called_by(_MIGRATE)
 
 
 def is_preparing_test_database() -> bool:

@@ -1,4 +1,4 @@
-"""Under Django's test runner and pytest-django, no task reaches the cluster in the settings."""
+"""Where the tasks of a project's tests and migrations go."""
 
 import os
 import subprocess
@@ -124,3 +124,10 @@ def test_the_cluster_for_tests_gets_the_tasks_of_tests_but_not_of_migrations(tmp
         run(tmp_path, *RUNNERS[runner], url=real.url, test_url=other.url)
 
         assert (names_in(real), names_in(other)) == ([], ["TestCommits", "TestPlain", "TestSimple"])
+
+
+def test_a_data_migration_enqueues_on_a_new_database(tmp_path):
+    with MemoryCluster() as real:
+        run(tmp_path, "django", "migrate", url=real.url)
+
+        assert names_in(real) == ["migration", "post_migrate"]

@@ -80,7 +80,10 @@ def _watch_django(trial: Trial, stack: ExitStack, module: Any) -> None:
 
 
 def _is_of_outbox(callback: object) -> bool:
-    return getattr(callback, "__module__", None) == "quorate.django.outbox"
+    return getattr(callback, "__module__", None) in (
+        "quorate.django.outbox",
+        "quorate.django.holds",
+    )
 
 
 def _watch_sqlalchemy(trial: Trial, stack: ExitStack, orm: Any) -> None:
