@@ -119,6 +119,7 @@ UNSEEN = {
     "dates-not-corrected": _UNTIMED,
     "handled-moments-missed": _UNSCHEDULED,
     "past-dates-are-delays": _UNSCHEDULED,
+    "advances-ignored": _UNTOLD,
     "alone-for-ever": _UNTOLD,
     "child-processes-ignored": _UNTOLD,
     "late-crashes-forgiven": _UNTOLD,
