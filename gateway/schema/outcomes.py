@@ -50,7 +50,8 @@ def or_404(record: A | None, noun: str, key: str, headers: Mapping[str, str]) ->
 
 def unknown(noun: str, key: str, headers: Mapping[str, str] | None = None) -> Problem:
     """The error for a record that does not exist. Tasks disappear by themselves, so it says why."""
-    why = ": the id is wrong, or the task's retention is over" if noun == "task" else ""
+    causes = ": the id is wrong, the task's retention is over, or the task is still in an outbox"
+    why = causes if noun == "task" else ""
     return Problem(f"{noun}_unknown", f"there is no {noun} {key}{why}", headers=headers)
 
 

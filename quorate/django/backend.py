@@ -15,7 +15,7 @@ from django.apps import apps
 from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS
-from django.utils.module_loading import import_string
+from django.utils.module_loading import autodiscover_modules, import_string
 
 from quorate.client.before_submit import prepared
 from quorate.client.blocking import BlockingClient, keep_open_at_exit
@@ -60,6 +60,8 @@ if TYPE_CHECKING:
     from quorate.django.outbox import Outbox
 
 PATIENCE_SECONDS = 10.0  # Well below the 30-second request timeout of servers such as gunicorn.
+
+_new_paths: dict[str, str] = {}  # For each former name of a task that has been defined.
 
 
 class QuorateBackend(BaseTaskBackend):
@@ -130,6 +132,8 @@ class QuorateBackend(BaseTaskBackend):
             mistakes.append("new_thread cannot be combined with process")
         if mistakes:
             raise InvalidTask(f"{task.module_path}: {', '.join(mistakes)}")
+        for name in getattr(task, "former_names", None) or ():
+            _new_paths[name] = task.module_path
 
     def enqueue(
         self, task: Task[..., Any], args: Iterable[Any], kwargs: Mapping[str, Any]
@@ -300,12 +304,19 @@ def _client(
 def _task_of(stored: Mapping[str, Any]) -> Task[..., Any]:
     """Import the Django task for *stored*, whose `type` field is the task's import path."""
     path = stored["type"]
-    try:
-        task = import_string(path)
-    except ImportError:
-        task = None
-    if not isinstance(task, Task):
+    if (task := _imported(path)) is None:
+        autodiscover_modules("tasks")  # One of these may have it as a former name.
+        task = _imported(_new_paths.get(path, path))
+    if task is None:
         raise TaskResultDoesNotExist(
             f"task {stored['id']} has the type {path!r}, and this project has no such task"
         )
     return task
+
+
+def _imported(path: str) -> Task[..., Any] | None:
+    try:
+        task = import_string(path)
+    except ImportError:
+        return None
+    return task if isinstance(task, Task) else None

@@ -59,7 +59,7 @@ def check_settings(backend: QuorateBackend) -> list[checks.CheckMessage]:
 
 
 def check_table(backend: QuorateBackend) -> list[checks.CheckMessage]:
-    """Report that the outbox's table is missing, but only to `manage.py check`.
+    """Report that the outbox's table is missing or has refused rows, to `manage.py check` alone.
 
     Every command runs the checks. This one would stop `migrate`, and other commands may have no
     database.
@@ -68,8 +68,13 @@ def check_table(backend: QuorateBackend) -> list[checks.CheckMessage]:
         return []
     try:
         tables = connections[outbox.database].introspection.table_names()
+        refused = outbox.count_refused() if TABLE in tables else 0
     except Error:  # As when an image is built.
         return []
+    if refused:
+        text = f"TASKS[{backend.alias!r}]: the cluster has refused {refused:,} of the outbox's rows"
+        hint = f"{TABLE}.refusal says why. Set it to NULL to try a row again, or delete the row."
+        return [checks.Warning(text, hint, id="quorate.W001")]
     if TABLE in tables:
         return []
     text = f"TASKS[{backend.alias!r}]: the database {outbox.database!r} has no table {TABLE}"

@@ -117,6 +117,7 @@ def test_the_plain_command_names_the_one_for_django(project):
     status, output = project.run("quorate", "check", "kiosk.tasks")
 
     assert (status > 0, "use `manage.py` with" in output) == (True, True), output
+    assert "Traceback" not in output
 
 
 def test_a_schedule_has_the_projects_time_zone_and_moves_only_if_the_code_says_so(project, client):
@@ -130,3 +131,43 @@ def test_a_schedule_has_the_projects_time_zone_and_moves_only_if_the_code_says_s
     assert (status, zone, 'timezone="Asia/Tokyo" to keep' in output) == (1, "Asia/Tokyo", True)
     project.write(TASKS.replace('* * *"', '* * *", timezone="Europe/Oslo"'))
     assert apply("Europe/Oslo")[:2] == (0, "Europe/Oslo")
+
+
+def test_the_result_of_a_renamed_task_is_found(project, client):
+    waiting = client.submit("kiosk.tasks.purchase", {"args": [7]})
+    renamed = '@options(former_names=["kiosk.tasks.purchase"])\n@task\ndef order('
+    project.write(TASKS.replace("@task\ndef order(", renamed))
+    backend = "from quorate.django.interface import task_backends as all; backend = all['default']"
+    program = f"{backend}; print(backend.get_result('{waiting.id}').task.module_path)"
+
+    status, output = project.run("django", "shell", "--command", program)
+
+    assert (status, output.split()[-1]) == (0, "kiosk.tasks.order"), output
+
+
+def test_the_check_of_a_worker_finds_a_mistake_and_runs_no_task(project, client):
+    waiting = client.submit("kiosk.tasks.wrap")
+    sound = project.run("django", "quorate_worker", "--check")
+    project.write(TASKS + '@options(former_names=["kiosk.tasks.wrap"])\n@task\ndef other(): ...')
+
+    status, output = project.run("django", "quorate_worker", "--check")
+
+    assert (sound[0], waiting.status()) == (0, "pending"), sound
+    assert (status, "kiosk.tasks.wrap" in output) == (1, True), output
+
+
+def test_a_worker_names_the_apps_that_are_not_migrated(project):
+    migrated = project.run("django", "quorate_worker", "--burst")[1]
+    project.run("django", "migrate", "quorate", "zero")
+
+    output = project.run("django", "quorate_worker", "--burst")[1]
+
+    assert ["are not applied" in each for each in (migrated, output)] == [False, True], output
+
+
+def test_djangos_check_warns_of_refused_rows(project):
+    OutboxRow.objects.create(id="refused", backend="default", refusal="id_conflict")
+
+    status, output = project.run("django", "check")
+
+    assert (status, "has refused 1 of the outbox's rows" in output) == (0, True), output

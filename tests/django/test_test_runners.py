@@ -64,7 +64,7 @@ from quorate.testing import MemoryCluster
 
 class Cases:
     def enqueue(self):
-        return greet.enqueue(type(self).__name__)
+        return greet.using(key=1).enqueue(type(self).__name__)
 
     def test_with_a_test_cluster(self):
         with MemoryCluster() as cluster, BlockingClient(cluster.url) as client:

@@ -12,11 +12,12 @@ import pytest
 from asgiref.sync import async_to_sync
 from django.conf import settings
 from django.db import OperationalError, connection, connections, transaction
+from django.db.backends.signals import connection_created
 from django.test import TestCase, override_settings
 from shop import tasks
 
 from quorate import BlockingClient, RequestRefused, TaskUnknown
-from quorate.client.outbox import relays
+from quorate.client.outbox import courier, relays
 from quorate.django.interface import TaskResultDoesNotExist
 from quorate.django.models import OutboxRow
 from tests.waiting import until
@@ -274,3 +275,26 @@ def test_a_search_finds_a_positional_argument_by_its_name(client):
         return [task["id"] for task in client.tasks(arguments=arguments)]
 
     assert (found(order_id=4711), found(order_id=4712)) == ([result.id], [])
+
+
+def test_many_ordering_keys_need_one_search_and_overtake_no_waiting_row(client, monkeypatch):
+    monkeypatch.setattr(courier, "ROWS_MAX", 5)
+    with crashing_after_commit():
+        tasks.pack.using(key=29).enqueue("first")
+        tasks.pack.using(key=30).enqueue("unrelated")
+    searches = []
+
+    def note(execute, sql, *others):
+        searches.extend([sql.count(" LIKE ")] * (" LIKE " in sql))
+        return execute(sql, *others)
+
+    def watch(connection, **_others):
+        connection.execute_wrappers.append(note)
+
+    connection_created.connect(watch)  # The relay has a connection of its own.
+    with transaction.atomic():
+        for key in range(30):
+            tasks.pack.using(key=key).enqueue(key)
+    connection_created.disconnect(watch)
+
+    assert (items(client), searches) == (["first", *range(30)], [1])

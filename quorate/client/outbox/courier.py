@@ -34,6 +34,7 @@ REQUEST_CHARACTERS = 1 << 20  # A request ends with the row that reaches this si
 PATIENCE_SECONDS = 2.0  # Short, because the rows are safe and are tried again.
 OLDER_ROWS_MAX = 1_000  # How many rows are submitted in search of a dependency with a chosen id.
 IDS_MAX = 10_000  # How many ids one query of the table returns.
+_TEXTS_MAX = 16  # For how many ordering keys one query of the table searches.
 _DELAYS_MAX = 100_000  # For how many rows a courier remembers the kind of their last error.
 
 # These refusals say that the row itself is wrong. Others may be temporary: 401 and 403 concern this
@@ -73,15 +74,22 @@ class Courier:
             QuorateError: the cluster takes no tasks now.
             Exception: the database failed.
         """
-        delay, is_whole_table, held = None, held is not None, {} if held is None else held
-        for batch in batches(self._unsent(sorted(ids))):
+        delay, has_older, held = None, held is not None, {} if held is None else held
+        unsent = self._unsent(sorted(ids))
+        for number, batch in enumerate(batches(unsent)):
             rows = self._store.read(batch)
-            if not is_whole_table and (older := self._older_with_keys_of(rows)):
-                batch_delay = self.deliver([*older, *batch], held)
-            else:
-                batch_delay = self._deliver_rows(rows, held) if rows else None
+            if not has_older and (keys := _keys_of(rows)):
+                has_older = True  # One search serves all batches, because it reads the whole table.
+                later = unsent[(number + 1) * ROWS_MAX :]
+                if older := self._older_with(keys | _keys_of(self._read_all(later))):
+                    older_delay = self.deliver([*older, *batch, *later], held)
+                    return delay or older_delay
+            batch_delay = self._deliver_rows(rows, held) if rows else None
             delay = delay or batch_delay
         return delay
+
+    def _read_all(self, ids: Sequence[str]) -> Iterator[Row]:
+        return (row for batch in batches(ids) for row in self._store.read(batch))
 
     def _unsent(self, ids: Iterable[str]) -> list[str]:
         """Leave out delivered rows. A test's cluster gets only rows of tests, and no other does."""
@@ -89,20 +97,19 @@ class Courier:
             ids = (id_ for id_ in ids if (id_ in rows_of_tests) == bool(sources.tests))
         return [id_ for id_ in ids if id_ not in self._delivered]
 
-    def _older_with_keys_of(self, rows: Sequence[Row]) -> list[str]:
-        """The other waiting rows that may have to be submitted before one of *rows*."""
-        keys = {row.id: key for row in rows if (key := _field_of(row, "key")) is not None}
-        texts, found = [text_of("key", key) for key in set(keys.values())], [""]
-        while texts and found[-1] < max(keys):
+    def _older_with(self, keys: dict[str, Any]) -> list[str]:
+        """The other waiting rows that may have to be submitted before the rows of *keys*."""
+        wanted, newest, found = set(keys.values()), max(keys), [""]
+        # The database compares each row with each text, so many keys get one text that fits all.
+        texts = [text_of("key", key) for key in wanted] if len(wanted) <= _TEXTS_MAX else ['"key":']
+        while found[-1] < newest:
             page = self._store.waiting(after=found[-1], limit=IDS_MAX, containing=texts)
             found += page
             if len(page) < IDS_MAX:
                 break
-        newest, own = max(keys, default=""), {row.id for row in rows}
-        ids = self._unsent(id_ for id_ in found[1:] if id_ < newest and id_ not in own)
+        ids = self._unsent(id_ for id_ in found[1:] if id_ < newest and id_ not in keys)
         # The text may be in the data of a row with another key, which has older rows of its own.
-        older = (row for batch in batches(ids) for row in self._store.read(batch))
-        return [row.id for row in older if _field_of(row, "key") in keys.values()]
+        return [id_ for id_, key in _keys_of(self._read_all(ids)).items() if key in wanted]
 
     def _deliver_rows(self, rows: Sequence[Row], held: Held) -> RequestRefused | None:
         sending = self._send(sorted(rows), held)  # Dependencies are older than their dependants.
@@ -127,7 +134,7 @@ class Courier:
         """The id of a row, and those of its direct and indirect dependencies, oldest first."""
         found, new = {row_id}, [row_id]
         while new:
-            rows = [row for batch in batches(new) for row in self._store.read(batch)]
+            rows = self._read_all(new)
             new = list({id_ for row in rows for id_ in _dependencies_of(row)} - found)
             found.update(new)
         return sorted(found)
@@ -135,8 +142,7 @@ class Courier:
     def _deliver_graph(self, ids: list[str]) -> RequestRefused | None:
         """Repeat `deliver` while that helps. Rows of different traces may overtake each other."""
         while (delay := self.deliver(ids)) is not None:
-            unsent = self._unsent(ids)
-            left = sorted(row.id for batch in batches(unsent) for row in self._store.read(batch))
+            left = sorted(row.id for row in self._read_all(self._unsent(ids)))
             if len(left) == len(ids):  # This round has delivered nothing.
                 break
             ids = left
@@ -348,6 +354,11 @@ def _field_of(row: Row, name: str) -> Any:
         with contextlib.suppress(TypeError, ValueError):  # The row is refused when it is sent.
             return _body_of(row).get(name)
     return None
+
+
+def _keys_of(rows: Iterable[Row]) -> dict[str, Any]:
+    """The ordering keys of the rows that have one, by the rows' ids."""
+    return {row.id: key for row in rows if (key := _field_of(row, "key")) is not None}
 
 
 def _dependencies_of(row: Row) -> list[str]:

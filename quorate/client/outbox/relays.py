@@ -67,6 +67,11 @@ class Relay:
         self._follower: threading.Thread | None = None  # The thread that makes rounds.
         self._sweeper: threading.Thread | None = None
 
+    @property
+    def has_delays(self) -> bool:
+        """Whether this process knows of rows that have to be tried again."""
+        return self._problem is not None
+
     def expect(self, row_id: str, is_open: Callable[[], bool] = lambda: False) -> None:
         """Deliver a row, if it exists, as soon as its transaction is no longer open.
 

@@ -65,7 +65,8 @@ def load_modules(name: str) -> dict[str, ModuleType]:
         raise ConfigurationError(_not_found_message(root)) from None
     except Exception as error:
         if type(error).__name__ in ("AppRegistryNotReady", "ImproperlyConfigured"):
-            error.add_note(f"If the module has Django's tasks, {FOR_DJANGO}")
+            advice = f"If the module has Django's tasks, {FOR_DJANGO}"
+            raise ConfigurationError(f"cannot import {root}: {error}\n{advice}") from error
         raise
     submodules = dict(_import_all(root, module, name)) if is_pattern(name) else {}
     return {root: module, **submodules}

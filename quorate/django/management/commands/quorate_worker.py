@@ -10,7 +10,8 @@ from dataclasses import replace
 from typing import Any
 
 from django.core.management.base import BaseCommand, CommandError
-from django.db import connections
+from django.db import DEFAULT_DB_ALIAS, connections
+from django.db.migrations.executor import MigrationExecutor
 
 from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.cluster.errors import QuorateError
@@ -30,16 +31,23 @@ from quorate.django.reuse import reused_connections
 from quorate.django.sessions import keep_sessions
 from quorate.logs import configure_logging
 from quorate.node.commands.worker import ProcessOptions, serve, settings_of, start_processes, worker
+from quorate.worker.handler import Handler
 from quorate.worker.loading.deferred import Home
-from quorate.worker.loading.handlers import by_type, handlers_in, queue_of, surroundings_in
+from quorate.worker.loading.handlers import (
+    Surroundings,
+    by_type,
+    handlers_in,
+    queue_of,
+    surroundings_in,
+)
 from quorate.worker.loading.unserved import listed, log
 from quorate.worker.processes.process_exit import end_process
 from quorate.worker.runs.thread_state import emptied_locals
-from quorate.worker.settings import WorkerSettings
+from quorate.worker.settings import WorkerSettings, describe
 from quorate.worker.tasks import queues_of
 
 # The project's settings and checks replace some options of `quorate worker`.
-OPTIONS = Parameters(worker, without={"url", "commands", "wants_check", "modules"})
+OPTIONS = Parameters(worker, without={"url", "commands", "modules"})
 QUEUES_HELP = "Queues to serve, comma-separated; by default, the QUEUES of the backend."
 
 
@@ -57,6 +65,7 @@ class Command(BaseCommand):
 
         task_backend = backend_of(backend)
         options = OPTIONS.parse(values)
+        wants_check = options.pop("wants_check")
         process = ProcessOptions(*map(options.pop, ProcessOptions._fields))
         options["queues"] = options["queues"] or ",".join(sorted(task_backend.queues)) or None
         try:
@@ -66,6 +75,9 @@ class Command(BaseCommand):
             if not logging.root.handlers:  # The project's `LOGGING` sets no root handler.
                 configure_logging(settings.name, level=process.log_level)
                 follow_log_level()
+            if wants_check:
+                _check(task_backend, settings)
+                return
             # None means that this process is itself the worker.
             status = start_processes(process, settings, project_modules)
             end_process(_serve(task_backend, settings) if status is None else status)
@@ -75,15 +87,29 @@ class Command(BaseCommand):
             raise CommandError(str(error)) from None
 
 
-def _serve(backend: QuorateBackend, settings: WorkerSettings) -> int:
-    """Run the worker with the project's resources and middleware. Returns the exit status."""
+def _check(backend: QuorateBackend, settings: WorkerSettings) -> None:
+    """Raise what would keep the worker from starting, without a connection to the cluster."""
+    handlers, _ = _load(backend, settings)
+    describe(by_type(handlers), settings)
+
+
+def _load(
+    backend: QuorateBackend, settings: WorkerSettings
+) -> tuple[list[Handler[..., Any]], Surroundings]:
+    """Import the project's handlers, resources and middleware."""
     handlers = project_handlers(backend)
     _warn_of_unserved(by_type(handlers), settings.queues)
     homes = [
         Home(task.func.__module__, None if task.queue_name == DEFAULT_QUEUE else task.queue_name)
         for task in project_tasks()
     ]
-    surroundings = surroundings_in(project_modules(), queues=settings.queues, homes=homes)
+    return handlers, surroundings_in(project_modules(), queues=settings.queues, homes=homes)
+
+
+def _serve(backend: QuorateBackend, settings: WorkerSettings) -> int:
+    """Run the worker with the project's resources and middleware. Returns the exit status."""
+    handlers, surroundings = _load(backend, settings)
+    _warn_of_migrations()
     emptied_locals.add(connections.close_all)  # No connection stays on a thread.
     if (reuses := backend.options.get("reuse_connections")) is None:
         keep_sessions()
@@ -111,4 +137,20 @@ def _warn_of_unserved(types: Collection[str], queues: Collection[str] | None) ->
             "this worker does not serve %s: import `task` from %s, not from quorate",
             listed(unserved),
             Task.__module__.rpartition(".")[0],
+        )
+
+
+def _warn_of_migrations() -> None:
+    """Only warn, as `runserver` does: some deployments migrate after their workers have started."""
+    try:
+        executor = MigrationExecutor(connections[DEFAULT_DB_ALIAS])
+        plan = executor.migration_plan(executor.loader.graph.leaf_nodes())
+    except Exception:  # noqa: BLE001 - A worker starts without a database, or with bad migrations.
+        return
+    finally:
+        connections.close_all()
+    if plan:
+        log.warning(
+            "tasks may fail, because migrations of %s are not applied: run `manage.py migrate`",
+            listed({migration.app_label for migration, _ in plan}),
         )
