@@ -19,6 +19,7 @@ from quorate.django.encryption import of_arguments, of_result
 from quorate.django.interface import Task
 from quorate.django.leftovers import watch_connections
 from quorate.django.open_transactions import mistake_of_step
+from quorate.django.queries import watch_queries
 from quorate.django.results import as_call
 from quorate.django.runs import DjangoTaskRun
 from quorate.django.task import options_of
@@ -99,6 +100,7 @@ def handler_of(task: Task[..., Any], backend: QuorateBackend) -> Handler[..., An
     """Return the handler of *task*. Async tasks run on the worker's loop, others on threads."""
     check_asgiref()
     watch_connections()
+    watch_queries()
     keep_tenant_in_context()
     adapters.check_each_step(mistake_of_step)
 

@@ -15,11 +15,13 @@ from quorate.django.backend import QuorateBackend
 from quorate.django.handlers import handler_of
 from quorate.django.interface import Task, task_backends
 from quorate.django.log_levels import follow_log_level
+from quorate.django.queries import end_queries_with_process
 from quorate.django.sessions import keep_sessions
 from quorate.worker.handler import Handler
 
 _worker_handlers = list(logging.root.handlers)
 django.setup()
+end_queries_with_process()
 if logging.root.handlers == _worker_handlers:  # The project's `LOGGING` sets no root handler.
     follow_log_level()
 

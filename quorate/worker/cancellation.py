@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import threading
+from collections.abc import Callable
 from typing import Literal
 
 # The last two end a run with steps: it waits or restarts, or one of its steps fails the attempt.
 StopReason = Literal["cancelled", "timeout", "lease lost", "shutdown", "suspended", "failed"]
 
 _EVENT_LOCK = threading.Lock()
+
+# These stop the work of threads, which asyncio cannot cancel. They must neither block nor raise.
+after_interrupt: set[Callable[[Cancellation], None]] = set()
 
 
 class Cancellation:
@@ -34,6 +38,11 @@ class Cancellation:
         self.reason = reason
         if self._event is not None:
             self._event.set()
+
+    def interrupt_threads(self) -> None:
+        """Call this once after `set`, at the moment at which async code gets `CancelledError`."""
+        for stop in tuple(after_interrupt):
+            stop(self)
 
     def clear(self) -> None:
         """Let the handler go on, so that it can undo its steps."""

@@ -348,6 +348,7 @@ class HandlerRun:
         self.variables_for_logs().run(log_stop, self._handler, self._lease, self.context, reason)
         self._is_stopped = True
         self.context.cancelled.set(reason)
+        self.context.cancelled.interrupt_threads()
         if link is not None:
             link.notify("stop")
         if isinstance(self._work, asyncio.Task):  # A thread cannot be cancelled.

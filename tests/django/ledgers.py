@@ -51,9 +51,9 @@ class Ledger:
     def __init__(self, client):
         self.client = client
 
-    def start(self, kind, *actions, max_attempts=1):
+    def start(self, kind, *actions, **options):
         data = {"args": list(actions)}
-        return self.client.submit(f"ledger.tasks.{kind}", data, max_attempts=max_attempts)
+        return self.client.submit(f"ledger.tasks.{kind}", data, **{"max_attempts": 1, **options})
 
     def run(self, kind, *actions, **options):
         return self.start(kind, *actions, **options).result(timeout=60)

@@ -55,6 +55,12 @@ def prepare(
         step.suffix = step.workflow.suffix_for(step, is_optional=False)
 
 
+def is_in_compensation() -> bool:
+    """Whether the caller is the function of a step that compensates, or cleans up."""
+    step = functions.running_step.get()
+    return step is not None and bool(step.compensates)
+
+
 @contextmanager
 def watching_key(watch: Callable[[str], None]) -> Iterator[None]:
     """Call *watch* with each `step_key` that the block reads."""

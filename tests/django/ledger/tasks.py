@@ -19,6 +19,7 @@ from django.db.backends.signals import connection_created
 from django.dispatch import receiver
 from django_multitenant.utils import get_current_tenant, set_current_tenant
 
+from quorate import StepFailed
 from quorate.django import current_context, options
 
 own = threading.local()
@@ -179,3 +180,28 @@ def step_in_transaction(is_made_inside):
 def insert(amount):
     with connection.cursor() as cursor:
         cursor.execute("INSERT INTO entries VALUES (%s)", [amount])
+
+
+@task
+def with_cleanup(statement, cleanup):
+    try:
+        sql(statement)
+    finally:
+        sql(cleanup)
+
+
+@task
+def in_timed_step(statement):
+    try:
+        current_context().step("do", sql, statement).using(timeout=1, max_attempts=1).result()
+    except StepFailed as error:
+        return error.error
+
+
+@task
+def compensating(statement, compensation):
+    context = current_context()
+    try:
+        context.step("do", sql, statement).using(max_attempts=1).result()
+    finally:
+        context.step("undo", sql, compensation).result()

@@ -153,6 +153,7 @@ class FunctionRun:
         if self.is_interrupted:
             return
         self.is_interrupted = True
+        self.view.cancelled.interrupt_threads()
         if not self.has_started:
             self._on_end(self, asyncio.CancelledError())
         elif self._task is not None and not self.is_on_thread:
