@@ -60,3 +60,14 @@ def test_the_token_and_the_keys_are_neither_stored_nor_logged(project, name, url
         assert "is ***" in repr(place)
         assert not shows(place, TOKEN)
         assert not shows(place, KEY.partition(":")[2])
+
+
+def test_a_header_that_fetch_refuses_is_neither_stored_nor_logged(project, name, urls, client):
+    queue = str(uuid4())
+    handle = client.submit("call", queue=queue, max_attempts=1)
+    call = f"() => new Headers({{ key: ['{MARKER}', '{MARKER}'].join(String.fromCharCode(10)) }})"
+
+    logged = run_tasks(Runtime(project, name, urls), queue, f"{{call: {call}}}", [handle])
+
+    assert "***" in handle.task()["error"]
+    assert not shows([logged, handle.task()])

@@ -6,6 +6,9 @@ import { isMembers, type Plain } from "./msgpack.js";
 
 const CHARACTERS_MIN = 24; // No node accepts a shorter token, which could occur in data by chance.
 const TOKENS_MAX = 8; // A function may renew the token again and again.
+// As Node.js, Bun and Deno quote it. A key that was read from a file may have several lines.
+const REFUSED_HEADER =
+	/(Headers\.\w+: "|has invalid value: '|Invalid header value: ")[\s\S]*?(" is an invalid header|['"]$)/gm;
 
 export class OwnSecrets {
 	#keys: string[];
@@ -22,17 +25,22 @@ export class OwnSecrets {
 		this.#all = [...this.#keys, ...this.#tokens];
 	}
 
+	/** An error's text, without these secrets, and without a header that `fetch` has refused. */
 	masked(text: string): string {
+		return this.#overwritten(text).replace(REFUSED_HEADER, "$1***$2");
+	}
+
+	#overwritten(text: string): string {
 		return this.#all.reduce((rest, each) => rest.replaceAll(each, "*".repeat(each.length)), text);
 	}
 
 	/** The parts that will be encrypted stay as they are. */
 	maskedValue(value: Plain, encrypted: Places): Plain {
 		if (encrypted === true || this.#all.length === 0) return value;
-		if (typeof value === "string") return this.masked(value);
+		if (typeof value === "string") return this.#overwritten(value);
 		if (value instanceof Uint8Array) {
 			const text = Buffer.from(value).toString("latin1");
-			const masked = this.masked(text);
+			const masked = this.#overwritten(text);
 			return masked === text ? value : new Uint8Array(Buffer.from(masked, "latin1"));
 		}
 		const inner = (item: Plain, key: string | number) =>
@@ -40,6 +48,8 @@ export class OwnSecrets {
 		if (Array.isArray(value)) return value.map(inner);
 		if (!isMembers(value)) return value;
 		const entries = Object.entries(value);
-		return Object.fromEntries(entries.map(([key, item]) => [this.masked(key), inner(item, key)]));
+		return Object.fromEntries(
+			entries.map(([key, item]) => [this.#overwritten(key), inner(item, key)]),
+		);
 	}
 }
