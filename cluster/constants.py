@@ -7,6 +7,8 @@ values.
 from typing import Final
 
 DEFAULT_QUEUE: Final = "default"
+CELERY_CANCELLED: Final = "celery.cancelled"  # The notification about a cancelled task of Celery.
+CELERY_MESSAGE: Final = "celery.message"  # The type of Celery's messages that name no task.
 PRIORITY_MAX: Final = 9
 WORKER_QUEUES_MAX: Final = 1_000
 WORKER_TYPES_MAX: Final = 1_000

@@ -173,3 +173,4 @@ class Lease(NamedTuple):
     first_attempt: tuple[str, int, int | None, int] | None = None
     created_at_ms: int | None = None  # Set if the id is no UUIDv7, which would have that time.
     lacks_space: bool = False  # Whether the cluster is full, so that the run may begin no step.
+    is_at_most_once: bool = False

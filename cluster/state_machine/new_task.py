@@ -97,6 +97,7 @@ class TaskSpec(NamedTuple):
     # The names of the options that the caller did not choose, such as `timeout` or `meta.release`.
     # None: the submitter has not said.
     implicit: tuple[str, ...] | None = None
+    is_at_most_once: bool = False  # Only the state machine sets it: see `tasks/at_most_once.py`.
 
     @classmethod
     def of_plain(cls, values: Iterable[Any]) -> TaskSpec:
@@ -121,6 +122,7 @@ _NOTIFY: Final = TaskSpec._fields.index("notify")
 _HAS_STEPS: Final = TaskSpec._fields.index("has_steps")
 _REPLAY: Final = TaskSpec._fields.index("replay")
 _IS_URGENT: Final = TaskSpec._fields.index("is_urgent")
+_IS_AT_MOST_ONCE: Final = TaskSpec._fields.index("is_at_most_once")
 _SPEC_FIELDS: Final[int] = 7  # The number of leading `TaskSpec` fields that every release can read.
 SPEC_FIELDS_V3: Final[int] = 15  # The number of fields in state machine version 3.
 _BLANK_SPEC: Final = TaskSpec("", "")
@@ -145,9 +147,9 @@ def values_of_spec(spec: TaskSpec) -> tuple[Any, ...]:
 
 
 def with_steps(spec: TaskSpec, replay: int) -> TaskSpec:
-    """*spec* with `has_steps` and `replay` set."""
+    """*spec* with `has_steps` and `replay` set. A workflow may start any number of times."""
     values: list[Any] = list(spec)
-    values[_HAS_STEPS], values[_REPLAY] = True, replay
+    values[_HAS_STEPS], values[_REPLAY], values[_IS_AT_MOST_ONCE] = True, replay, False
     changed: TaskSpec = _new(TaskSpec, values)
     return changed
 
@@ -164,6 +166,8 @@ def replaceable_values(spec: TaskSpec) -> tuple[Any, ...]:
     """The values that the default options of a task type may replace."""
     if spec.replay != FIRST_REPLAY or spec.is_urgent or spec.implicit is not None:
         spec = spec._replace(replay=FIRST_REPLAY, is_urgent=False, implicit=None)  # No options.
+    if spec.is_at_most_once:
+        spec = spec._replace(is_at_most_once=False)
     newer = without_defaults(spec, _BLANK_SPEC, keep=SPEC_FIELDS_V3)[_NOTIFY:]
     return spec.queue, spec.priority, spec.policy, spec.requires, spec.limits, *newer
 

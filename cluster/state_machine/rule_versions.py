@@ -363,3 +363,5 @@ HEADROOM_FROM: Final = 12
 WAITING_RUNS_FROM: Final = 12
 # A task that submits itself with other data is not its own duplicate (`unique/duplicates.py`).
 NEXT_PAGES_FROM: Final = 12
+# A new task whose submission or type says `max_attempts=1` starts at most once (`at_most_once.py`).
+AT_MOST_ONCE_FROM: Final = 12

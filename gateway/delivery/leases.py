@@ -32,7 +32,7 @@ def leases_fitting(leases: Sequence[Lease], bytes_max: int) -> int:
 _EMPTY = cast("types.LeasedTask", dict.fromkeys(types.LeasedTask.__annotations__))
 del _EMPTY["data_bytes"], _EMPTY["batch"], _EMPTY["other_code_was_cut_off"], _EMPTY["origin_tenant"]
 del _EMPTY["holds_units"], _EMPTY["first_attempt"], _EMPTY["baggage"], _EMPTY["created_at"]
-del _EMPTY["cluster_full"]
+del _EMPTY["cluster_full"], _EMPTY["at_most_once"]
 
 
 def serialize_lease(lease: Lease) -> types.LeasedTask:
@@ -65,7 +65,8 @@ def serialize_lease(lease: Lease) -> types.LeasedTask:
     if lease.batch is not None:
         batch_id, has_more = lease.batch
         task["batch"] = {"id": batch_id, "more": has_more}
-    if lease.other_code_was_cut_off or lease.holds_units or lease.lacks_space:
+    is_special = lease.holds_units or lease.lacks_space or lease.is_at_most_once
+    if is_special or lease.other_code_was_cut_off:
         _add_flags(task, lease)
     if lease.origin_tenant is not None:
         task["origin_tenant"] = lease.origin_tenant
@@ -91,6 +92,8 @@ def _add_flags(task: types.LeasedTask, lease: Lease) -> None:
         task["holds_units"] = True
     if lease.lacks_space:
         task["cluster_full"] = True
+    if lease.is_at_most_once:
+        task["at_most_once"] = True
 
 
 def _add_trace(task: types.LeasedTask, traceparent: str, waited_ms: int | None) -> None:

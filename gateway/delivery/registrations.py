@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.model import WorkerStatus
+from quorate.cluster.state_machine.rule_versions import AT_MOST_ONCE_FROM
 from quorate.cluster.state_machine.scheduling.commands import Register
 from quorate.cluster.state_machine.scheduling.queries import GetWorker, WorkerView
 from quorate.cluster.state_machine.step_values import FIRST_REPLAY, newest_replay
@@ -17,6 +18,7 @@ class Abilities(NamedTuple):
     runs_steps: bool = False
     takes_large: bool = False
     replay: int = FIRST_REPLAY
+    reports_starts: bool = False
 
     def are_set_on(self, worker: WorkerView) -> bool:
         """Whether *worker* has all of them. `>=` fits the flags too, since True > False."""
@@ -38,7 +40,8 @@ async def enable(replica: Replica, worker_id: str, abilities: Abilities, seconds
     if worker is None or worker.status is WorkerStatus.LOST:
         return
     replay = min(abilities.replay, newest_replay(replica.machine.version))
-    supported = abilities._replace(replay=replay)
+    reports_starts = abilities.reports_starts and replica.machine.version >= AT_MOST_ONCE_FROM
+    supported = abilities._replace(replay=replay, reports_starts=reports_starts)
     if not supported.are_set_on(worker):
         served = (worker.queues, worker.types, worker.tags)
         again = Register(

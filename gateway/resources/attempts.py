@@ -15,7 +15,7 @@ from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.payloads import digest_of
 from quorate.cluster.state_machine.records.durations import BOUNDS_MS
-from quorate.cluster.state_machine.rule_versions import ADVANCING_FROM
+from quorate.cluster.state_machine.rule_versions import ADVANCING_FROM, AT_MOST_ONCE_FROM
 from quorate.cluster.state_machine.step_values import STEPS_MAX
 from quorate.cluster.state_machine.tasks.commands import (
     Accepted,
@@ -182,7 +182,14 @@ FAILURE = Shape(
     *(STEP, STEP_CURSOR, CRASHED, OF_BATCH),
     rule={"not": {"anyOf": [_both_false(COUNTS, RETRY), _both_false(COUNTS, STARTED)]}},
 )
-RELEASE = Shape("HandBack", LEASE_TOKEN)
+HAS_STARTED = Field(
+    STARTED.name,
+    field_types.boolean,
+    "For a lease with `at_most_once`: `false` if the handler has not started. Otherwise that task "
+    "fails once its start is stored.",
+    default=True,
+)
+RELEASE = Shape("HandBack", LEASE_TOKEN, HAS_STARTED)
 REPORT = Shape("Report", LEASE_TOKEN, PROGRESS)
 
 
@@ -353,7 +360,10 @@ async def fail(call: Call, task_id: str, failure: _Failure) -> Reply[types.Settl
 )
 async def release(call: Call, task_id: str, body: FieldValues) -> Reply[types.Settled]:
     """Return an unfinished task to its queue; the attempt does not count."""
-    return settled_reply(await call.service.propose(Release(task_id, body[LEASE_TOKEN])))
+    if not body[HAS_STARTED]:
+        await call.service.check_rules(AT_MOST_ONCE_FROM, HAS_STARTED.name)
+    command = Release(task_id, body[LEASE_TOKEN], started=body[HAS_STARTED])
+    return settled_reply(await call.service.propose(command))
 
 
 @resource.route(

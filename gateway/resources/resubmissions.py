@@ -35,6 +35,7 @@ from quorate.cluster.state_machine.resubmitting.commands import (
 )
 from quorate.cluster.state_machine.resubmitting.exporting import RECORDS_MAX
 from quorate.cluster.state_machine.resubmitting.keys import CopyKeys, SavedKey
+from quorate.cluster.state_machine.rule_versions import AT_MOST_ONCE_FROM
 from quorate.cluster.state_machine.step_values import (
     CANCEL,
     DEPENDENCY_PREFIX,
@@ -81,6 +82,7 @@ _Policy = tuple[int, tuple[int, int, int, int], _Number, _Number, int]
 _Spec = tuple[
     str, str, str, int, _Policy, _Texts, str, int, _Text, _Meta, list[Any] | None, _Text, _Text,
     _Limits, bool, bool, bool, tuple[str, _Texts, _Text] | None, bool, int, bool, None,
+    bool,
 ]  # fmt: skip
 _Extras = tuple[
     _Meta, _Text, _Text, _Text, tuple[bytes, str, int, bool] | None, _Text, _Text, _Text, _Texts,
@@ -151,6 +153,7 @@ def _check_options(spec: TaskSpec, extras: Extras) -> None:
     _require(spec.namespace == DEFAULT_NAMESPACE, "namespace")
     _require(FIRST_REPLAY <= spec.replay <= NEWEST_REPLAY, "replay")
     _require(not spec.is_urgent, "urgency")
+    _require(not (spec.is_at_most_once and spec.has_steps), "max_attempts")
     spec_as_submitted(spec)  # It raises if `submitted` is too short.
     for option in STORED:
         if (stored := option.stored_in(spec, extras)) != option.unset:
@@ -206,6 +209,8 @@ def _command_of(body: Body) -> Resubmit:
 async def resubmit(call: Call, command: Resubmit) -> Reply[types.Success]:
     """Store a part of a workflow from a backup."""
     await check_replay(call, max([0, *(task.spec.replay for task in command.tasks)]))
+    if any(task.spec.is_at_most_once for task in command.tasks):
+        await call.service.check_rules(AT_MOST_ONCE_FROM, "a task that starts at most once")
     return succeeded(await call.service.propose(replace(command, uploaded_by=owner())))
 
 

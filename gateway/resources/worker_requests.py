@@ -120,6 +120,13 @@ LARGE = Field(
     default=False,
 )
 LARGE_AGAIN = Field(LARGE.name, LARGE.check, "Repeats `large`, like `steps`.", default=False)
+STARTS = Field(
+    "starts",
+    field_types.boolean,
+    "Whether the worker reports with `starting` before it starts a lease that has `at_most_once`. "
+    "Otherwise the lease counts as the start. Repeat it like `steps`.",
+    default=False,
+)
 OPTIONS = Field(
     "options",
     _check_options,
@@ -142,6 +149,7 @@ REGISTRATION = Shape(
     LARGE,
     REPLAY,
     ROUND_ROBIN,
+    STARTS,
 )
 
 TASKS_MAX = Field("max", field_types.integer(1, SLOTS_MAX), "Maximum number of tasks.", default=1)
@@ -156,7 +164,7 @@ HELD = Field(
     _check_tokens,
     "Tokens of the leases that the worker holds. The node resends any lease not listed here.",
 )
-POLL = Shape("Wish", TASKS_MAX, WAIT, REQUEST_ID, HELD, STEPS_AGAIN, LARGE_AGAIN, REPLAY)
+POLL = Shape("Wish", TASKS_MAX, WAIT, REQUEST_ID, HELD, STEPS_AGAIN, LARGE_AGAIN, REPLAY, STARTS)
 
 LEASE_TOKENS = Field(
     "lease_tokens",
@@ -193,7 +201,15 @@ PLACES = Field(
     "list of problems shows it.",
     default={},
 )
-HEARTBEAT = Shape("Heartbeat", LEASE_TOKENS, BLOCKED_SLOTS, ARRIVING_AFTER, OVERRUN_SECONDS, PLACES)
+STARTING = Field(
+    "starting",
+    _check_tokens,
+    "Tokens of leases with `at_most_once` that are about to start. Start those that the response "
+    "has neither in `lost` nor in `cancel`. Such a heartbeat ignores its other fields.",
+)
+HEARTBEAT = Shape(
+    "Heartbeat", LEASE_TOKENS, BLOCKED_SLOTS, ARRIVING_AFTER, OVERRUN_SECONDS, PLACES, STARTING
+)
 
 EPOCH = Field(
     "epoch",
@@ -238,6 +254,7 @@ OFFER = Shape(
     STEPS_AGAIN,
     LARGE_AGAIN,
     REPLAY,
+    STARTS,
 )
 
 
@@ -267,6 +284,7 @@ def registration_of(body: object, defaults: SubmitDefaults, *, node: str) -> Reg
         takes_large=fields[LARGE],
         replay=fields[REPLAY],
         is_round_robin=fields[ROUND_ROBIN],
+        reports_starts=fields[STARTS],
     )
     command = type_options_of(fields.get(OPTIONS, {}), defaults)
     return Registration(session, command if command.types else None)
@@ -308,7 +326,7 @@ def offering_of(body: Body) -> Offering:
 
 
 def _abilities(fields: FieldValues) -> Abilities:
-    return Abilities(fields[STEPS], fields[LARGE], fields[REPLAY])
+    return Abilities(fields[STEPS], fields[LARGE], fields[REPLAY], fields[STARTS])
 
 
 def _held_tokens(fields: FieldValues) -> tuple[int, ...] | None:

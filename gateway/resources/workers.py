@@ -10,6 +10,7 @@ from quorate.cluster.constants import (
     WORKER_TYPES_MAX,
 )
 from quorate.cluster.state_machine.problems.remaining import CountRemaining, Remaining
+from quorate.cluster.state_machine.rule_versions import AT_MOST_ONCE_FROM
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
     Heartbeat,
@@ -37,6 +38,7 @@ from quorate.gateway.resources.worker_requests import (
     PLACES,
     POLL,
     REGISTRATION,
+    STARTING,
     Registration,
     distinct,
     offering_of,
@@ -104,6 +106,8 @@ async def list_workers(call: Call, page: PageRequest[int]) -> Reply[types.Worker
 async def register(call: Call, registration: Registration) -> Reply[types.Session]:
     """Register a worker, which starts its session."""
     session, options = registration
+    if call.service.rules < AT_MOST_ONCE_FROM:  # The worker repeats it when it asks for tasks.
+        session = replace(session, reports_starts=False)
     allowed = None if options is None else allowed_for_worker(call, options)
     async with registering(call.service.replica, allowed, session.worker_id):
         committed = await call.service.propose(session)
@@ -269,12 +273,16 @@ async def heartbeat(call: Call, worker_id: str, body: FieldValues) -> Reply[type
     The response tells the worker which tasks to stop.
     """
     service, tokens = call.service, distinct(body[LEASE_TOKENS])
-    blocked_slots = body[BLOCKED_SLOTS]
-    held_tokens = with_arriving(service.replica, worker_id, tokens, body.get(ARRIVING_AFTER, None))
-    command = Heartbeat(worker_id, held_tokens, service.node_id, blocked_slots=blocked_slots)
-    command = with_overrun(command, body[OVERRUN_SECONDS] * 1000)
-    if body[PLACES]:
-        command = replace(command, places=tuple(body[PLACES].items()))
+    if body.has(STARTING):
+        await service.check_rules(AT_MOST_ONCE_FROM, STARTING.name)
+        starting = distinct(body[STARTING])
+        command = Heartbeat(worker_id, starting, service.node_id, names_leases=False)
+    else:
+        held = with_arriving(service.replica, worker_id, tokens, body.get(ARRIVING_AFTER, None))
+        command = Heartbeat(worker_id, held, service.node_id, blocked_slots=body[BLOCKED_SLOTS])
+        command = with_overrun(command, body[OVERRUN_SECONDS] * 1000)
+        if body[PLACES]:
+            command = replace(command, places=tuple(body[PLACES].items()))
     committed = await service.propose(await service.replica.idle_heartbeats.wait_for_round(command))
     offered = service.sessions.abilities_of(worker_id)  # An idle worker makes no further offer.
     await enable(service.replica, worker_id, offered, service.timeout_seconds)

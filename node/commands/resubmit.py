@@ -29,7 +29,7 @@ from quorate.cluster.snapshots.restore import Backup
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.archive.search import Search
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.model import COMPLETED, FAILED, FINAL
+from quorate.cluster.state_machine.model import COMPLETED, FAILED, FINAL, PROCESSING
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.payloads import format_of
 from quorate.cluster.state_machine.queries import EXAMINED_MAX
@@ -47,6 +47,7 @@ from quorate.cluster.state_machine.step_values import (
     StepStatus,
     signal_id_of,
 )
+from quorate.cluster.state_machine.tasks import at_most_once
 from quorate.cluster.state_machine.uploads.queries import read_whole
 from quorate.cluster.state_machine.workflows import endings
 from quorate.gateway.access.roles import Role, queues_with
@@ -96,13 +97,14 @@ _FORGOTTEN = (
     "that the cluster may have finished and forgotten, because it has removed tasks that ended as"
     " late. If you know that they have not run, --removed submits them:"
 )
+_STARTED = "with max_attempts=1 that had started; --removed submits them, and they start again"
 _UNFINISHED = "quorate: repeat this command: the cluster may have keys without tasks"
 _IN_MAINTENANCE = "that would run at once; repeat the command after `quorate maintenance off`"
 # With these, the exit status is 1.
 _ERRORS = (_DAMAGED, _INCOMPLETE, _SURVIVED, _REMOVED, _FORGOTTEN, _IN_MAINTENANCE)
 _REASONS = (  # In the order of the report.
     _SCHEDULED, _HIDDEN, _CHILD, _BEGUN, _COMPLETED, _DEBOUNCED, _REPLACED, *_ERRORS, _DEPENDANT,
-    _EARLY, _TWIN,
+    _EARLY, _TWIN, _STARTED,
 )  # fmt: skip
 # A submission cannot carry these options, because only a digest of their key is stored.
 _NOT_COPIED = ("unique", "debounce")
@@ -498,6 +500,9 @@ class _Selection:
             return _DEBOUNCED
         if task.spec.is_child:
             return _CHILD
+        run = task.run if task.status is PROCESSING else None
+        if run and at_most_once.has_started(task, run) and not self._flags.has_removed:
+            return _STARTED
         if self._flags.keeps_steps(task):
             return _COMPLETED if task.status is COMPLETED else None
         if task.spec.has_steps and not self._flags.repeats_steps:

@@ -14,7 +14,7 @@ from quorate.cluster.errors import BodyUnavailable, NotCommitted, OutcomeUnknown
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.model import Lease
-from quorate.cluster.state_machine.new_task import NewTask, Policy
+from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS, NewTask, Policy
 from quorate.cluster.state_machine.searches.queries import GetStatus, GetTask, TaskView
 from quorate.cluster.state_machine.tasks.commands import Complete, Submit
 from quorate.gateway.delivery.notifier import Notifier, Wakeup
@@ -96,6 +96,7 @@ class SharedQueue:
             _DATA,
             queue=QUEUE,
             policy=_POLICY,
+            left_out=LEFT_OUT_BITS["max_attempts"],  # A request runs again if its worker is lost.
             submitted_by=str(Place(*request.client_address)),
         )
         try:

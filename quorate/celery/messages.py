@@ -13,12 +13,11 @@ from kombu.utils import json
 
 from quorate.celery.address import Address
 from quorate.client.submissions import requested
+from quorate.cluster.constants import CELERY_CANCELLED, CELERY_MESSAGE
 from quorate.protocol.wire.ids import normalized
 
 Object = dict[str, Any]
 
-CANCELLED = "celery.cancelled"  # The type of the notification about a cancelled task.
-OTHER = "celery.message"  # The type of messages whose headers name no task.
 # A property with a UUIDv7. It distinguishes a repeated request from a new message with the same id.
 SENT = "quorate_id"
 RUNS_AS = "quorate_task"  # A property of a delivered message: the id of its task in Quorate.
@@ -77,7 +76,7 @@ def submission_of(envelope: Envelope, queue: str, address: Address) -> Object:
     headers = envelope.headers
     priority = min(max(int(envelope.properties.get("priority") or 0), 0), PRIORITY_MAX)
     task: Object = {
-        "type": OTHER,
+        "type": CELERY_MESSAGE,
         "queue": address.queue(queue),
         "priority": PRIORITY_MAX - priority if address.priority == "redis" else priority,
         "max_attempts": 1,
@@ -96,7 +95,7 @@ def submission_of(envelope: Envelope, queue: str, address: Address) -> Object:
     data["celery"] = envelope._replace(headers=rest).packed()
     if due := due_at(headers):
         task["run_at"] = due.isoformat(timespec="milliseconds")
-    task["notify"] = {"type": CANCELLED, "on": ["cancelled"], "queue": task["queue"]}
+    task["notify"] = {"type": CELERY_CANCELLED, "on": ["cancelled"], "queue": task["queue"]}
     return task | {"type": type_, "data": data}
 
 
@@ -117,7 +116,7 @@ def envelope_of(task: Mapping[str, Any], queue: str) -> Envelope:
     if not isinstance(data, dict) or "celery" not in data:
         return _envelope_of_arguments(task, queue)
     envelope = Envelope.unpacked(data["celery"])
-    if task["type"] == OTHER:
+    if task["type"] == CELERY_MESSAGE:
         return envelope
     defaults = _default_headers(task["type"], envelope.headers.get("id"), data)
     return envelope._replace(headers=defaults | envelope.headers)

@@ -17,9 +17,10 @@ from kombu.exceptions import OperationalError
 from quorate.celery.deliveries import RETURNED, REVOKED, STARTED, Delivery, Obstacle
 from quorate.celery.inbox import Inbox
 from quorate.celery.link import OUTAGES, Link
-from quorate.celery.messages import CANCELLED, RUNS_AS, envelope_of
+from quorate.celery.messages import RUNS_AS, envelope_of
 from quorate.celery.revocations import Revocations
 from quorate.client.errors import RequestRefused, TaskUnknown
+from quorate.cluster.constants import CELERY_CANCELLED
 from quorate.worker.outcomes import Completed, Failed, Outcome
 from quorate.worker.session.description import Description
 from quorate.worker.session.session_driver import SessionDriver
@@ -134,7 +135,7 @@ class ConsumerSession(SessionDriver):
             if self.deliveries.pop(token, None) is None:
                 continue
             is_final = isinstance(outcome, Failed) and not outcome.retry
-            if is_final and delivery.lease["type"] == CANCELLED:
+            if is_final and delivery.lease["type"] == CELERY_CANCELLED:
                 # Also if the worker rejects the message, or a dead letter would follow each cancel.
                 self._session.finished(token, Completed("revoked"))
             elif outcome is not REVOKED:
@@ -209,7 +210,7 @@ class ConsumerSession(SessionDriver):
         try:
             # This lease is the notification about a cancelled task. Celery gets that task's message
             # as revoked, so that it records the revocation.
-            if delivery.lease["type"] == CANCELLED:
+            if delivery.lease["type"] == CELERY_CANCELLED:
                 delivery.obstacle = Obstacle.REVOKED
                 task = await self._unreported_task(delivery.lease["data"]["id"])
             if task is None:

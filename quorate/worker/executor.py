@@ -544,6 +544,8 @@ class HandlerRun:
             outcome = STOPPED
         elif isinstance(outcome, Completed) and (rejection := storing.result()):
             outcome = Failed(f"the output cannot be stored: {rejection}")
+        elif isinstance(outcome, Completed) and self._output and self._output.is_incomplete:
+            outcome = STOPPED  # The lease is lost, and a late result would hide the missing output.
         self._report(outcome)
 
     def _continue(self, unfinished: Unfinished) -> None:

@@ -129,6 +129,10 @@ class ProcessFailedError(Exception):
 class GivenBack(NotStarted):
     """The task returns to its queue at once, for example if no process was ready for it in time."""
 
+    def __init__(self, message: str, *, has_started: bool = True) -> None:
+        super().__init__(message)
+        self.has_started = has_started
+
 
 class UnreportableError(GiveUp):
     """The handler's result cannot be sent. Another attempt would not help."""
@@ -150,8 +154,10 @@ def failure(error: BaseException, *, advises: bool = False) -> Failed:
     text = message if is_bare else f"{type(error).__name__}: {message}"
     if isinstance(error, BaseExceptionGroup) and is_saved(error):
         text += f": {failure(error.exceptions[0]).error}"  # A group's own message names no step.
+    if isinstance(error, GivenBack):
+        return Failed(_truncated(text), started=error.has_started, is_returned=True)
     if isinstance(error, NotStarted):
-        return Failed(_truncated(text), started=False, is_returned=isinstance(error, GivenBack))
+        return Failed(_truncated(text), started=False)
     if isinstance(error, UnreportableError):
         return Failed(_truncated(text), retry=False)
     # If the handler's process died, the worker itself raised *error*. Its traceback would say

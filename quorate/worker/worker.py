@@ -363,7 +363,7 @@ class _Runner(SessionDriver):
             with self._lock:
                 unreported, unfinished = session.unreported, self._give_up()
             if unfinished:
-                log.warning("tasks did not finish in time and are requeued: %d", len(unfinished))
+                log.warning("tasks did not finish in time and are handed back: %d", len(unfinished))
             if unreported:
                 log.warning(
                     "tasks were not reported in time and may run again: %d", len(unreported)

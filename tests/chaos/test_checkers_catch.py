@@ -70,6 +70,7 @@ _UNREPAIRED = "no row tells whether a damaged file was found and replaced"
 _UNTRIED = "no seed is known in which a checker sees it"
 _UNSCHEDULED = "the history does not say when a schedule should submit its tasks"
 UNSEEN = {
+    "starts-forgotten": "no row tells which tasks start at most once",
     **{
         name: "the simulation leaves a corrupted node out of the history; the experiments do not"
         for name, bug in bugs().items()

@@ -339,7 +339,7 @@ def test_a_handler_may_submit_itself_again_when_its_worker_stops(
     options = ("--url", quorate_cluster.url, "--drain-seconds", "0")
 
     with BlockingClient(quorate_cluster.url) as client:
-        handle = client.submit("crawl", quorate_cluster.url, max_attempts=1)
+        handle = client.submit("crawl", quorate_cluster.url)
         with command_line.running("worker", "work", *options):
             until(lambda: handle.task()["progress"] == "begun")
         found = [(task["status"], task["attempts"]) for task in client.tasks(type="crawl")]

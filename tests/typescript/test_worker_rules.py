@@ -468,3 +468,44 @@ def test_after_a_timeout_the_handler_decides_the_outcome(
 
     assert outcome(handle) == end
     assert handle.task()["error"] == ("timeout" if listens else None)
+
+
+@also_in_gate
+def test_a_deployment_fails_a_task_with_one_attempt_instead_of_repeating_it(
+    start, exporting, proxy
+):
+    worker = start()
+    handle = exporting(listens=True, max_attempts=1)
+
+    worker.terminate()
+
+    task = handle.ended(timeout=60)
+    assert (task["status"], task["deliveries"]) == ("failed", 1)
+    assert task["error"].startswith("the task was cut off after its start")
+    reports = [each.parameters.get("starting") for each in proxy.requests("heartbeat")]
+    assert [task["lease_token"]] in reports
+
+
+@everywhere
+def test_a_task_with_one_attempt_leaves_a_worker_that_is_frozen_before_its_start(start, submit):
+    frozen = start()
+    assert outcome(submit(rules.block, 0)) == ("completed", 0)
+    frozen.send_signal(signal.SIGSTOP)
+    handle = submit(rules.block, 0, max_attempts=1)
+
+    frozen.kill()
+    start()
+
+    assert outcome(handle) == ("completed", 0)
+
+
+@everywhere
+def test_a_late_result_completes_a_task_with_one_attempt(start, exporting, client, gate):
+    start()
+    handle = exporting(listens=False, max_attempts=1)
+    client.call("leave", {"id": handle.task()["worker_id"]})
+    assert handle.status() == "failed"
+
+    gate.touch()
+
+    until(lambda: handle.status() == "completed")

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import re
+import signal
 import sys
 import threading
 import time
@@ -29,11 +31,16 @@ from quorate.worker.session.session import STALL_SECONDS
 from quorate.worker.tasks import task
 from tests.conftest import StartCluster
 from tests.node.working import working
+from tests.typescript import node_handlers
+from tests.typescript.conftest import project
+from tests.typescript.project import Runtime
 from tests.upgrade.conftest import install
 from tests.upgrade.released import REPOSITORY, program
 from tests.waiting import wait_until
 from tests.worker.patch_handlers import rename
 from tests.worker.test_doubts import WRAPPED, plain
+
+__all__ = ["project"]
 
 
 @task("pay", queue="money", max_attempts=1)
@@ -253,6 +260,13 @@ async def test_a_released_worker_runs_what_a_new_client_submits_to_a_new_node(
             handle = await client.submit(echo, {"data": 5})
 
             assert await handle.result(timeout=20) == {"data": 5}
+
+            # It reports no starts, so a lease counts as the start even if it never reads it.
+            (session,) = await client.workers()
+            os.kill(worker.pid, signal.SIGSTOP)
+            unread = await client.submit(echo, 1)
+            await client.call("leave", {"id": session["id"]})
+            assert "was cut off after its start" in (await unread.task())["error"]
     finally:
         await worker.kill()
         await ended.wait()
@@ -313,3 +327,15 @@ async def test_a_released_client_waits_for_maintenance_and_reports_a_refused_typ
         assert (status, "refused tasks of the type bad (a bug)" in said) == (1, True)
         assert (await waiting)[0] == 0
         assert [each["type"] async for each in client.tasks()] == ["good"]
+
+
+@pytest.mark.integration
+async def test_a_released_node_serves_a_new_typescript_worker(
+    start_cluster, released_root, project
+):
+    cluster = await start_cluster(nodes=1, workers=0, node_program=program(released_root))
+    with Runtime(project, "node", cluster.urls).running("node_worker", queues=["node"]):
+        async with Client(cluster.urls) as client:
+            handle = await client.submit(node_handlers.count, 3)
+
+            assert (await handle.ended(timeout=60))["status"] == "completed"

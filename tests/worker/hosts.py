@@ -110,7 +110,7 @@ class Host:
     def reading(self, type_, pipe="pipe", **options):
         """Submit a task that reads a named pipe."""
         os.mkfifo(self.directory / pipe)
-        return self.client.submit(type_, pipe, max_attempts=1, **options)
+        return self.client.submit(type_, pipe, **{"max_attempts": 1} | options)
 
     def open(self, pipe="pipe"):
         """Wait until that task runs. It returns when the test closes the result."""

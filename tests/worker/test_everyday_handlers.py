@@ -118,7 +118,7 @@ def test_a_run_whose_program_is_stopped_with_the_service_is_not_charged(
         worker_process(quorate_cluster.url) as worker,
         BlockingClient(quorate_cluster.url) as client,
     ):
-        handle = client.submit(handler.using(max_attempts=1), 600)
+        handle = client.submit(handler, 600)
         until_begun(handle)
         until(lambda: len(descendants(worker.pid)) >= 1 + handler.in_process)
 

@@ -24,6 +24,7 @@ from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.new_task import TypeOptions
 from quorate.cluster.state_machine.rule_versions import (
     ADVANCING_FROM,
+    AT_MOST_ONCE_FROM,
     NEWEST_VERSION,
     OLDEST_SERVED_VERSION,
 )
@@ -87,6 +88,7 @@ class Worker(Client):
             runs_steps=self.runs_steps,
             takes_large=self.takes_large,
             replay=self._usable_replay(),
+            reports_starts=self._sessions % 3 > 0 and self.has_version(AT_MOST_ONCE_FROM),
         )
         if not await self._register(register, home):
             return
@@ -103,7 +105,7 @@ class Worker(Client):
             if _has_lost_session(offered):
                 return
             await self._pause()
-            leases = await self._leases(worker_id)
+            leases = await self._startable(register, await self._leases(worker_id), home)
             self.beat = partial(self._heartbeat, worker_id, leases, home)
             if not await self._work(leases):
                 return  # A task has killed the worker, which abandons all its tasks and restarts.
@@ -193,6 +195,18 @@ class Worker(Client):
     async def _leases(self, worker_id: str) -> tuple[Lease, ...]:
         attempt = await self.read(WorkerLeases(worker_id))
         return attempt.value if attempt.outcome is Outcome.OK else ()
+
+    async def _startable(
+        self, session: Register, leases: tuple[Lease, ...], home: SimulatedNode
+    ) -> tuple[Lease, ...]:
+        """Report the starts that need it, and drop the leases whose start is not confirmed."""
+        tokens = tuple(each.token for each in leases if each.is_at_most_once)
+        if not (tokens and session.reports_starts):
+            return leases
+        starting = Heartbeat(session.worker_id, tokens, home.name, names_leases=False)
+        reply = (await self.write(lambda _tag: starting, node=home)).value
+        dropped = reply.lost if isinstance(reply, Renewed) else tokens
+        return tuple(each for each in leases if each.token not in dropped)
 
     async def _finish(self, lease: Lease) -> None:
         """Run a task, and at random complete, fail, release or abandon it."""

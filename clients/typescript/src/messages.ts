@@ -32,6 +32,7 @@ export interface Lease {
 	origin_tenant?: string;
 	meta: Record<string, string>;
 	cancel_requested: boolean;
+	at_most_once?: boolean;
 }
 
 /** A value in clear, and the places that the session must encrypt. */
@@ -40,7 +41,10 @@ export interface Reported {
 	encrypted: Places;
 }
 
-export type Outcome = { result: Reported } | { failure: Members } | { isHandedBack: true };
+export type Outcome =
+	| { result: Reported }
+	| { failure: Members }
+	| { isHandedBack: true; hasStarted: boolean };
 
 /**
  * Decide who gets a lease: the program's thread, to start it, or the session, to hand it back.

@@ -29,6 +29,7 @@ export class Reports {
 	hasTimedOut = false;
 	#arrivedAt = nowSeconds();
 	#isCompleted = false;
+	#isOutputLost = false;
 	#output: { reported: Reported; bytes: number }[] = [];
 	#offset = 0;
 	#progress: Reported | undefined;
@@ -68,7 +69,10 @@ export class Reports {
 		this.hasOutcome = !("isHandedBack" in outcome);
 		await this.#sending;
 		if (this.hasTimedOut && "failure" in outcome) return this.#post("fail", TIMED_OUT);
-		if ("isHandedBack" in outcome && this.#failure === undefined) return this.#post("release", {});
+		if ("isHandedBack" in outcome && this.#failure === undefined) {
+			const isUnstarted = this.lease.at_most_once && !outcome.hasStarted;
+			return this.#post("release", isUnstarted ? { started: false } : {});
+		}
 		if ("result" in outcome && this.#failure === undefined) {
 			await this.#report("result", async () => {
 				await this.#post("complete", { result: await this.#encrypted(outcome.result) });
@@ -103,6 +107,7 @@ export class Reports {
 		}
 		if (values.length === 0) return;
 		await this.#post("emit", { offset: this.#offset, values });
+		this.#isOutputLost ||= this.isLost;
 		this.#offset += this.#output.splice(0, values.length).length;
 		this.listener.sent(clearBytes);
 	}
@@ -136,7 +141,9 @@ export class Reports {
 
 	async #post(name: Operation, fields: Members): Promise<void> {
 		const parameters = { id: this.lease.id, lease_token: this.lease.lease_token, ...fields };
-		for (let refusals = 0; !this.isLost; await sleep(PAUSE_SECONDS)) {
+		// A late result completes a task that has had its only start. It must hide no missing output.
+		const mayBeLate = name === "complete" && this.lease.at_most_once && !this.#isOutputLost;
+		for (let refusals = 0; mayBeLate || !this.isLost; await sleep(PAUSE_SECONDS)) {
 			try {
 				await this.caller.call({ name, parameters });
 				this.#isCompleted ||= name === "complete";

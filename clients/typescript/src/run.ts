@@ -83,12 +83,13 @@ export class Run {
 		}
 		this.type.warnOfHiddenDefaults(data, this.warn);
 		let result: unknown;
+		const hasStarted = !this.#stopReason;
 		try {
 			if (this.#stopReason) throw this.#stopReason;
 			result = await handler(data, this.#context(client));
 			this.#dropIfIncomplete();
 		} catch (error) {
-			if (this.#isHandedBack) return { isHandedBack: true };
+			if (this.#isHandedBack) return { isHandedBack: true, hasStarted };
 			const isLast = this.lease.attempt >= this.lease.max_attempts;
 			if (!this.#stopReason) onError(error, isLast || error instanceof GiveUp);
 			return this.#failed(error);

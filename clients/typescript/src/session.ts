@@ -71,6 +71,8 @@ class Session {
 	/** Overdue leases that got time until the next heartbeat, because the process had stalled. */
 	#spared = new WeakSet<Reports>();
 	#programStalls: Int32Array;
+	/** A node of the last release refuses this field. */
+	#abilities: { starts?: true } = { starts: true };
 
 	constructor({ urls, token, webSocket, encryptionKeys, registration, programStalls }: Start) {
 		this.#programStalls = programStalls;
@@ -168,9 +170,10 @@ class Session {
 		let id = this.#newId();
 		while (!signal.aborted) {
 			try {
-				const parameters = { ...this.#registration, id };
+				const parameters = { ...this.#registration, ...this.#abilities, id };
 				return await this.#call({ name: "register", parameters, signal });
 			} catch (error) {
+				if (this.#dropsAbilities(error)) continue;
 				if (hasSessionEnded(error)) id = this.#newId();
 				else if (isFinal(error)) throw error;
 				else if (!signal.aborted) warn(`registration failed, trying again: ${messageOf(error)}`);
@@ -178,6 +181,14 @@ class Session {
 			}
 		}
 		return undefined;
+	}
+
+	/** If a node has refused `starts`, leave it out from now on. */
+	#dropsAbilities(error: unknown): boolean {
+		const errors = error instanceof RequestRefused ? error.problem.errors : undefined;
+		if (!this.#abilities.starts || !errors?.some(({ field }) => field === "starts")) return false;
+		this.#abilities = {};
+		return true;
 	}
 
 	async #keepAlive(session: Registered, ended: AbortController): Promise<void> {
@@ -237,7 +248,8 @@ class Session {
 				return unlessAborted(changed, signal);
 			}
 			// With the tokens, any node sends the leases of a lost response again.
-			const parameters = { id: session.worker_id, max, lease_tokens: [...this.#runs.keys()] };
+			const held = [...this.#runs.keys()];
+			const parameters = { id: session.worker_id, max, lease_tokens: held, ...this.#abilities };
 			const onPart = () => {
 				this.#arrivingUntil = nowSeconds() + ARRIVING_SECONDS;
 			};
@@ -267,6 +279,7 @@ class Session {
 			} catch (error) {
 				if (hasSessionEnded(error)) ended.abort();
 				if (signal.aborted) return;
+				if (this.#dropsAbilities(error)) continue;
 				warn(`${what} failed, trying again: ${messageOf(error)}`);
 				await sleep(PAUSE_SECONDS);
 			}
@@ -285,7 +298,7 @@ class Session {
 			if (given.data_bytes !== undefined) this.#fetchAndStart(run, stallsBefore);
 		}
 		const complete = leases.filter((lease) => lease.data_bytes === undefined);
-		this.#start(complete, stallsBefore);
+		this.#reportAndStart(complete, stallsBefore);
 	}
 
 	async #fetchAndStart(run: Reports, stallsBefore: number): Promise<void> {
@@ -294,11 +307,26 @@ class Session {
 			const parameters = { id, of: "data" };
 			run.lease.data = await this.#caller.call({ name: "task_value", parameters });
 			if (run.isLost) this.#forget(lease);
-			else this.#start([run.lease], stallsBefore);
+			else this.#reportAndStart([run.lease], stallsBefore);
 		} catch (error) {
 			const failure = { error: `the data cannot be read: ${messageOf(error)}`, started: false };
 			this.receive({ kind: "outcome", lease, outcome: { failure } });
 		}
+	}
+
+	/** A lease with `at_most_once` starts only after the cluster has stored its start. */
+	async #reportAndStart(leases: Lease[], stallsBefore: number): Promise<void> {
+		const marked = leases.filter((lease) => lease.at_most_once);
+		const others = leases.filter((lease) => !lease.at_most_once);
+		this.#start(others, stallsBefore);
+		if (marked.length === 0) return;
+		const starting = marked.map((lease) => lease.lease_token);
+		const parameters = { id: this.#session?.worker_id ?? "", starting };
+		const request = { name: "heartbeat", parameters, signal: this.#draining.signal } as const;
+		const orders = await this.#call<Orders>(request).catch(() => undefined);
+		const isStored = orders?.lost.length === 0 && orders.cancel.length === 0;
+		if (isStored) this.#start(marked, stallsBefore);
+		else this.#handBack(marked);
 	}
 
 	/** After a stall since their poll began, the leases may have ended while they waited unread. */
@@ -331,7 +359,7 @@ class Session {
 
 	#handBack(leases: Lease[]): void {
 		for (const { lease_token: lease } of leases) {
-			this.receive({ kind: "outcome", lease, outcome: { isHandedBack: true } });
+			this.receive({ kind: "outcome", lease, outcome: { isHandedBack: true, hasStarted: false } });
 		}
 	}
 

@@ -34,7 +34,7 @@ from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.rule_versions import DEBOUNCE_FROM
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import transitions, uploads
+from quorate.cluster.state_machine.tasks import at_most_once, transitions, uploads
 from quorate.cluster.state_machine.type_options.records import OptionsByType
 
 _US_PER_SECOND: Final = 1_000_000
@@ -227,6 +227,7 @@ def _replace(state: State, task: Task, new: NewTask) -> None:
         state.emit_event("scheduled", task)
         if task.has_key:
             transitions.release_key(state, task)
+    new = new._replace(spec=at_most_once.marked(state, new.spec))
     if new.spec != task.spec.plain:
         _replace_spec(state, task, new)
     _replace_data(state, task, new)

@@ -254,7 +254,8 @@ class TaskRun:
     failed_on: tuple[int, ...] = ()
     # How many leases in a row were dropped, and the value of `deliveries` at the last of them.
     drops: tuple[int, int] | None = None
-    # Whether the task is prefetched, and its timeout has not taken effect: see `leases.grant`.
+    # Whether the worker has yet to report the start, with which the timeout takes effect. Only a
+    # prefetched task with a timeout needs that, and one that starts at most once.
     awaits_start: bool = False
     is_overdue: bool = False  # Whether the running task is past its timeout: see `timeouts.py`.
     checkpoint_digest: bytes | None = None  # As in the newest `Report` of an unfinished task.

@@ -78,6 +78,7 @@ class Worker:
     is_stopping: bool = False  # If true, its loss counts against no task: see `Drain`.
     ahead_timeouts: bool = False  # Whether it prefetches tasks with a timeout: see `Offer`.
     places: tuple[tuple[str, str], ...] = ()  # As in the last `Heartbeat`.
+    reports_starts: bool = False  # See `at_most_once.py`.
     # The worker's sort key in its worker group. It is set only while the worker has free slots.
     load_key: tuple[int, int, int] | None = None
     # How many leases of each batch the worker still holds, by `Item.first_token`.

@@ -47,6 +47,8 @@ class Register(Command[Registered | Refused]):
     replay: int = field(default=FIRST_REPLAY, metadata={"since": 5})
     # Whether its queues take turns while it is active.
     is_round_robin: bool = field(default=False, metadata={"since": 5})
+    # Whether it reports the starts of tasks that start at most once. It can be turned on too.
+    reports_starts: bool = field(default=False, metadata={"since": 12})
 
 
 class Offered(NamedTuple):
@@ -115,7 +117,7 @@ class Heartbeat(Command[Renewed | Refused]):
     lease_tokens: tuple[int, ...]
     node: str
     namespace: str = DEFAULT_NAMESPACE
-    # If false, the heartbeat only extends the session and says nothing about leases.
+    # If false, the heartbeat revokes no lease. It only lists those that are about to start.
     names_leases: bool = field(default=True, metadata={"since": 3})
     blocked_slots: int = field(default=0, metadata={"since": 3})
     overrun_ms: int = field(default=0, metadata={"since": 11})

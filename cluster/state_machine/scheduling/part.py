@@ -76,7 +76,7 @@ _WORKERS = Layout(
     Worker,
     last={
         2: "newest_token", 3: "ahead", 4: "takes_large", 8: "batching", 9: "is_stopping",
-        10: "ahead_timeouts",
+        10: "ahead_timeouts", 11: "places",
     },
     derived=("load_key", "batches", "riders", "barred", "probes"),
     shared=("status", "node", "queues", "types", "tags", "code_version"),

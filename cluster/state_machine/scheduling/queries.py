@@ -68,6 +68,7 @@ class WorkerView(NamedTuple):
     has_child_processes: bool = False
     runs_steps: bool = False
     takes_large: bool = False
+    reports_starts: bool = False
     replay: int = FIRST_REPLAY
     is_round_robin: bool = False
     slots_used: int = 0  # A batch uses one slot.
@@ -285,6 +286,7 @@ def _worker_view(state: State, worker: Worker) -> WorkerView:
         has_child_processes=worker.has_child_processes,
         runs_steps=worker.runs_steps,
         takes_large=worker.takes_large,
+        reports_starts=worker.reports_starts,
         replay=worker.replay,
         held_back=tuple(sorted({type_: None for _, type_, _ in worker.barred + worker.probes})),
     )

@@ -207,8 +207,9 @@ def _prefetch_one(state: State, worker: Worker, counts: dict[str, int]) -> bool:
 
 def _may_wait_in_worker(state: State, task: Task, takes_timeouts: bool = False) -> bool:
     spec, timeout_ms = task.spec, task.spec.policy.timeout_ms
-    # Limits take effect when a task is leased, so such a task must start at once.
-    if spec.has_limiters:
+    # Limits take effect when a task is leased, so such a task must start at once. For some workers,
+    # the lease also counts as the only start of a task.
+    if spec.has_limiters or spec.plain.is_at_most_once:
         return False
     # A shorter timeout could be over before a heartbeat has confirmed it: see `leases.grant`.
     if timeout_ms is not None and not (takes_timeouts and timeout_ms >= 2 * state.lease_ms):

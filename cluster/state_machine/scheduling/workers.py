@@ -35,6 +35,7 @@ from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import (
+    AT_MOST_ONCE_FROM,
     BATCH_HANDLERS_FROM,
     HALVING_FROM,
     LARGE_FROM,
@@ -106,6 +107,7 @@ def register(state: State, command: Register) -> Registered | Refused:
     if worker is not None:
         if worker.status is WorkerStatus.LOST:
             return _lost_refusal(worker)
+        worker.reports_starts |= command.reports_starts
         gains_steps = runs_steps and not worker.runs_steps
         if gains_steps or (takes_large and not worker.takes_large) or replay > worker.replay:
             worker.replay = max(worker.replay, replay)
@@ -136,6 +138,7 @@ def register(state: State, command: Register) -> Registered | Refused:
         takes_large=takes_large,
         replay=replay,
         is_round_robin=command.is_round_robin and state.machine_version >= ROUND_ROBIN_FROM,
+        reports_starts=command.reports_starts,
     )
     _add(state, worker)
     return Registered(worker.id)
@@ -207,7 +210,7 @@ def heartbeat(state: State, command: Heartbeat) -> Renewed | Refused:
     was_silent = worker.is_silent
     leases.renew(state, worker)
     if not command.names_leases:
-        return Renewed((), (), drain=worker.status is WorkerStatus.DRAINING)
+        return _store_starts(state, worker, command.lease_tokens)
 
     worker.places = command.places
     blocked_slots = min(command.blocked_slots, worker.slots)
@@ -223,13 +226,30 @@ def heartbeat(state: State, command: Heartbeat) -> Renewed | Refused:
     return Renewed(cancel, lost, worker.status is WorkerStatus.DRAINING, overdue)
 
 
+def _store_starts(state: State, worker: Worker, tokens: tuple[int, ...]) -> Renewed:
+    """Store that these leases start. The reply names those that must not: lost or cancelled."""
+    cancel, lost = [], []
+    for token in tokens if state.machine_version >= AT_MOST_ONCE_FROM else ():
+        task_id = worker.leases.get(token)
+        if task_id is None:
+            lost.append(token)
+            continue
+        task = state.tables.tasks[task_id]
+        run = transitions.run_of(state, task)
+        if run.cancel_requested:
+            cancel.append(task_id)
+        else:
+            leases.store_start(state, task, run)
+    return Renewed(tuple(cancel), tuple(lost), worker.status is WorkerStatus.DRAINING)
+
+
 def _renew_reported(state: State, worker: Worker, reported: Mapping[int, None]) -> tuple[str, ...]:
     """Note which prefetched tasks have started, and return the tasks that must be cancelled."""
     cancel = []
     for token, task_id in worker.leases.items():
         task = state.tables.tasks[task_id]
         run = transitions.run_of(state, task)
-        if run.awaits_start and token in reported:
+        if run.awaits_start and token in reported and not task.spec.plain.is_at_most_once:
             leases.confirm_start(state, task, run)
         if run.cancel_requested:
             cancel.append(task_id)
@@ -391,6 +411,9 @@ def lose_delivery(state: State, task: Task) -> None:
     workers, so it becomes a dead letter after repeated losses (see `suspects.py`). The token
     stays valid until the task is leased again.
     """
+    if task.spec.plain.is_at_most_once:  # It has not started, or it fails now.
+        return_from_lost(state, task)
+        return
     run = transitions.run_of(state, task)
     if state.machine_version >= HALVING_FROM:
         suspects.lose_delivery(state, task, run)

@@ -21,7 +21,7 @@ from quorate.cluster.state_machine.rule_versions import DATES_FROM, PAST_DATES_F
 from quorate.cluster.state_machine.scheduling import scheduler
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics import counting
-from quorate.cluster.state_machine.tasks import dependencies, transitions, uploads
+from quorate.cluster.state_machine.tasks import at_most_once, dependencies, transitions, uploads
 from quorate.cluster.state_machine.tasks.commands import SubmittedTask
 from quorate.cluster.state_machine.unique import duplicates
 
@@ -129,7 +129,10 @@ def _join(state: State, new: NewTask, visible: Patterns) -> str:
 
 def _add(state: State, new_tasks: tuple[NewTask, ...]) -> list[Task]:
     """Add new tasks that have the same `TaskSpec`. Their shared records are updated only once."""
-    spec = quota.share(state, new_tasks[0].spec, len(new_tasks))
+    plain = new_tasks[0].spec
+    if plain.policy.max_attempts == 1:  # This check only saves a call for most tasks.
+        plain = at_most_once.marked(state, plain)
+    spec = quota.share(state, plain, len(new_tasks))
     tasks = []
     waiting = []
     for new in new_tasks:

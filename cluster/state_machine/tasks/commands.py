@@ -153,6 +153,8 @@ class Release(Command[Accepted | Refused]):
     task_id: str
     lease_token: int
     namespace: str = DEFAULT_NAMESPACE
+    # False if the handler has not started, so that even a task that starts at most once returns.
+    started: bool = field(default=True, metadata={"since": 12})
 
 
 @dataclass(frozen=True, slots=True)

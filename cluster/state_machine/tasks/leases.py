@@ -51,6 +51,7 @@ from quorate.cluster.state_machine.rule_versions import (
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import FIFTH_REPLAY, SECOND_REPLAY, StepPage
 from quorate.cluster.state_machine.tasks import (
+    at_most_once,
     durations,
     headroom,
     step_output,
@@ -71,7 +72,8 @@ def grant(
 
     A rider joins the batch of the previous lease, and uses neither a slot nor a turn.
 
-    The timeout of a prefetched task takes effect only with `confirm_start`.
+    The timeout of a prefetched task takes effect only with `confirm_start`, and that of a task
+    that starts at most once with `store_start`.
     """
     state.last_task = task.id
     if task.spec.has_limiters or task.spec.queue_record.is_shared_fairly:
@@ -99,7 +101,8 @@ def grant(
         state.bytes_used -= sizes.blob_bytes(run.progress)
         run.progress = run.progress_content_type = None
     transitions.move(state, task, PROCESSING)
-    if task.spec.policy.timeout_ms is not None:
+    run.awaits_start = task.spec.plain.is_at_most_once and worker.reports_starts
+    if task.spec.policy.timeout_ms is not None and not run.awaits_start:
         run.stepped_at_ms = min(run.stepped_at_ms, state.now.cluster_ms)
         run.awaits_start = is_prefetched
         if not is_prefetched:
@@ -188,6 +191,13 @@ def confirm_start(state: State, task: Task, run: TaskRun) -> None:
     set_timeout(state, task, timeout_ms)
 
 
+def store_start(state: State, task: Task, run: TaskRun) -> None:
+    """If a running task starts at most once, store its start. A repetition changes nothing."""
+    if run.awaits_start and task.spec.plain.is_at_most_once:
+        run.awaits_start = False
+        restart_timeout(state, task, run, 0)
+
+
 def restart_timeout(state: State, task: Task, run: TaskRun, after_ms: int) -> None:
     """Count the timeout of a running task anew, because it has added a step."""
     timeout_ms = task.spec.policy.timeout_ms
@@ -269,17 +279,29 @@ def mark_if_silent(state: State, worker: Worker, run: TaskRun) -> None:
 
 
 def give_back(
-    state: State, task: Task, *, why: str | None = None, sort_key: int | None = None
+    state: State,
+    task: Task,
+    *,
+    why: str | None = None,
+    sort_key: int | None = None,
+    is_unstarted: bool = False,
 ) -> None:
     """Requeue a running task at its old position, or at *sort_key* if that is given.
 
     If cancellation was requested, the task is cancelled. *why* is the reason to record in the
     event. It is None if the worker released the task itself.
+
+    A task that has had its only start fails instead, unless its worker says that it *is_unstarted*.
     """
-    worker = take_back(state, task)
     run = transitions.run_of(state, task)
+    is_cut_off = at_most_once.has_started(task, run) and not is_unstarted
+    worker = take_back(state, task)
     if ends_cancelled(task, run):
         transitions.finish(state, task, TaskStatus.CANCELLED, worker_id=worker.id)
+        return
+    if is_cut_off:
+        error = at_most_once.error_of(why)
+        transitions.finish(state, task, TaskStatus.FAILED, worker_id=worker.id, error=error)
         return
     run.worker_id = None
     run.started_at_ms = None
@@ -390,6 +412,7 @@ def lease_of(state: State, task: Task, worker: Worker, token: int, steps: StepPa
         # A UUIDv7 has its date in itself. This is `terms.is_dated`, without a call for each task.
         None if task.id[14:15] == "7" else task.created.wall_ms + state.calendar_offset_ms,
         False,  # lacks_space
+        spec.plain.is_at_most_once,
     )
     return _new(Lease, values)
 

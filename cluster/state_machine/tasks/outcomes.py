@@ -40,11 +40,13 @@ from quorate.cluster.state_machine.scope import Scope, UsesTasks, of_task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics import counting
 from quorate.cluster.state_machine.tasks import (
+    at_most_once,
     durations,
     exceptions,
     last_attempts,
     leases,
     overruns,
+    restoring,
     signal_reads,
     step_attempts,
     step_failures,
@@ -278,12 +280,17 @@ def complete(state: State, command: Complete) -> Accepted | Refused:
     if task.status is COMPLETED and was_accepted(task, token):
         return Accepted(task.id, task.status, is_duplicate=True)
     run = _open_run(task, token)
+    is_late = run is None and at_most_once.takes_late_result(task, token)
+    run = task.run if is_late else run
     if run is None:
         return leases.lost(task, token)
 
     owner = command.uploaded_by
     if owner is not None and uploads.find(state, owner, command.result) is None:
         return uploads.unknown(payloads.read_ticket(command.result)[0])
+    if is_late:
+        restoring.restore(state, task)
+        restoring.reopen(state, task)
     result = (
         state.store(command.result) if owner is None else uploads.take(state, owner, command.result)
     )
@@ -309,7 +316,7 @@ def _of_results(command: CompleteBatch) -> Scope:
     is_signed=False,
 )
 def complete_batch(state: State, command: CompleteBatch) -> BatchCompleted:
-    """Accept each result that `complete` would accept."""
+    """Accept each result that `complete` would accept, except for a dead letter."""
     tasks = state.tables.tasks
     unset = dict(command.unset or ())
     if state.of(Archive).tasks:
@@ -443,7 +450,7 @@ def release(state: State, command: Release) -> Accepted | Refused:
     suspects.acquit(state, task, run)
     if not run.cancel_requested:  # A cancelled item returns alone, before its batch runs.
         leases.begin_reports(state, task, run)
-    leases.give_back(state, task)
+    leases.give_back(state, task, is_unstarted=not command.started)
     return Accepted(task.id, task.status)
 
 

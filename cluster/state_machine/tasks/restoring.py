@@ -58,6 +58,15 @@ def restore(state: State, task: Task) -> None:
     summaries.take_out(state, block, [(position, rows.class_of(task))])
 
 
+def reopen(state: State, task: Task) -> None:
+    """Make an ended task in memory unfinished, so that the caller can end it in another way."""
+    if steps_of(task) is not None:
+        steps.count_shared(state, task, users=0, unfinished=1)
+    transitions.count_as_unfinished(state, task)
+    transitions.move(state, task, TaskStatus.BLOCKED)
+    state.task_opened(task)
+
+
 def put_in(state: State, task: Task) -> None:
     """Enter a task that is listed already in all other tables and counts, except memory."""
     state.tables.tasks[task.id] = task

@@ -289,11 +289,7 @@ def block_again(state: State, task: Task) -> None:
 
 def end_as_cancelled(state: State, task: Task) -> None:
     """Let an ended task end once more, as cancelled. It keeps its error and its logs."""
-    if steps_of(task) is not None:
-        steps.count_shared(state, task, users=0, unfinished=1)
-    _count_as_unfinished(state, task)
-    transitions.move(state, task, BLOCKED)
-    state.task_opened(task)
+    restoring.reopen(state, task)
     transitions.finish(state, task, TaskStatus.CANCELLED)
 
 
@@ -345,7 +341,7 @@ def _open(state: State, task: Task, run: TaskRun) -> None:
         run.kept_until_ms = 0
     if run.steps is not None:
         steps.count_shared(state, task, users=0, unfinished=1)
-    _count_as_unfinished(state, task)
+    transitions.count_as_unfinished(state, task)
     _forget_attempts(state, run)
     if not task.spec.has_steps:
         _forget_work(state, task, run)
@@ -356,17 +352,11 @@ def _open(state: State, task: Task, run: TaskRun) -> None:
 
 def _revive(state: State, task: Task, run: TaskRun) -> None:
     was_cancelled = ends_cancelled(task, run)
-    _count_as_unfinished(state, task)
+    transitions.count_as_unfinished(state, task)
     _forget_attempts(state, run)
     run.cancel_requested |= was_cancelled
     state.task_opened(task)
     dormancy.revive(state, task, steps.of(state, task))
-
-
-def _count_as_unfinished(state: State, task: Task) -> None:
-    state.count_ended(task, -sizes.task_bytes(task))
-    state.disk.count_ended(task, -1)
-    state.bytes_used -= sizes.ENDED_BYTES
 
 
 def _forget_attempts(state: State, run: TaskRun) -> None:

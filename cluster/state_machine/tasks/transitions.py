@@ -294,6 +294,13 @@ def finish(
         release_key(state, task)
 
 
+def count_as_unfinished(state: State, task: Task) -> None:
+    """Undo what `finish` has counted. The caller must give the task its new status."""
+    state.count_ended(task, -sizes.task_bytes(task))
+    state.disk.count_ended(task, -1)
+    state.bytes_used -= sizes.ENDED_BYTES
+
+
 def set_error(state: State, run: TaskRun, error: str | None) -> None:
     """Set the error of the newest run. If the memory limit is reached, the error is shortened."""
     if error is not None and not quota.is_left(state, sizes.text_bytes(error)):

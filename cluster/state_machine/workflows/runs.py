@@ -56,6 +56,7 @@ def begin(state: State, task: Task, run: TaskRun, replay: int) -> Steps:
         size = sizes.task_bytes(task)
         task.expires_at_ms = None  # The TTL no longer applies.
         state.bytes_used += sizes.task_bytes(task) - size
+        leases.store_start(state, task, run)  # Its worker may not have reported it.
         quota.change_spec(state, task, with_steps(task.spec.plain, replay))
         if run.cancel_requested:
             cancellation.add_cancel_step(state, task, run)

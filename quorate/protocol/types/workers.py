@@ -130,6 +130,9 @@ class LeasedTask(TypedDict):
         Annotated[bool, "Present if a named limit, or one of the queue, counts this run."]
     ]
     cluster_full: NotRequired[Annotated[bool, "Present if the run may begin no step."]]
+    at_most_once: NotRequired[
+        Annotated[bool, "Present if the task fails when this run is cut off after its start."]
+    ]
     first_attempt: NotRequired[FirstAttempt]
 
 

@@ -232,7 +232,8 @@ async def _prepare(process: _Process, place: Place, timeout_seconds: float | Non
         async with asyncio.timeout(timeout_seconds / 2):
             await process.prepare(place)
     if loop.time() > affordable_until or not process.is_ready_for(place):
-        raise GivenBack("the start of its process would count towards its timeout")
+        why = "the start of its process would count towards its timeout"
+        raise GivenBack(why, has_started=False)
 
 
 def _is_failure(error: BaseException) -> bool:

@@ -71,7 +71,7 @@ def log_failed(
     if failed.is_snooze:
         return
     task = f"task {context.task_id} of type {context.type}"
-    if failed.is_returned:
+    if failed.is_returned and not (failed.started and "at_most_once" in lease):
         log.info("%s returns to its queue: %s", task, failed.error)
     elif not failed.started:
         log.warning("%s could not be started and is tried again: %s", task, failed.error)

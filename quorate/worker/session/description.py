@@ -67,7 +67,7 @@ class Description:
             "types": self.types,
             "tags": self.tags,
             "steps": True,
-            "replay": self.replay,
+            **self.newest_abilities(),
         }
         if self.code_version is not None:
             body["code_version"] = self.code_version
@@ -80,6 +80,10 @@ class Description:
         if self.has_child_processes:
             body["child_processes"] = True
         return body
+
+    def newest_abilities(self) -> Object:
+        """The fields that differ for a node of the last release, which has refused `replay`."""
+        return {"replay": self.replay, **({"starts": True} if self.replay == NEWEST_REPLAY else {})}
 
     def without(self, field: str | None) -> Description:
         """Return a copy without the option at *field*, such as `options.images.resize.timeout`.

@@ -4,6 +4,8 @@ This part of the session does no I/O: it only queues actions for the worker to p
 is a call that sends a task's progress or outcome to the cluster. Each lease has at most one report
 in flight, so that its reports arrive in order.
 
+A lease with `at_most_once` takes its slot, but starts only after the cluster has stored its start.
+
 There are two kinds of batches: `HeldBatch` has the tasks of one call of a batch handler, and
 `send_batch` reports the results of any tasks in one call.
 """
@@ -12,7 +14,7 @@ from __future__ import annotations
 
 import logging
 from collections import OrderedDict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from enum import Enum, auto
 from typing import Any, Final, Protocol
 
@@ -52,6 +54,7 @@ class Hold(Enum):
     """The state of a lease that the worker holds."""
 
     WAITING = auto()  # The task waits for a free slot.
+    STARTING = auto()  # The task has a slot, and waits for the cluster to store its start.
     RUNNING = auto()
     # The worker must report that the task has ended, or that it is giving the task back.
     REPORTING = auto()
@@ -136,11 +139,13 @@ class HeldLeases:
         self.renewed: Tokens = set()
         self.waiting: OrderedDict[int, HeldLease] = OrderedDict()
         self.is_draining = False
+        self.worker_id = ""
         self._free_slots = slots
         self._calls = calls
         self._clock = clock
         self._prefetch = prefetch
         self._by_token: dict[int, HeldLease] = {}
+        self._starting: dict[int, list[HeldLease]] = {}  # For each slot, by its first token.
         self._results: list[tuple[Any, ...]] = []  # Task id, token and result, unsent.
         self._results_bytes = 0
         self._arriving: HeldBatch | None = None  # The batch of which more leases are expected.
@@ -180,7 +185,7 @@ class HeldLeases:
             if held.token in self._by_token:
                 continue  # It was delivered twice.
             if self.is_draining:
-                self._calls.ask("release", {"id": held.task_id, "lease_token": held.token})
+                self._calls.ask("release", _release_of(held))
                 continue
             self._by_token[held.token] = held
             if self._arriving is not None or "batch" in lease:
@@ -203,7 +208,8 @@ class HeldLeases:
             self._free_slots += 1
             self._prefetch.measure(held.lease["type"], now - held.since, is_batch=batch is not None)
         is_valid = held.hold is not LOST
-        if is_valid:
+        # A late result completes a task that has had its only start.
+        if is_valid or (isinstance(outcome, Completed) and "at_most_once" in held.lease):
             held.hold = REPORTING
             held.outcome = outcome
             timeout = held.lease.get("timeout")
@@ -248,8 +254,28 @@ class HeldLeases:
         for held in list(self.waiting.values()):
             self._return(held)
 
+    def end_starting(self, first_token: int, *, may_start: bool) -> None:
+        """Start the tasks of a slot, or give them back. Do nothing if they have gone back."""
+        items = self._starting.pop(first_token, [])
+        now = self._clock()
+        for held in items:
+            held.hold, held.since = RUNNING if may_start else REPORTING, now
+            self._report(held)
+        if items and may_start:
+            leases = [held.lease for held in items]
+            self._calls.actions.append(StartBatch(leases) if items[0].batch else Start(leases[0]))
+        elif items:
+            self._free_slots += 1
+
+    def return_starting(self, tokens: Container[int] | None = None) -> None:
+        """Give back the tasks that wait for their stored start: all, or the slots of *tokens*."""
+        for first_token, items in list(self._starting.items()):
+            if tokens is None or any(held.token in tokens for held in items):
+                self.end_starting(first_token, may_start=False)
+
     def return_unstarted(self) -> None:
         """Like `return_waiting`, but also undo the starts that the worker has not performed yet."""
+        self.return_starting()
         actions, self._calls.actions = self._calls.actions, []
         for action in actions:
             if isinstance(action, Start):
@@ -281,6 +307,8 @@ class HeldLeases:
                 held.hold = LOST
                 self._calls.actions.append(Stop(token))
                 stopped.append(token)
+            elif held is not None and held.hold is Hold.STARTING:
+                self.return_starting((token,))
         return tuple(stopped)
 
     def seconds_run(self, token: int) -> float:
@@ -334,14 +362,29 @@ class HeldLeases:
         for held in items:
             held.hold, held.since = RUNNING, now
             self.renewed.add(held.token)
-        self._calls.actions.append(StartBatch([held.lease for held in items]))
+        leases = [held.lease for held in items]
+        if [lease for lease in leases if "at_most_once" in lease]:
+            self._report_start(items)
+        else:
+            self._calls.actions.append(StartBatch(leases))
 
     def _start(self, held: HeldLease, now: float) -> None:
         self._free_slots -= 1
         held.hold = RUNNING
         held.since = now
         self.renewed.add(held.token)
-        self._calls.actions.append(Start(held.lease))
+        if "at_most_once" in held.lease:
+            self._report_start([held])
+        else:
+            self._calls.actions.append(Start(held.lease))
+
+    def _report_start(self, items: list[HeldLease]) -> None:
+        """Have the start of the tasks in one slot stored. The reply leads to `end_starting`."""
+        self._starting[items[0].token] = items
+        for held in items:
+            held.hold = Hold.STARTING
+        tokens = [held.token for held in items]
+        self._calls.ask("heartbeat", {"id": self.worker_id, "starting": tokens})
 
     def _undo_start(self, leases: Iterable[Object]) -> None:
         self._free_slots += 1
@@ -354,6 +397,8 @@ class HeldLeases:
     def _cancel(self, held: HeldLease) -> None:
         if held.hold is RUNNING:
             self._calls.actions.append(Stop(held.token))
+        elif held.hold is Hold.STARTING:
+            self.return_starting((held.token,))
         elif held.hold is WAITING:
             # A workflow that arrives cancelled must run once more, so it would only come back.
             must_run = held.lease["cancel_requested"] and held.lease.get("steps")
@@ -387,6 +432,8 @@ class HeldLeases:
         for held in self._by_token.values():
             held.is_reporting = False
             self._report(held)
+        for items in self._starting.values():
+            self._report_start(items)
 
     @property
     def is_batch_due(self) -> bool:
@@ -519,7 +566,8 @@ class HeldLeases:
             name = outcome.call
             body |= outcome.fields
         elif outcome is None or outcome.is_returned or (outcome.interrupted and self.is_draining):
-            name = "release"  # The task has not run, or the shutdown caused its failure.
+            # The task has not run, or the shutdown caused its failure.
+            name, body = "release", _release_of(held)
         else:
             name = "fail"
             body |= {"error": outcome.error, "retry": outcome.retry}
@@ -532,3 +580,10 @@ class HeldLeases:
             if outcome.cause:
                 body |= outcome.cause
         self._calls.ask(name, body, held.token)
+
+
+def _release_of(held: HeldLease) -> dict[str, object]:
+    """The body of the call that gives a task back."""
+    body: dict[str, object] = {"id": held.task_id, "lease_token": held.token}
+    is_unstarted = held.outcome is None or not getattr(held.outcome, "started", True)
+    return body | {"started": False} if is_unstarted and "at_most_once" in held.lease else body

@@ -123,6 +123,7 @@ class RunOutput:
 
     __slots__ = (
         "_is_closed",
+        "_is_lost",
         "_lines",
         "_replayed",
         "_sender",
@@ -141,7 +142,7 @@ class RunOutput:
         self._sender = sender
         self._task_id = task_id
         self._token = token
-        self._is_closed = False
+        self._is_closed = self._is_lost = False
         # Each is created when it is first used, because most runs use neither.
         self._values: _Batches | None = None
         self._lines: _Batches | None = None
@@ -155,9 +156,10 @@ class RunOutput:
                 return
         copy, size = emitted(value)
         with self._sender.lock:
-            if self._is_closed:
+            if self._is_closed and not self._is_lost:
                 return
             values = self._values = self._values or self._open(_VALUES)
+            values.is_discarded |= self._is_lost
             values.add(OfStep(step, copy) if step else copy, size)
             if threading.get_ident() != self._sender.thread:
                 values.block_while_full()
@@ -180,6 +182,11 @@ class RunOutput:
     def has_emitted(self) -> bool:
         """Whether the run has queued any value."""
         return self._values is not None
+
+    @property
+    def is_incomplete(self) -> bool:
+        """Whether the cluster may lack a value that the run has emitted."""
+        return self._values is not None and self._values.is_discarded
 
     async def wait_until_stored(self) -> None:
         """Wait until the values that were emitted so far are stored or discarded."""
@@ -207,7 +214,7 @@ class RunOutput:
     def discard(self) -> None:
         """Take no more, and drop what is unsent, because the lease is lost."""
         with self._sender.lock:
-            self._is_closed = True
+            self._is_closed = self._is_lost = True
         for batches in filter(None, (self._values, self._lines)):
             batches.discard()
 
@@ -233,7 +240,7 @@ class _Batches:
         self._offset = 0  # How many items were sent or dropped.
         self._stored = 0  # How many of those no longer wait for a reply.
         self._is_sending = False  # From the first item of a batch until nothing is left.
-        self._is_discarded = False
+        self.is_discarded = False
         self._task: asyncio.Task[None] | None = None
         # These signal that fewer items are unsent: `_taken` to threads, `_changed` to the loop.
         self._taken = threading.Condition(sender.lock)
@@ -242,7 +249,7 @@ class _Batches:
 
     def add(self, item: Any, size: int) -> None:
         """Queue an item. The caller must hold the lock."""
-        if self._is_discarded:
+        if self.is_discarded:
             return
         self._unsent.append((item, size))
         self._unsent_bytes += size
@@ -264,14 +271,14 @@ class _Batches:
         """Send what is queued now without pauses, and wait until it is stored or discarded."""
         with self._taken:
             queued = self._offset + len(self._unsent)
-        while self._stored < queued and not self._is_discarded:
+        while self._stored < queued and not self.is_discarded:
             self._hurry.set()
             await self._wait_for_change()
         self._hurry.clear()
 
     def discard(self) -> None:
         with self._taken:
-            self._is_discarded = True
+            self.is_discarded = True
             self._unsent.clear()
             self._unsent_bytes = 0
             self._taken.notify_all()
@@ -290,7 +297,7 @@ class _Batches:
         return item
 
     def _start(self) -> None:
-        if not self._is_discarded:
+        if not self.is_discarded:
             self._task = self._sender.start(self._send_all())
 
     async def _send_all(self) -> None:

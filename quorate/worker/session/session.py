@@ -211,15 +211,13 @@ class Session:
         elif status == _FULL and ask.name != "progress":
             self._ask_again(ask)
         elif status == _INVALID and _refuses_newest_replay(ask, value):
-            self._description = replace(self._description, replay=NEWEST_REPLAY - 1)
-            if ask.name == "register":
-                self._register()
-            elif self._is_newest(ask):
-                self._offer()
+            self._ask_as_last_release(ask)
         elif ask.name == "register":
             self._registered(ask, status, value)
         elif ask.name == "leave":
             self.has_left = True
+        elif ask.name == "heartbeat":
+            self._start_replied(ask, status, value)
         elif ask.name == "complete_batch":
             self.leases.batch_replied(ask, status, value)
             self._leave_if_done()
@@ -233,6 +231,11 @@ class Session:
             self._leave_if_done()
 
     # Running tasks.
+
+    def _start_replied(self, ask: Ask, status: int, value: Object) -> None:
+        """Start the tasks whose start the cluster has stored, or else give them back."""
+        is_stored = status < 400 and not (value["lost"] or value["cancel"])
+        self.leases.end_starting(ask.body["starting"][0], may_start=is_stored)
 
     def progressed(self, token: int, value: Any) -> None:
         self.leases.progress(token, value)
@@ -281,6 +284,7 @@ class Session:
             return
         self.leases.is_draining = True
         self._offer_if_changed()
+        self.leases.return_starting()
         self.leases.return_waiting()
         if self.calls.is_connected and self._offered is not None and not self.is_idle:
             # The worker can stop without this call. It only lets users see that the worker is
@@ -329,6 +333,7 @@ class Session:
                     ", ".join(ignored),
                 )
             self.heartbeat_seconds = value["heartbeat_seconds"]
+            self.leases.worker_id = self.worker_id
             self.calls.actions.append(Joined(self.worker_id, value["heartbeat_seconds"]))
             self._epoch = 0
             self._offer()
@@ -399,7 +404,7 @@ class Session:
                 body["arriving_after"] = self._arrived_token
             # The rules at the registration may have lacked the newest version of replays.
             body["steps"] = True
-            body["replay"] = self._description.replay
+            body |= self._description.newest_abilities()
             if self._description.takes_large:
                 body["large"] = True
         if self._prefetch.counts:
@@ -445,6 +450,14 @@ class Session:
         lost = self.leases.lose(tokens)
         self._offer_if_changed()
         return lost
+
+    def _ask_as_last_release(self, ask: Ask) -> None:
+        """Repeat a registration or an offer without the abilities that the node does not know."""
+        self._description = replace(self._description, replay=NEWEST_REPLAY - 1)
+        if ask.name == "register":
+            self._register()
+        elif self._is_newest(ask):
+            self._offer()
 
     def _ask_again(self, ask: Ask) -> None:
         """Repeat a call after a delay.

@@ -187,6 +187,8 @@ class Reference(Rules):
             is_dated=is_dated,
             came=0 if is_early else self.moment(),
         )
+        says = self.options.get(spec.type) if new.spec.left_out & 4 else new.spec.policy
+        task.is_once = self.version >= 12 and says is not None and says.max_attempts == 1
         self.tasks[new.id] = task
         self.tell_of(task, "submitted")
         return task
@@ -206,6 +208,7 @@ class Reference(Rules):
             )
             self.hear(worker)
             self.tell("worker_joined", worker.id)
+        worker.reports_starts |= command.reports_starts
         return Refusal.WORKER_LOST if worker.status == "lost" else Registered(worker.id)
 
     def set_type_options(self, command):
@@ -247,7 +250,7 @@ class Reference(Rules):
         was_silent = worker.is_silent
         self.hear(worker)
         if not command.names_leases:
-            return Renewed((), (), worker.status == "draining")
+            return self.store_starts(worker, command.lease_tokens)
         worker.blocked = min(command.blocked_slots, worker.slots)
         worker.wanted = min(worker.wanted, worker.slots - worker.blocked - len(worker.held))
         for token in command.lease_tokens:
@@ -266,10 +269,20 @@ class Reference(Rules):
             is_old &= self.version < 11 or age_ms >= 3_000
             if is_old and token not in command.lease_tokens:
                 task.dropped += [task.deliveries] if counts else []
-                self.give_back(task)  # No random history has ten such drops in a row.
+                # No random history has ten such drops in a row.
+                self.give_back(task, "not delivered")
             elif task.is_to_cancel:
                 cancel.append(task.new.id)
         return Renewed(tuple(cancel), lost, worker.status == "draining")
+
+    def store_starts(self, worker, tokens):
+        held = [worker.held[token] for token in tokens if token in worker.held]
+        for task in held:
+            if task.start_ms is None and not task.is_to_cancel:
+                task.start_ms = self.cluster_ms
+        cancel = tuple(task.new.id for task in held if task.is_to_cancel)
+        lost = tuple(token for token in tokens if token not in worker.held)
+        return Renewed(cancel, lost, worker.status == "draining")
 
     def drain(self, command):
         worker = self.session(command)
@@ -289,17 +302,18 @@ class Reference(Rules):
         self.tell("worker_left", worker.id)
         task_ids = ids_of(worker)
         for task in list(worker.held.values()):
-            self.give_back(task)
+            self.give_back(task, "worker left")
         del self.workers[worker.id]
         return Left(task_ids)
 
-    def complete(self, command):
+    def complete(self, command, *, may_be_late=True):
         task = self.tasks.get(command.task_id)
         if task is None:
             return Refusal.TASK_UNKNOWN
         if task.status == "completed" and task.accepted == command.lease_token:
             return Accepted(task.new.id, task.status, is_duplicate=True)
-        if not self.is_open(task, command.lease_token):
+        is_late = may_be_late and task.cut_off == command.lease_token
+        if not (is_late or self.is_open(task, command.lease_token)):
             return Refusal.LEASE_LOST
         self.end_run(task, command.lease_token)
         self.completed_ever += 1
@@ -310,7 +324,8 @@ class Reference(Rules):
 
     def complete_batch(self, command):
         singles = [Complete(*each, command.content_type) for each in command.results]
-        refused = [each.lease_token for each in singles if isinstance(self.complete(each), Refusal)]
+        replies = [(each.lease_token, self.complete(each, may_be_late=False)) for each in singles]
+        refused = [token for token, reply in replies if isinstance(reply, Refusal)]
         return BatchCompleted(tuple(refused))
 
     def fail(self, command):
@@ -353,7 +368,9 @@ class Reference(Rules):
         if task.is_suspect:
             self.workers[task.worker_id].is_reserved = False
             task.is_suspect = False
-        self.give_back(task)
+        if not command.started:
+            task.start_ms = None
+        self.give_back(task, "handed back")
         return Accepted(task.new.id, task.status, is_duplicate=False)
 
     def report(self, command):
@@ -396,6 +413,9 @@ class Reference(Rules):
         task = self.tasks.get(command.task_id)
         if task is None:
             return Refusal.TASK_UNKNOWN
+        if task.status == "failed" and self.version >= 11:
+            self.finish(task, "cancelled")
+            return Accepted(task.new.id, task.status, is_duplicate=False)
         if task.status in ("completed", "failed", "expired"):
             return Refusal.NOT_CANCELLABLE
         is_duplicate = task.status == "cancelled" or task.is_to_cancel

@@ -35,6 +35,9 @@ class KnownTask:
     run_at_ms: int | None
     expires_ms: int | None
     is_dated: bool = False
+    is_once: bool = False  # Whether it starts at most once.
+    start_ms: int | None = 0  # The stored start of such a task; None while that is awaited.
+    cut_off: int | None = None  # The token whose late result completes it.
     came: int = 0  # When the task became pending, or ended.
     attempts: int = 0
     deliveries: int = 0
@@ -108,6 +111,7 @@ class KnownWorker:
     reserved_ms: int = 0
     has_child_processes: bool = False
     is_stopping: bool = False
+    reports_starts: bool = False
     blocked: int = 0
     ahead: dict[str, int] = field(default_factory=dict)
 
@@ -229,6 +233,7 @@ class Known:
                     holds_units=bool(spec.limits),
                     first_attempt=self.first_attempt_of(task, worker),
                     created_at_ms=task.created_ms + self.offset_ms,  # No id here is a UUIDv7.
+                    is_at_most_once=task.is_once,
                 )
 
     def first_attempt_of(self, task, worker):

@@ -39,11 +39,10 @@ class Rules(Suspects):
 
     def end_what_runs_too_long(self):
         running = [task for task in self.tasks.values() if task.status == "processing"]
+        running = [task for task in running if task.start_ms is not None]
         limited = [task for task in running if task.spec.policy.timeout_ms is not None]
-        due = [
-            (max(task.leased_ms, self.unheld_ms) + task.spec.policy.timeout_ms, task.number, task)
-            for task in limited
-        ]
+        begun = [(max(task.start_ms, self.unheld_ms), task) for task in limited]
+        due = [(ms + task.spec.policy.timeout_ms, task.number, task) for ms, task in begun]
         for due_ms, _, task in sorted(due):
             if due_ms > self.cluster_ms or self.is_overdue(task):
                 continue
@@ -104,6 +103,10 @@ class Rules(Suspects):
                 task.is_suspect = True
 
     def lose_delivery(self, task):
+        if task.is_once:
+            self.give_back(task)
+            task.late = task.token if task.status == "pending" else None
+            return
         if self.version >= 4:
             self.rerun_or_fail(task)
             return
@@ -329,7 +332,7 @@ class Rules(Suspects):
         expires = task.expires_ms is not None and task.expires_ms <= self.wall_ms + 1_000
         if expires or task.late or task.unstarted_by or task.spec.policy.timeout_ms is not None:
             return False
-        if self.suspect_before(task, worker) or self.others_for(task):
+        if self.suspect_before(task, worker) or self.others_for(task) or task.is_once:
             return False
         if len(worker.held) >= slots + worker.ahead.get(task.spec.type, 0):
             return False
@@ -351,6 +354,7 @@ class Rules(Suspects):
         task.was_cut_off |= task.late is not None and self.version >= 9
         task.late = None
         task.leased_ms = self.cluster_ms
+        task.start_ms = None if task.is_once and worker.reports_starts else self.cluster_ms
         task.started_ms = self.wall_ms
         task.deliveries += 1
         if self.version < 2:
@@ -369,7 +373,7 @@ class Rules(Suspects):
         self.tell_of(task, "ready")
 
     def begin_anew(self, task):
-        task.attempts = 0
+        task.attempts, task.cut_off = 0, None
         task.forget_losses()
         task.unstarted_by = []
         task.is_to_cancel = False
@@ -387,10 +391,18 @@ class Rules(Suspects):
             worker.is_reserved = False
         return worker
 
-    def give_back(self, task):
+    def give_back(self, task, why="worker lost"):
         self.take_back(task)
         if task.is_to_cancel:
             self.finish(task, "cancelled")
+            return
+        if task.is_once and task.start_ms is not None:
+            task.error = (
+                f"the task was cut off after its start ({why}), and max_attempts=1 allows no second"
+                " start: check whether it has had its effect before you resume it"
+            )
+            self.finish(task, "failed")
+            task.cut_off = task.token
             return
         task.status = "pending"
         task.worker_id = task.started_ms = None
@@ -460,7 +472,7 @@ class Rules(Suspects):
 
     def finish(self, task, status):
         task.status = status
-        task.late = task.retry_ms = None
+        task.late = task.retry_ms = task.cut_off = None
         task.finished_ms = self.wall_ms
         task.failed_on, task.attempts_failed_on = [], set()
         task.is_suspect, task.dropped = False, []

@@ -14,7 +14,7 @@ class Suspects(Known):
 
     def blame(self, worker):
         held = list(worker.held.values())
-        running = held[: worker.slots]
+        running = [task for task in held[: worker.slots] if not task.is_once]
         for task in running:
             if not task.losses and not task.is_suspect:
                 task.killed = 0

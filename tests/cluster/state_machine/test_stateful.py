@@ -257,6 +257,17 @@ class Clients(RuleBasedStateMachine):
         worker = pick(self.reference.workers, some)
         self.do(Heartbeat(worker.id, (), node, names_leases=False))
 
+    @precondition(lambda self: self.reference.workers and self.reference.version >= 12)
+    @rule(some=SOME, count=st.integers(0, 2), is_taken_back=st.booleans())
+    def report_starts(self, some, count, is_taken_back):
+        worker = pick(self.reference.workers, some)
+        held = list(worker.held.items())[:count]
+        self.do(
+            Register(worker.id, "", (), (), (), 1, worker.node, reports_starts=True),
+            Heartbeat(worker.id, (1, *dict(held)), worker.node, names_leases=False),
+            *(Release(task.new.id, token, started=False) for token, task in held if is_taken_back),
+        )
+
     @rule(ms=st.sampled_from([100, 300, 900]))
     def let_time_pass_while_all_heartbeat(self, ms):
         self.pass_time(ms)

@@ -332,7 +332,7 @@ def draw(rng: random.Random, index: int, machine: StateMachine) -> Command[Any]:
         (14, register(rng, worker_id, machine.version)),
         (20, Offer(worker_id, index, rng.randint(0, 4), rng.random() < 0.6, ahead=ahead)),
         (10, Heartbeat(worker_id, tokens, node)),
-        (2, Heartbeat(worker_id, (), node, names_leases=False)),
+        (2, Heartbeat(worker_id, tokens * (machine.version >= 12), node, names_leases=False)),
         (1, Drain(worker_id, is_stopping=machine.version >= 9 and index % 2 == 0)),
         (2, Signed(Cancel(task_id), "somebody")),
         (1, NoteChange("member added", "node4")),
@@ -550,6 +550,7 @@ def register(rng: random.Random, worker_id: str, rules: int) -> Register:
     version = f"v{slots}" if rules >= 3 else None  # Earlier rules lack the field.
     later = {"code_version": version, "runs_steps": rules >= 4 and rng.random() < 0.7}
     later["replay"] = min(slots, max(1, rules - 3))
+    later["reports_starts"] = rules >= 12 and slots % 2 == 0
     return Register(worker_id, worker_id, QUEUES, types, tags, slots, node, **later)
 
 

@@ -429,3 +429,30 @@ async def test_only_another_checkpoint_has_another_digest(
 
     assert digests[:2] == [None, None]
     assert None is not digests[2] == digests[3] != digests[4]
+
+
+@pytest.mark.parametrize(
+    ("reports_starts", "starts", "started", "status"),
+    [
+        (False, False, True, "failed"),
+        (False, False, False, "pending"),
+        (True, False, True, "pending"),
+        (True, True, True, "failed"),
+        (True, True, False, "pending"),
+    ],
+)
+async def test_a_task_with_one_attempt_is_handed_back_only_before_its_start(
+    http, queue, reports_starts, starts, started, status
+):
+    _, task = await call(http, "POST", "/tasks", type="mail", queue=queue, max_attempts=1)
+    worker = f"/workers/{await register(http, queue)}"
+    _, leased = await call(http, "POST", f"{worker}/lease", wait=5, starts=reports_starts)
+    (lease,) = leased["tasks"]
+    token = lease["lease_token"]
+    _, orders = await call(http, "POST", f"{worker}/heartbeat", starting=[token] * starts)
+
+    _, released = await call(
+        http, "POST", f"/tasks/{task['id']}/release", lease_token=token, started=started
+    )
+
+    assert (lease["at_most_once"], orders["lost"], released["status"]) == (True, [], status)

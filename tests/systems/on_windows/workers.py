@@ -89,7 +89,7 @@ def test_a_second_ctrl_c_ends_all_processes(worker, submit, options):
 
 def test_a_subprocess_that_ctrl_c_ends_costs_no_attempt(worker, submit):
     with worker() as console:
-        handle = submit("jobs.hold")
+        handle = submit("jobs.hold", max_attempts=2)
         console.wait_for("holding")
 
         console.press_ctrl_c()

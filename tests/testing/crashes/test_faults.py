@@ -15,7 +15,16 @@ from pathlib import Path
 
 import pytest
 
-from quorate import BlockingClient, Client, Context, StepFailed, WriteConflict, batch_task, task
+from quorate import (
+    BlockingClient,
+    Client,
+    Context,
+    StepFailed,
+    TaskFailed,
+    WriteConflict,
+    batch_task,
+    task,
+)
 from quorate.protocol.wire.timestamps import as_datetime
 from quorate.testing import MemoryCluster
 from quorate.testing.crashes import runs
@@ -72,7 +81,7 @@ def places_of(handler, *others, scope=SCOPE):
 def test_the_next_run_comes_a_lease_later_in_the_same_attempt():
     seen = []
 
-    @task("work", max_attempts=1)
+    @task("work")
     def work(context: Context):
         seen.append((context.attempt, context.deliveries))
         return "done"  # Dies.
@@ -82,6 +91,15 @@ def test_the_next_run_comes_a_lease_later_in_the_same_attempt():
 
     assert (seen, ended["result"]) == ([(1, 1), (1, 2)], "done")
     assert 15 <= (as_datetime(ended["started_at"]) - as_datetime(ended["created_at"])).seconds < 60
+
+
+def test_a_task_with_one_attempt_fails_instead_of_running_again():
+    @task("work", max_attempts=1)
+    def work():
+        return "done"  # Dies.
+
+    with pytest.raises(TaskFailed, match="cut off after its start"), faulty(marked(work), work):
+        pass
 
 
 @pytest.mark.parametrize(
@@ -166,7 +184,7 @@ def test_a_lock_in_memory_is_free_after_a_crash(kind, in_step):
             stack.callback(lock.release)
             return "done"  # Dies.
 
-    @task("work", max_attempts=1)
+    @task("work")
     def work(context: Context):
         return context.step("write", write).result() if in_step else write()
 

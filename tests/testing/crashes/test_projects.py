@@ -300,7 +300,7 @@ def with_lambda():
     (lambda: fakes.charge("key"))()
     (lambda: fakes.charge(fakes.keys.copy().pop()))()  # Lambda.
 
-@task(max_attempts=1)
+@task
 def fragile():
     fakes.cache.remove("once")
 

@@ -73,7 +73,7 @@ def test_a_busy_worker_takes_no_more_tasks_and_cuts_off_no_run(host, type_):
 
 def test_a_stop_does_not_wait_for_the_restart(host):
     worker = host.start("--drain-seconds=0")
-    long = host.reading("read")
+    long = host.reading("read", max_attempts=2)
     host.open()
     host.client.submit("hang")
     until(lambda: "restarts when" in host.log)

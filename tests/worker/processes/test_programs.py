@@ -347,7 +347,7 @@ def test_a_detached_process_neither_holds_the_task_nor_dies_of_its_output(shared
 def test_a_program_that_the_stop_signal_reaches_is_interrupted(host, status, order):
     worker = start(host)
     script = f"trap 'exit {status}' TERM; echo $$ > command; sleep 600 & wait"
-    handle = host.client.submit("sh", script, max_attempts=1)
+    handle = host.client.submit("sh", script)
     command = host.pid_in("command")
     until(lambda: children_of(command))
     processes = [worker.pid]
@@ -373,13 +373,14 @@ def test_a_failed_command_leaves_no_process_behind(shared):
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])
 def test_no_command_outlives_its_worker_and_the_task_loses_no_attempt(host, number):
     worker = start(host, "--drain-seconds", "0")
-    handle = host.client.submit("sh", STUBBORN.format("left"), max_attempts=1)
+    handle = host.client.submit("sh", STUBBORN.format("left"))
     command, descendant = host.pid_in("command-left"), host.pid_in("left")
 
     worker.send_signal(number)
 
     until_ended(worker.pid, command, descendant)
     until(lambda: handle.status() == "pending")
+    assert handle.task()["attempts"] == 0
 
 
 @integration

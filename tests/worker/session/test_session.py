@@ -66,7 +66,7 @@ def _plain(action: Action) -> tuple[Any, ...]:
     match action:
         case Ask(name, body, after_seconds):
             delay = (after_seconds,) if after_seconds else ()
-            hidden = ("steps", "replay", "arriving_after", "ahead_timeouts")
+            hidden = ("steps", "replay", "starts", "arriving_after", "ahead_timeouts")
             return (name, *(value for field, value in body.items() if field not in hidden), *delay)
         case Start(lease):
             return ("start", lease["lease_token"])

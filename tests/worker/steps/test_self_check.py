@@ -89,7 +89,7 @@ def test_a_workflow_is_left_to_another_worker(quorate_cluster, monkeypatch, diff
     with monkeypatch.context() as planted:
         plant(planted, difference)
         quorate_cluster.serve(flow, ordinary, slots=1)
-        handle = flow.using(max_attempts=1).submit()
+        handle = flow.submit()
         result = ordinary.submit().result(timeout=30)
         quorate_cluster.stop_workers()
 

@@ -101,7 +101,8 @@ class Engine:
         self._may_replay = is_resumed(page) or (not is_loaded and context.deliveries > 1)
         self._variables = contextvars.Context()  # What the worker does is no part of the run.
         if refusal := lease.get("refusal"):
-            error = NotStarted(refusal)
+            # The handler has run up to its first step, so it may have had its only start.
+            error = (GiveUp if "at_most_once" in lease else NotStarted)(refusal)
             self.replay.fail(error)
             self._must_interrupt_root = False
             self._end(error)

@@ -484,7 +484,7 @@ def test_earlier_rules_split_every_failed_batch():
 
 
 def test_items_that_have_lost_two_workers_run_singly(driver):
-    driver.submit(*"abc", max_attempts=1)
+    driver.submit(*"abc")
     for name in "uv":
         driver.batcher(name)
         assert driver.batches(name) == ["abc"]
@@ -493,8 +493,8 @@ def test_items_that_have_lost_two_workers_run_singly(driver):
     driver.batcher(slots=2)
     assert driver.batches() == ["a", "b"]
 
-    driver.raises("a")
-    assert driver.status("a") == "failed"
+    driver.raises("a", retry=False)
+    assert driver.task("a").attempts == 1
 
 
 def test_a_wrong_count_of_riders_is_found(driver):

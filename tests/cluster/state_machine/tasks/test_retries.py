@@ -145,8 +145,8 @@ def test_jitter_differs_from_attempt_to_attempt():
 @pytest.fixture
 def deploying(driver):
     """Two workers and a task with one attempt, which the less loaded worker failed to start."""
-    driver.worker("old")
-    driver.worker("new", 2)
+    driver.worker("old", reports_starts=True)
+    driver.worker("new", 2, reports_starts=True)
     driver.submit("a", max_attempts=1)
     assert driver.held("old") == ["a"]
     driver.fail("a", started=False, retry=False, error="it does not fit")

@@ -3,6 +3,7 @@
 import pytest
 
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance, EndMaintenance
+from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Leave
 from quorate.cluster.state_machine.tasks.commands import Fail, Release
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep
@@ -15,7 +16,10 @@ PATIENT = Heartbeat("w", (1,), "n1", overrun_ms=10_000)
 
 def past_timeout(driver):
     driver.worker(runs_steps=True)
-    driver.submit("a", timeout_ms=TIMEOUT_MS, max_attempts=1)
+    # One attempt as a node's default, with which a task that is cut off runs again.
+    driver.submit(
+        "a", timeout_ms=TIMEOUT_MS, max_attempts=1, left_out=LEFT_OUT_BITS["max_attempts"]
+    )
     driver.after(TIMEOUT_MS)
     return driver
 

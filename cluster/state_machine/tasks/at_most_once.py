@@ -1,0 +1,61 @@
+"""Tasks that start at most once: which tasks these are, and how one ends when it is cut off.
+
+It grants and ends no leases: `leases.py` does.
+
+A new task is *marked* if its submission or its type says `max_attempts=1`. It loses the mark when
+it becomes a workflow. It is not prefetched. Its lease awaits its start until the worker reports
+that, and the worker starts the handler only after the reply. For a worker that reports no starts,
+the lease is the start.
+
+If a lease ends without an outcome after the start, the task fails. A result with that lease's token
+still completes the dead letter. A failed child gets no late result, because its parent has gone on.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from quorate.cluster.constants import CELERY_CANCELLED, CELERY_MESSAGE
+from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS, TaskSpec
+from quorate.cluster.state_machine.records.tasks import Task, TaskRun, is_dead_letter
+from quorate.cluster.state_machine.rule_versions import AT_MOST_ONCE_FROM
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.type_options.records import OptionsByType
+
+_CUT_OFF: Final = "the task was cut off after its start"
+
+
+def marked(state: State, spec: TaskSpec) -> TaskSpec:
+    """The *spec* for a new task. It must have the options of its type already."""
+    if spec.policy.max_attempts != 1 or state.machine_version < AT_MOST_ONCE_FROM:
+        return spec
+    # Celery's messages have one attempt because Celery retries them, and expects redeliveries.
+    if spec.type == CELERY_MESSAGE or (spec.notify and spec.notify.type == CELERY_CANCELLED):
+        return spec
+    if spec.left_out & LEFT_OUT_BITS["max_attempts"]:
+        options = state.of(OptionsByType).get(spec.type)
+        if options is None or options.max_attempts != 1:
+            return spec  # It is a node's default.
+    return spec._replace(is_at_most_once=True)
+
+
+def has_started(task: Task, run: TaskRun) -> bool:
+    """Whether a running task is marked, and its start is stored."""
+    return task.spec.plain.is_at_most_once and not run.awaits_start
+
+
+def error_of(why: str | None) -> str:
+    """The error of a task that was cut off. *why* is as in `leases.give_back`."""
+    return (
+        f"{_CUT_OFF} ({why or 'handed back'}), and max_attempts=1 allows no second start: check "
+        "whether it has had its effect before you resume it"
+    )
+
+
+def takes_late_result(task: Task, token: int) -> bool:
+    """Whether *task* is a dead letter because its run with *token* was cut off."""
+    run = task.run
+    if run is None or not (task.spec.plain.is_at_most_once and is_dead_letter(task)):
+        return False
+    is_unreported = run.lease_token == token != run.accepted_token
+    return is_unreported and (run.error or "").startswith(_CUT_OFF)
