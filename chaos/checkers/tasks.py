@@ -153,7 +153,10 @@ def transitions(evidence: Evidence) -> Verdict:
             status_of.pop(task_id, None)  # The id may be used again.
             continue
         before = status_of.get(task_id)
-        if status not in LEGAL[before] and status != before:
+        # A late result completes a task that has failed because its only start was cut off.
+        was_cut_off = before == "failed" and "was cut off" in (last[task_id].error or "")
+        is_late = was_cut_off and status == "completed"
+        if status not in LEGAL[before] and status != before and not is_late:
             why = f"task {task_id} went from {before} to {status}"
             return broken(checked, why, *filter(None, (last.get(task_id), event)))
         status_of[task_id] = status

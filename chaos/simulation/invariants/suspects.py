@@ -179,7 +179,7 @@ class Suspicions:
         session = self._workers[worker]
         slots = {task: self._slots.get(task, task) for task in held}
         used = list(dict.fromkeys(slots.values()))[: session.slots]  # The others were prefetched.
-        running = [task for task in held if slots[task] in used]
+        running = [task for task in held if slots[task] in used and not self._starts_once(task)]
         self._returned += held
         if worker in self.stopping:
             return
@@ -204,6 +204,10 @@ class Suspicions:
                 for other in (id_ for id_ in held if id_ != task):
                     self._losses[other].beside = task
                     self._losses[other].is_suspected = True
+
+    def _starts_once(self, task_id: str) -> bool:
+        task = self._machine.state.task(task_id)
+        return task is not None and task.spec.plain.is_at_most_once
 
     def _ended(self, event: Event, task: str) -> Iterator[Finding]:
         error = event.error or ""

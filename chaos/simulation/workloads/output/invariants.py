@@ -71,7 +71,8 @@ class _Model:
         if isinstance(command, Emit | KeepLogs):
             if isinstance(reply, Appended):
                 yield from self._append(command, reply)
-            else:
+            # A dead letter takes a late result, but no output. Its worker must not send both.
+            elif not self._tasks[command.task_id].has_ended:
                 self._refused.add(command.lease_token)
         elif isinstance(command, AddSteps | Suspend | Restart) and isinstance(reply, Accepted):
             self._tasks[command.task_id].has_steps = True
