@@ -257,8 +257,10 @@ def warn_of_kept_key(state: State, task: Task, task_steps: Steps, step: Step) ->
     if trace is None or trace.outcome is not None or None in (trace.inputs, step.inputs):
         return
     before, now = trace.inputs or "", step.inputs or ""
-    if state.machine_version >= FIFTH_REPLAY_FROM:  # After a space, workers save further notes.
-        before, now = before.partition(" ")[0], now.partition(" ")[0]
+    # Only one of the two may have the notes that a worker saves after its digest and a space.
+    is_same = before == now.partition(" ")[0] or now == before.partition(" ")[0]
+    if is_same and state.machine_version >= FIFTH_REPLAY_FROM:
+        return
     if before != now and state.machine_version >= KEPT_KEYS_FROM:
         text = (
             f"the step {step.name!r} has the step_key of a call with other inputs, which may have "

@@ -108,7 +108,7 @@ def test_entries_say_what_the_events_said(driver):
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, 1, 2])
 def test_timelines_and_events_are_one_story(seed, monkeypatch):
-    monkeypatch.setattr(event_history, "EVENTS_MAX", 300)
+    monkeypatch.setattr(event_history, "EVENTS_MAX", 200)
     machine = StateMachine()
     told = {}
     places = {}

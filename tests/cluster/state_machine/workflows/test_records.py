@@ -21,7 +21,7 @@ def test_a_trace_shows_the_inputs_of_its_step_only_to_a_worker_that_compares_the
 
 
 @pytest.mark.parametrize(
-    ("version", "inputs", "is_warned"), [(11, "abc", True), (12, "abc", False), (12, "xyz", True)]
+    ("version", "inputs", "is_warned"), [(11, "abc", True), (12, "abc", False), (12, "abc 2", True)]
 )
 def test_only_the_digest_decides_whether_a_kept_key_has_other_inputs(version, inputs, is_warned):
     driver = resumed(4, "abc 1.f61100..c66fe5.", version)
