@@ -239,7 +239,8 @@ async def _prepare(process: _Process, place: Place, timeout_seconds: float | Non
 def _is_failure(error: BaseException) -> bool:
     if isinstance(error, Retry):
         return error.counts
-    return isinstance(error, ProcessFailedError | GiveUp)
+    # A process that was replaced for its slow start would never become ready.
+    return isinstance(error, ProcessFailedError | GiveUp) and not isinstance(error, GivenBack)
 
 
 def _is_subprocess_timeout(error: BaseException) -> bool:

@@ -316,8 +316,9 @@ def predict(context):
 
 @pytest.mark.slow
 async def test_the_start_of_a_process_does_not_count_towards_a_timeout(
-    quorate_cluster, tmp_path, monkeypatch
+    quorate_cluster, tmp_path, monkeypatch, caplog
 ):
+    caplog.set_level("INFO", "quorate.worker.processes")
     (tmp_path / "slow_to_start.py").write_text(SLOW_TO_START)
     monkeypatch.syspath_prepend(tmp_path)
     predict = importlib.import_module("slow_to_start").predict
@@ -333,3 +334,4 @@ async def test_the_start_of_a_process_does_not_count_towards_a_timeout(
         ended = await handle.ended(timeout=60)
 
     assert (ended["result"], ended["attempts"]) == ("weights", 0)
+    assert "replacing handler process" not in caplog.text
