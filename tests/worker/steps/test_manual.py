@@ -184,7 +184,7 @@ def test_a_flood_of_replies_is_divided_among_tasks(quorate_cluster, page):
 @pytest.mark.slow
 def test_a_failed_count_and_its_total_can_be_retried_days_later(quorate_cluster, page):
     broken = task("pages.count", max_attempts=1)(lambda page: {"a b": 2}[page])
-    quorate_cluster.serve(broken, page.total)
+    quorate_cluster.serve(broken, page.total, slots=1)  # The first count ends before the failure.
     total = page.submit_book(["a b", "c"])
     quorate_cluster.advance(timedelta(days=3))
     quorate_cluster.stop_workers()
