@@ -30,7 +30,7 @@ from quorate.gateway.access.roles import WORK
 from quorate.gateway.delivery.awaited_results import are_awaited
 from quorate.gateway.resources import diagnostics, polls
 from quorate.gateway.resources.tasks import TASK_ID
-from quorate.gateway.responses.steps import CURSOR, check_signal_name, check_step_name, cursor_of
+from quorate.gateway.responses.steps import CURSOR, check_step_name, cursor_of
 from quorate.gateway.routing.calls import Body, BodyParser, Call
 from quorate.gateway.routing.resource import CALL, OWN_QUEUES, Resource, fields_of
 from quorate.gateway.schema import problems
@@ -42,6 +42,7 @@ from quorate.gateway.submitting.submissions import bounded, check_null
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.fields import Field, FieldValues, Shape
+from quorate.protocol.validation.signal_fields import check_signal_name
 from quorate.protocol.validation.task_options import check_name, check_seconds
 from quorate.protocol.validation.tickets import UPLOAD, replacing
 from quorate.protocol.wire.encoding import canonical, encode, pack, plain

@@ -8,7 +8,6 @@ from typing import Any
 from quorate.cluster.state_machine.messages.sending import Send
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, Idempotency, NewTask
 from quorate.gateway.access.roles import SUBMIT
-from quorate.gateway.responses.steps import check_signal_name
 from quorate.gateway.routing.calls import Body, BodyParser, Call
 from quorate.gateway.routing.resource import LOCATION, OWN_QUEUES, Resource, path_name
 from quorate.gateway.schema import problems
@@ -19,6 +18,7 @@ from quorate.protocol import types
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import Check, Invalid
 from quorate.protocol.validation.fields import Field, Shape
+from quorate.protocol.validation.signal_fields import check_signal_id, check_signal_name
 from quorate.protocol.validation.task_options import NOT_OF_RECIPIENT, RECIPIENT
 from quorate.protocol.wire.encoding import encode, pack
 from quorate.protocol.wire.retry_safety import RetrySafety
@@ -51,7 +51,7 @@ TASK = Field(
 DATA = Field("data", field_types.anything, "Any value; null if omitted; 1 MiB at most.")
 MESSAGE_ID = Field(
     "id",
-    field_types.text(characters_max=255),
+    check_signal_id,
     "Any text. A message with the same name and id for an equal task is not stored again, for as "
     "long as idempotency keys are kept.",
 )

@@ -37,8 +37,6 @@ from quorate.gateway.resources.polls import Poll
 from quorate.gateway.resources.tasks import TASK_ID, move_task
 from quorate.gateway.responses.steps import (
     CURSOR,
-    SIGNAL_NAME,
-    check_signal_name,
     check_step_name,
     cursor_of,
     serialize_page,
@@ -55,6 +53,11 @@ from quorate.protocol import types
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import Check
 from quorate.protocol.validation.fields import Field, FieldValues, Shape
+from quorate.protocol.validation.signal_fields import (
+    SIGNAL_NAME,
+    check_signal_id,
+    check_signal_name,
+)
 from quorate.protocol.wire.encoding import Format, decode_stored, encode
 from quorate.protocol.wire.retry_safety import RetrySafety
 
@@ -253,7 +256,7 @@ async def restart(
 DATA = Field("data", field_types.anything, "Any value; null if omitted; 1 MiB at most.")
 SIGNAL_ID = Field(
     "id",
-    field_types.text(characters_max=255),
+    check_signal_id,
     "Any text. A signal with the name and id of one of the newest 1,000 is not stored again.",
 )
 IN_MAINTENANCE = Field(

@@ -11,13 +11,13 @@ from quorate.cluster.state_machine.records.error_filters import ErrorFilter
 from quorate.cluster.state_machine.records.error_patterns import LINE_CHARACTERS_MAX
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.gateway.resources import worker_requests
-from quorate.gateway.responses.steps import check_signal_name
 from quorate.gateway.schema import problems
 from quorate.gateway.schema.queries import QueryParser, dotted, query_shape
 from quorate.protocol.types.values import STATUS_ALIASES
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import Check
 from quorate.protocol.validation.fields import Field, FieldValues
+from quorate.protocol.validation.signal_fields import check_signal_name
 from quorate.protocol.validation.task_options import OPTIONS, check_name, check_tenant, check_type
 from quorate.protocol.wire import ages, timestamps
 

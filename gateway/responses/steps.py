@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from typing import cast
 
 from quorate.cluster.state_machine.step_values import StepCursor, StepPage, StepView
@@ -11,24 +10,12 @@ from quorate.gateway.schema.response_sizes import stored_bytes, text_bytes_max
 from quorate.gateway.schema.responses import add_unset, leave_out, stored
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
-from quorate.protocol.validation.field_types import Check
 from quorate.protocol.wire import timestamps
 
 CURSOR = "s[0-9a-f]{1,15}-[0-9a-f]{1,15}"
-SIGNAL_NAME = "[^#:]{1,200}"
 _AROUND_STEP_BYTES = 470  # An upper bound on a step's field names, id, numbers and times.
 
 check_step_name = field_types.text(characters_max=255)
-
-
-def _read_signal_name(value: object) -> str:
-    if isinstance(value, str) and re.fullmatch(SIGNAL_NAME, value):
-        return value
-    actual = field_types.format_value(value)
-    raise field_types.refused(f"must have 1 to 200 characters, without '#' and ':', not {actual}")
-
-
-check_signal_name = Check(_read_signal_name, {"type": "string", "pattern": f"^{SIGNAL_NAME}$"})
 
 
 def cursor_of(text: str | None) -> StepCursor | None:

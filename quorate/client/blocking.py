@@ -141,7 +141,7 @@ class BlockingHandle(Generic[R]):
         id: str | None = None,  # noqa: A002 - The field's own name.
     ) -> types.Signalled:
         """Send a signal to the task, as `Client.signal` does."""
-        return self._portal.run(self._original.signal(name, data, id=id))
+        return self._client.signal(self.id, name, data, id=id)
 
     watch = iterating(Handle.watch)
     ended = blocking(Handle.ended)

@@ -351,12 +351,8 @@ class Client(
         return Handle(self, task_id, submission.returns, reply.index, existed, submission.reports)
 
     async def _send_message(self, outgoing: Outgoing, message: dict[str, Any]) -> Handle[Any]:
-        submission, task = outgoing.submissions[0], outgoing.tasks[0]
-        task.pop("implicit", None)
-        if "id" not in submission.options:
-            del task["id"]  # The message's id identifies a repetition.
+        submission, body = outgoing.submissions[0], message_request(outgoing, message)
         try:
-            body = {**message, "task": task}
             reply = await self._caller.call("send", body, extras=outgoing.headers)
         except Exception as error:
             check_data(outgoing.submissions, error)
@@ -416,3 +412,12 @@ def one_message(
     unique.options = {"unique": "unfinished", **task.options}
     message = {"name": name, "data": data, "id": new_id() if message_id is None else message_id}
     return Outgoing((unique,), [unique.body()], {}), message
+
+
+def message_request(outgoing: Outgoing, message: dict[str, Any]) -> dict[str, Any]:
+    """Return the request for `send`, from what `one_message` and the middleware have made."""
+    task = outgoing.tasks[0]
+    task.pop("implicit", None)
+    if "id" not in outgoing.submissions[0].options:
+        task.pop("id", None)  # The message's id identifies a repetition.
+    return {**message, "task": task}

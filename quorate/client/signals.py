@@ -8,11 +8,13 @@ from __future__ import annotations
 from types import GenericAlias, NoneType
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
+from quorate.client.current_run import begin_effect
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.conversion import results
 from quorate.conversion.annotations import Annotation, Misfit, short_repr
 from quorate.conversion.refusals import placed_plain
 from quorate.conversion.sizes import check_size
+from quorate.protocol.wire.ids import new_id
 
 T = TypeVar("T")
 
@@ -75,6 +77,17 @@ class _TypedSignal(GenericAlias):
 def hint_of(signal: Signal[Any]) -> Any:
     """Return the declared type of the signal's data."""
     return signal._annotation.declared
+
+
+def signal_request(
+    task_id: str, signal: Signal[Any] | str, data: Any, signal_id: str | None
+) -> dict[str, Any]:
+    """Return the request for `signal`. It has an id, so that it is safe to repeat."""
+    name, data = as_sent(signal, data)
+    if signal_id is None:  # Otherwise the cluster drops the repetitions of a replay.
+        begin_effect("signal", name)
+        signal_id = new_id()
+    return {"task_id": task_id, "name": name, "data": data, "id": signal_id}
 
 
 def as_sent(signal: Signal[Any] | str, data: Any) -> tuple[str, Any]:

@@ -6,7 +6,6 @@ from collections.abc import AsyncGenerator
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, Unpack, overload
 
 from quorate.client.calls import SEARCH_SECONDS, Calls, page_body
-from quorate.client.current_run import begin_effect
 from quorate.client.errors import readable
 from quorate.client.filters import (
     FailureFilters,
@@ -17,9 +16,8 @@ from quorate.client.filters import (
     resume_fields,
 )
 from quorate.client.large_values import download
-from quorate.client.signals import Signal, as_sent
+from quorate.client.signals import Signal, signal_request
 from quorate.protocol import types
-from quorate.protocol.wire.ids import new_id
 from quorate.protocol.wire.timestamps import (
     Duration,
 )
@@ -307,11 +305,7 @@ class Tasks(Calls):
             TaskEnded, StepsFull: the signal was not stored.
             TaskUnknown: there is no task with this id, or it is no longer kept.
         """
-        name, data = as_sent(name, data)
-        if id is None:  # Otherwise the cluster drops the repetitions of a replay.
-            begin_effect("signal", name)
-        signal = {"name": name, "data": data, "id": new_id() if id is None else id}
-        return await self.call("signal", {"task_id": task_id, **signal})
+        return await self.call("signal", signal_request(task_id, name, data, id))
 
     async def steps_page(
         self, task_id: str, *, cursor: str | None = None, wait: Duration = 0

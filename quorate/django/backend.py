@@ -26,7 +26,8 @@ from quorate.client.outbox.rows import TooLarge
 from quorate.client.submissions import Submission
 from quorate.client.urls import parse_urls
 from quorate.django.checks import check_settings, check_table
-from quorate.django.commits import after_all_commits, awaited_databases, is_in_test_case
+from quorate.django.client import BackendClient
+from quorate.django.commits import after_all_commits, awaited_databases
 from quorate.django.interface import (
     BaseTaskBackend,
     InvalidTask,
@@ -35,7 +36,7 @@ from quorate.django.interface import (
     TaskResultDoesNotExist,
     task_enqueued,
 )
-from quorate.django.phases import is_migrating, is_preparing_test_database, is_under_test
+from quorate.django.phases import is_preparing_test_database, is_under_test
 from quorate.django.results import (
     UNREAD,
     Runs,
@@ -103,7 +104,7 @@ class QuorateBackend(BaseTaskBackend):
         options = self.options
         patience = options.get("patience", PATIENCE_SECONDS)
         client = _client(self.alias, self._own_urls(), patience, options.get("token"))
-        client._original._deliver = self._deliver
+        client._backend, client._original._deliver = self, self._deliver
         return client
 
     @property
@@ -154,8 +155,7 @@ class QuorateBackend(BaseTaskBackend):
             return result_of(in_outbox(new_id(), submission), task, Runs([], started_at=None))
         self._own_urls()  # Its error must not wait for a commit.
         outbox = self.outbox
-        own = DEFAULT_DB_ALIAS if outbox is None else outbox.database
-        databases = [] if self.options.get("outbox") is False else awaited_databases(own)
+        databases = self.awaited_databases()
         if outbox is not None and self._needs_row(outbox, submission, databases):
             with suppress(TooLarge):
                 return self._add(outbox, task, submission, databases)
@@ -168,15 +168,20 @@ class QuorateBackend(BaseTaskBackend):
         after_all_commits(lambda: self._submit(task, submission, body), databases)
         return result_of(in_outbox(body["id"], submission), task, Runs([], started_at=None))
 
+    def awaited_databases(self) -> list[str]:
+        """The databases for whose commits this thread's tasks and signals wait."""
+        if self.options.get("outbox") is False:
+            return []
+        outbox = self.outbox
+        return awaited_databases(DEFAULT_DB_ALIAS if outbox is None else outbox.database)
+
     def _needs_row(self, outbox: Outbox, submission: Submission[Any], databases: list[str]) -> bool:
-        if is_migrating() and not outbox.has_table:  # Another app's migration may come first.
-            return False
         if databases:
-            return outbox.database in databases
+            return outbox.can_write_in(databases)
         if self.options.get("outbox"):
-            return True
+            return outbox.has_table
         # A task must not overtake the rows that an outage has left in the table.
-        return not is_in_test_case() and outbox.has_rows_before(submission)
+        return outbox.has_rows_before(submission)
 
     def _submit(
         self, task: Task[..., Any], submission: Submission[Any], body: dict[str, Any]
@@ -294,9 +299,9 @@ def check_arguments(task: Task[..., Any], args: Iterable[Any], kwargs: Mapping[s
 @cache
 def _client(
     _alias: str, urls: tuple[str, ...] | None, patience_seconds: float, token: str | None
-) -> BlockingClient:
+) -> BackendClient:
     """Each backend has a client of its own, which delivers that backend's rows."""
-    client = BlockingClient(urls, patience_seconds=patience_seconds, token=token)
+    client = BackendClient(urls, patience_seconds=patience_seconds, token=token)
     keep_open_at_exit(client)  # An outbox submits its last tasks at exit.
     return client
 

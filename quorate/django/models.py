@@ -8,10 +8,10 @@ from quorate.client.outbox.rows import ID_CHARACTERS, TABLE
 
 
 class OutboxRow(models.Model):
-    """A task that was enqueued in a transaction, and that the cluster has not stored yet."""
+    """A task, a signal or a message of a transaction, which the cluster has not stored yet."""
 
     id = models.CharField(max_length=ID_CHARACTERS, primary_key=True)  # The task's id too.
-    backend = models.CharField(max_length=255)  # The alias in `TASKS`.
+    backend = models.CharField(max_length=255)  # The alias in `TASKS`, or `ALIAS:signals`.
     submission = models.TextField()
     trace = models.TextField(null=True)
     refusal = models.TextField(null=True)  # Why the cluster has refused the task, if it has.

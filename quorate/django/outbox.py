@@ -22,14 +22,18 @@ from quorate.client.outbox.relays import Relay, relay_of
 from quorate.client.outbox.rows import TABLE, Row, groups_to_write, new_row, text_of
 from quorate.client.submissions import Submission, requested
 from quorate.conversion.values import from_text
-from quorate.django.commits import after_all_commits, on_commit
+from quorate.django.commits import after_all_commits, is_in_test_case, on_commit
 from quorate.django.holds import HELD, HOLD_MS, Hold
 from quorate.django.models import OutboxRow
-from quorate.django.phases import is_under_test
+from quorate.django.phases import is_migrating, is_under_test
 from quorate.protocol.wire.ids import uuid7, wall_ms
 
 if TYPE_CHECKING:
     from quorate.worker.resources import Resource
+
+# Follows the alias in the column `backend` of signals and messages. A relay of 0.10.0 reads only
+# the rows with the plain alias, and would refuse these.
+_OF_SIGNALS = ":signals"
 
 # For each connection and backend, the rows that the next commit submits in one request.
 _uncommitted: WeakKeyDictionary[Any, dict[str, list[str]]] = WeakKeyDictionary()
@@ -51,8 +55,12 @@ class Outbox:
 
     @property
     def has_table(self) -> bool:
-        """Whether the migration of the outbox has run."""
-        return TABLE in connections[self.database].introspection.table_names()
+        """False in a migration that runs before the outbox's own."""
+        return not is_migrating() or TABLE in connections[self.database].introspection.table_names()
+
+    def can_write_in(self, databases: Sequence[str]) -> bool:
+        """Whether a row can be part of the transactions of *databases*."""
+        return self.database in databases and self.has_table
 
     def add(self, submission: Submission[Any], databases: Sequence[str] = ()) -> str:
         """Store a task in the current transaction, and return its id.
@@ -64,10 +72,18 @@ class Outbox:
             TooLarge: the data does not fit into a row.
         """
         task_id, row = new_row(submission, self._client)
+        self._add(row, self._backend, databases)
+        return task_id
+
+    def add_signal(self, row: Row, databases: Sequence[str]) -> None:
+        """Like `add`, for the row of a signal or a message."""
+        self._add(row, self._backend + _OF_SIGNALS, databases)
+
+    def _add(self, row: Row, backend: str, databases: Sequence[str]) -> None:
         is_held = len(databases) > 1
         with _naming_migrate():
             OutboxRow.objects.using(self.database).create(
-                backend=self._backend, last_error=HELD if is_held else None, **row._asdict()
+                backend=backend, last_error=HELD if is_held else None, **row._asdict()
             )
         connection = connections[self.database]
         if not connection.run_on_commit:  # Earlier rows were committed or rolled back.
@@ -83,7 +99,6 @@ class Outbox:
             hold = self._holds[row.id] = Hold(databases, self.database)
             pending = ref(submit)  # If Django drops it, the relay settles the row by itself.
             self._relay().expect(row.id, lambda: pending() is not None or hold.is_open)
-        return task_id
 
     def end_request(self) -> None:
         """Let the commit submit later rows only after the callbacks that it has by now."""
@@ -95,11 +110,21 @@ class Outbox:
         conditions = [Q(id__in=options["depends_on"])] if options.get("depends_on") else []
         if "key" in options:
             conditions.append(Q(submission__contains=text_of("key", options["key"])))
+        return bool(conditions) and self._newest_row(reduce(or_, conditions)) is not None
+
+    def newest_row(self, key: str) -> str | None:
+        """The id of the newest waiting row with this ordering key."""
+        return self._newest_row(Q(submission__contains=text_of("key", key)))
+
+    def _newest_row(self, condition: Q) -> str | None:
         # A test may forbid queries, and its table has no rows of other processes.
-        if not conditions or (is_under_test() and not self._relay().has_delays):
-            return False
+        if is_in_test_case() or (is_under_test() and not self._relay().has_delays):
+            return None
+        if not self.has_table:
+            return None
         with _naming_migrate():
-            return bool(self._rows().filter(reduce(or_, conditions), refusal=None).exists())
+            rows = _rows_of(self._backend, self.database).filter(condition, refusal=None)
+            return cast("str | None", rows.values_list("id", flat=True).last())
 
     def on_commit(self, callback: Callable[[], object], databases: Sequence[str] = ()) -> None:
         """Call *callback* after the commit in the outbox's database, and in all *databases*."""
@@ -111,17 +136,24 @@ class Outbox:
     def find(self, task_id: str) -> OutboxRow | None:
         """Return the row of a task, if the current transaction can see one."""
         with _naming_migrate():
-            chosen = self._rows().filter(submission__contains=text_of("id", task_id))
-            rows: list[OutboxRow] = list(self._rows().filter(id=task_id)) or list(chosen)
+            tasks = OutboxRow.objects.using(self.database).filter(backend=self._backend)
+            chosen = tasks.filter(submission__contains=text_of("id", task_id))
+            rows: list[OutboxRow] = list(tasks.filter(id=task_id)) or list(chosen)
         return next((row for row in rows if from_text(row.submission)["id"] == task_id), None)
 
     def count_refused(self) -> int:
         """How many rows the cluster has refused."""
-        return int(self._rows().exclude(refusal=None).count())
+        return int(_rows_of(self._backend, self.database).exclude(refusal=None).count())
 
     def submissions(self) -> list[dict[str, Any]]:
         """Return the tasks of all rows, as they will be submitted."""
-        return [from_text(text) for text in self._rows().values_list("submission", flat=True)]
+        tasks = []
+        for row_id, text in _rows_of(self._backend, self.database).values_list("id", "submission"):
+            if "call" not in (body := from_text(text)):
+                tasks.append(body)
+            elif task := body["request"].get("task"):  # A message may start it.
+                tasks.append({**task, "id": row_id})
+        return tasks
 
     def deliver(self, task_id: str) -> None:
         """Submit a task if its row is committed and still waits. The thread must not be Django's.
@@ -145,9 +177,6 @@ class Outbox:
 
         return Resource(sweeping, name=f"outbox of TASKS[{self._backend!r}]", is_outbox=True)
 
-    def _rows(self) -> Any:
-        return OutboxRow.objects.using(self.database).filter(backend=self._backend)
-
     def _submit(self, ids: list[str]) -> None:
         """The first callback of a commit submits all its rows. The relay skips rolled-back ones."""
         if not ids:
@@ -167,6 +196,10 @@ class Outbox:
             (self._backend, self.database, self._client),
             lambda: Relay(_ModelStore(self._backend, self.database), self._client),
         )
+
+
+def _rows_of(backend: str, database: str) -> Any:
+    return OutboxRow.objects.using(database).filter(backend__in=(backend, backend + _OF_SIGNALS))
 
 
 @contextmanager
@@ -194,7 +227,7 @@ class _ModelStore:
         self.holds: dict[str, Hold] = {}  # Of this process's rows, until they are settled.
         self._database = database
         self._is_mysql = connection.vendor == "mysql"
-        self._waiting = OutboxRow.objects.using(database).filter(backend=backend, refusal=None)
+        self._waiting = _rows_of(backend, database).filter(refusal=None)
 
     def waiting(self, *, after: str, limit: int, containing: Sequence[str] = ()) -> list[str]:
         has_text = reduce(or_, (Q(submission__contains=text) for text in containing), Q())

@@ -6,6 +6,7 @@ courier that hangs or dies holds up nobody. `relays.py` decides when a courier w
 A *delay* is a temporary error, after which the row waits for another attempt. A row is *early* if
 the cluster may not know its dependencies yet. Row ids sort by age. A row with an ordering key is
 submitted only after the older rows with that key, so a delay of one *holds* the key.
+The row of a signal or a message always has such a key, and takes a request of its own.
 """
 
 from __future__ import annotations
@@ -21,10 +22,11 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from quorate.client.callers import DefaultCallers
 from quorate.client.defaults import sources
 from quorate.client.errors import RequestRefused
-from quorate.client.outbox.rows import Row, Store, key_of, rows_of_tests, text_of
+from quorate.client.outbox.rows import CALL_PREFIX, Row, Store, key_of, rows_of_tests, text_of
 from quorate.client.portal import Portal
 from quorate.client.submissions import Submission
 from quorate.cluster.errors import QuorateError
+from quorate.conversion.values import from_text
 
 if TYPE_CHECKING:
     from quorate.client.client import Client
@@ -86,6 +88,9 @@ class Courier:
                     return delay or older_delay
             batch_delay = self._deliver_rows(rows, held) if rows else None
             delay = delay or batch_delay
+            # A task recognises only its newest 1,000 signals if another courier repeats them.
+            if len(unsent) > ROWS_MAX and any(map(_is_call, rows)):
+                self.delete_delivered()
         return delay
 
     def _read_all(self, ids: Sequence[str]) -> Iterator[Row]:
@@ -220,6 +225,8 @@ class _Task(NamedTuple):
     @property
     def queue(self) -> tuple[str, str]:
         """Equal for tasks that go to the same queue. A type may have a queue of its own."""
+        if "call" in self.body:
+            return self.body["call"], self.key
         return self.body["type"], str(self.body.get("queue"))
 
     @property
@@ -291,13 +298,13 @@ class _Sending:
 
     async def _refusal_of(self, tasks: list[_Task], headers: dict[str, str]) -> Exception | None:
         """Submit the tasks in one request. Returns the error, or None if they are stored."""
+        first = tasks[0].body
+        name = first.get("call", "submit_batch")
+        body = first.get("request") or {"tasks": [task.body for task in tasks]}
         try:
             # The client's middleware has run already, when the rows were made.
             await self._client._caller.call(
-                "submit_batch",
-                {"tasks": [task.body for task in tasks]},
-                extras=headers,
-                patience_seconds=PATIENCE_SECONDS,
+                name, body, extras=headers, patience_seconds=PATIENCE_SECONDS
             )
         except (QuorateError, TypeError, ValueError, OverflowError) as error:
             return error
@@ -335,7 +342,11 @@ def _trace_of(task: _Task) -> str:
 
 def _is_early(error: RequestRefused | None) -> bool:
     """Whether the refusal of a dependant may mean that a dependency is unknown."""
-    return error is not None and error.code == "invalid"
+    return error is not None and error.code in ("invalid", "task_unknown")
+
+
+def _is_call(row: Row) -> bool:
+    return row.submission.startswith(CALL_PREFIX)
 
 
 def _body_of(row: Row) -> dict[str, Any]:
@@ -344,6 +355,8 @@ def _body_of(row: Row) -> dict[str, Any]:
     `Submission.body` must not get the data: because the outbox has added an id and a key, it would
     encrypt the data deterministically.
     """
+    if _is_call(row):
+        return dict(from_text(row.submission))
     submission = Submission.from_json(row.submission)
     data, submission.data = submission.data, None
     return submission.body() | {"data": data}
@@ -382,16 +395,19 @@ def _proves_delivery(task: _Task, error: RequestRefused) -> bool:
         return task.body.get("idempotency_key") == key_of(task.row.id)
     if error.code == "task_deleted":
         return True
-    return error.code == "id_conflict" and task.body["id"] == task.row.id
+    return error.code == "id_conflict" and task.body.get("id") == task.row.id
 
 
 def _requests(tasks: Iterable[_Task]) -> Iterator[list[_Task]]:
     request: list[_Task] = []
     characters = 0
     for task in tasks:
+        if (is_alone := _is_call(task.row)) and request:
+            yield request
+            request = []
         request.append(task)
         characters += len(task.row.submission)
-        if characters >= REQUEST_CHARACTERS:
+        if is_alone or characters >= REQUEST_CHARACTERS:
             yield request
             request, characters = [], 0
     if request:

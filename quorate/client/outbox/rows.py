@@ -13,17 +13,22 @@ from quorate.client.client import Client, many_tasks
 from quorate.client.defaults import sources
 from quorate.client.long_fields import check_options
 from quorate.client.read_only import check_call
-from quorate.client.submissions import Submission, check_data
+from quorate.client.submissions import Submission, check_data, requested
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.conversion.sizes import Oversized, check_size
 from quorate.conversion.values import plain, to_text
-from quorate.protocol.validation.task_options import SUBMISSION
+from quorate.protocol.validation.field_types import Invalid
+from quorate.protocol.validation.signal_fields import check_signal_id, check_signal_name
+from quorate.protocol.validation.task_options import NOT_OF_RECIPIENT, SUBMISSION
 from quorate.protocol.wire.debounce import ordering_key
 from quorate.protocol.wire.encoding import pack
-from quorate.protocol.wire.ids import new_alias, new_id
+from quorate.protocol.wire.ids import new_alias, new_id, normalized
 
 TABLE = "quorate_outbox"
 ID_CHARACTERS = 36
+# How the row of a signal or a message begins. Its object has the name of the `call`, the `request`,
+# an ordering `key`, and for a signal its task in `depends_on`.
+CALL_PREFIX = '{"call":'
 
 # The rows that this process has added while it had a test's cluster. That cluster gets no others.
 rows_of_tests: set[str] = set()
@@ -34,7 +39,7 @@ class TooLarge(Oversized):
 
 
 class Row(NamedTuple):
-    """A task that waits to be submitted. Its fields are the table's columns."""
+    """A task, a signal or a message that waits to be sent. Its fields are the table's columns."""
 
     id: str  # The task's id too, unless the application has chosen another one.
     submission: str  # As `Submission.to_json` writes it, with all that makes it safe to repeat.
@@ -117,10 +122,49 @@ def new_row(submission: Submission[Any], client: Client) -> tuple[str, Row]:
             check_data([submission], error)
             raise
         _check(body, characters=len(text))
+    return str(body["id"]).lower(), _row(row_id, text, outgoing.headers)
+
+
+def signal_key(task_id: str) -> str:
+    """The ordering key of the rows with signals for a task."""
+    return f"signal:{str(task_id).lower()}"
+
+
+def message_key(task: Submission[Any]) -> str:
+    """The ordering key of the rows with messages for *task*. Only the cluster knows equal tasks."""
+    return str(requested(task.options).get("key") or f"message:{task.type}")
+
+
+def signal_row(request: dict[str, Any]) -> Row:
+    """Return the row for a request of `signal`. Raises as `new_row` does."""
+    if (task_id := normalized(str(request["task_id"]))) is None:
+        raise ValueError(f"the id of a task must be a UUID, not {request['task_id']!r}")
+    return _call_row("signal", request, {}, key=signal_key(task_id), depends_on=[task_id])
+
+
+def message_row(key: str, request: dict[str, Any], headers: dict[str, str]) -> Row:
+    """Return the row for a request of `send`. Raises as `new_row` does."""
+    task = request["task"]
+    if names := sorted(NOT_OF_RECIPIENT.intersection(task)):
+        raise ValueError(f"{task['type']}: {names[0]} cannot be given for the task of a message")
+    _check(task, characters=len(to_text(task)))
+    return _call_row("send", request, headers, key=key, depends_on=task.get("depends_on", []))
+
+
+def _call_row(call: str, request: dict[str, Any], headers: dict[str, str], **order: Any) -> Row:
+    check_call(call, request)
+    for field, check in (("name", check_signal_name), ("id", check_signal_id)):
+        try:
+            check.read(plain(request[field]))
+        except Invalid as invalid:
+            raise ValueError(f"the {field} of a signal {invalid.errors[0][1]}") from None
+    return _row(new_id(), to_text({"call": call, **order, "request": request}), headers)
+
+
+def _row(row_id: str, text: str, headers: dict[str, str]) -> Row:
     if sources.tests:
         rows_of_tests.add(row_id)
-    trace = json.dumps(outgoing.headers) if outgoing.headers else None
-    return str(body["id"]).lower(), Row(row_id, text, trace)
+    return Row(row_id, text, json.dumps(headers) if headers else None)
 
 
 def key_of(row_id: str) -> str:
