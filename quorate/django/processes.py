@@ -16,7 +16,7 @@ from quorate.django.handlers import handler_of
 from quorate.django.interface import Task, task_backends
 from quorate.django.log_levels import follow_log_level
 from quorate.django.queries import end_queries_with_process
-from quorate.django.sessions import keep_sessions
+from quorate.django.reuse import reuse_connections
 from quorate.worker.handler import Handler
 
 _worker_handlers = list(logging.root.handlers)
@@ -34,7 +34,6 @@ def __getattr__(name: str) -> Handler[..., Any]:
         raise AttributeError(name)  # noqa: TRY004 - Python expects this exception.
     backend = task_backends[alias]
     assert isinstance(backend, QuorateBackend)
-    if "reuse_connections" not in backend.options:
-        keep_sessions()
+    reuse_connections(backend.options.get("reuse_connections"))
     handler = globals()[name] = handler_of(task, backend)
     return handler

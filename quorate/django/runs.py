@@ -20,7 +20,7 @@ from quorate.client.current_run import around_handler
 from quorate.client.errors import Forbidden
 from quorate.cluster.errors import QuorateError
 from quorate.conversion.shapes.losses import Loss
-from quorate.django import results
+from quorate.django import results, reuse
 from quorate.django.backend import QuorateBackend, check_arguments
 from quorate.django.failure_logs import as_warning
 from quorate.django.interface import (
@@ -103,7 +103,7 @@ class DjangoTaskRun:
             raise
 
     async def _call_async(self) -> Any:
-        await sync_to_async(self._begin)()
+        await sync_to_async(self._begin_async_task)()
         try:
             value = await self._task.func(*self._positional(), **self._result.kwargs)
             return await sync_to_async(self._complete_async_task)(value)
@@ -111,9 +111,12 @@ class DjangoTaskRun:
             await sync_to_async(self._fail)(error)
             raise
 
+    def _begin_async_task(self) -> None:
+        reuse.begin()  # No middleware runs on this thread.
+        self._begin()
+
     def _begin(self) -> None:
         """Set `_result`, which the methods below need, and send `task_started`."""
-        self._thread.take_connections()
         try:
             self._result = self._read()
         except QuorateError as error:  # With `NotStarted`, the task does not use up an attempt.

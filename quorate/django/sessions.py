@@ -1,4 +1,4 @@
-"""Passes a worker's connections to PostgreSQL on to later runs, after a reset of their sessions.
+"""Resets the session of a connection to PostgreSQL, so that `reuse.py` can pass it on.
 
 It never resets a session behind a pooler, which other clients may share, and which the pooler may
 have set up. Django notices nothing. Each run connects as usual, and so gets Django's own set-up and
@@ -7,18 +7,10 @@ have set up. Django notices nothing. Each run connects as usual, and so gets Dja
 
 from __future__ import annotations
 
-import atexit
 import selectors
-import threading
 import time
-from functools import cache
 from typing import Any
 
-from django.db import connections
-
-from quorate.cluster.system.support import after_fork
-
-IDLE_SECONDS = 1.0  # An idle worker holds no connection.
 AGE_SECONDS_MAX = 60.0  # So that a failover or a revoked password takes effect.
 
 # What Django or a task may set on a connection of psycopg 2 or 3. A reset restores these, in order.
@@ -32,33 +24,44 @@ _PARAMETERS = ("client_encoding", "DateStyle", "application_name")
 _LISTS = ("_notice_handlers", "_notify_handlers", "_notifies_backlog", "notifies")
 
 
-@cache
-def keep_sessions() -> None:
-    """From now on, let `pass_on` keep this process's connections."""
-    create = connections.create_connection
-    connections.create_connection = lambda alias: _with_stand_in(create(alias))
-    for database in connections.all(initialized_only=True):
-        _with_stand_in(database)
-    atexit.register(lambda: _idle.close_all())  # noqa: PLW0108 - A fork replaces the object.
-    after_fork(_forget_in_fork)
-
-
-def pass_on(database: Any) -> None:
-    """Take the driver's connection from Django's *database* for a later run, if that is safe."""
-    driver = getattr(database, "Database", None)  # A project without a database has no driver.
-    if type(driver) is not _Driver or driver.session is None:
-        return
-    session, driver.session = driver.session, None
-    is_sound = not (database.in_atomic_block or database.errors_occurred)
-    if is_sound and session.connection is database.connection and session.reset():
-        database.connection = None
-        _idle.add(session)
-
-
-def _with_stand_in(database: Any) -> Any:
+def watch(database: Any) -> Any:
+    """Let Django's *database* note its next session, so that this can be reset. Returns it."""
     if database.vendor == "postgresql":  # A pool never calls `connect` here.
         database.Database = _Driver(database.Database)
     return database
+
+
+def reset(database: Any) -> bool:
+    """Reset the session, and keep it for the next `connect`. False: it must be closed instead."""
+    if (session := _session_of(database)) is None:
+        return False
+    if not session.is_reset and session.connection is database.connection and session.reset():
+        session.is_reset, database.connection = True, None
+    return session.is_reset and not session.is_too_old
+
+
+def moved(source: Any, target: Any) -> Any:
+    """Move the session of *source* to the new connection *target*, and return that."""
+    watch(target).Database.session = removed(source)
+    return target
+
+
+def removed(database: Any) -> _Session | None:
+    """Take the session away from *database*, without closing it."""
+    if (session := _session_of(database)) is not None:
+        database.Database.session = None
+    return session
+
+
+def close(database: Any) -> None:
+    """Close a session that waits for the next `connect`, of which Django knows nothing."""
+    if (session := removed(database)) is not None and session.is_reset:
+        session.connection.close()
+
+
+def _session_of(database: Any) -> _Session | None:
+    driver = getattr(database, "Database", None)  # A project without a database has no driver.
+    return driver.session if type(driver) is _Driver else None
 
 
 class _Driver:
@@ -72,9 +75,13 @@ class _Driver:
         return getattr(self._module, name)
 
     def connect(self, **parameters: Any) -> Any:
-        """Return an idle connection that was made with the same *parameters*, or a new one."""
-        idle = _idle.take(parameters)
-        self.session = idle or _Session(self._module.connect(**parameters), parameters)
+        """Return the reset connection if it was made with the same *parameters*, or a new one."""
+        if (session := self.session) is not None and session.is_reset:
+            session.is_reset = False
+            if session.parameters == parameters and not session.was_ended():
+                return session.connection
+            session.connection.close()
+        self.session = _Session(self._module.connect(**parameters), parameters)
         return self.session.connection
 
 
@@ -84,18 +91,20 @@ class _Session:
     def __init__(self, connection: Any, parameters: dict[str, Any]) -> None:
         self.connection = connection
         self.parameters = parameters
-        self.idle_until = 0.0
+        self.is_reset = False  # Whether it waits for the next `connect`.
         self._is_direct = False  # Until the server has confirmed it.
         self._too_old_at = time.monotonic() + AGE_SECONDS_MAX
         names = [name for name in _ATTRIBUTES if hasattr(connection, name)]
         self._attributes = [(name, getattr(connection, name)) for name in names]
         self._traits = self._read_traits()
 
+    @property
+    def is_too_old(self) -> bool:
+        return time.monotonic() >= self._too_old_at
+
     def reset(self) -> bool:
         """Make the session like a new one. Returns False if the caller must close it instead."""
         connection = self.connection
-        if time.monotonic() >= self._too_old_at:
-            return False
         try:
             if not connection.autocommit:
                 connection.autocommit = True  # This fails in a transaction, as does the statement.
@@ -127,65 +136,3 @@ class _Session:
         lists: list[Any] = [getattr(self.connection, name, None) for name in _LISTS]
         sizes = [len(each) for each in lists if hasattr(each, "__len__")]
         return [*map(status, _PARAMETERS), *sizes]
-
-
-class _Idle:
-    """The sessions that wait for a run. A thread closes those that have waited too long."""
-
-    def __init__(self) -> None:
-        self._lock = threading.Lock()
-        self._sessions: list[_Session] = []  # The one that has waited longest comes first.
-        self._has_closer = False
-
-    def add(self, session: _Session) -> None:
-        with self._lock:
-            session.idle_until = time.monotonic() + IDLE_SECONDS
-            self._sessions.append(session)
-            if self._has_closer:
-                return
-            self._has_closer = True
-        try:
-            threading.Thread(target=self._expire, name="quorate-sessions", daemon=True).start()
-        except RuntimeError:  # No thread can be started, and the task must not fail now.
-            self._has_closer = False
-            self.close_all()
-
-    def take(self, parameters: dict[str, Any]) -> _Session | None:
-        """Take the newest session that fits, so that sessions which are not needed expire."""
-        while True:
-            with self._lock:
-                newest_first = reversed(self._sessions)
-                fitting = (each for each in newest_first if each.parameters == parameters)
-                if (session := next(fitting, None)) is None:
-                    return None
-                self._sessions.remove(session)
-            if not session.was_ended():
-                return session
-            session.connection.close()
-
-    def close_all(self) -> None:
-        with self._lock:
-            while self._sessions:
-                self._sessions.pop().connection.close()
-
-    def _expire(self) -> None:
-        while True:
-            with self._lock:
-                now = time.monotonic()
-                while self._sessions and self._sessions[0].idle_until <= now:
-                    self._sessions.pop(0).connection.close()
-                if not self._sessions:
-                    self._has_closer = False
-                    return
-                seconds = self._sessions[0].idle_until - now
-            time.sleep(seconds)
-
-
-_idle = _Idle()
-_inherited: list[_Idle] = []  # If a fork freed these, a driver might end its parent's sessions.
-
-
-def _forget_in_fork() -> None:
-    global _idle
-    _inherited.append(_idle)
-    _idle = _Idle()

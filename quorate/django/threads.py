@@ -20,10 +20,9 @@ from django.core.cache import caches, close_caches
 from django.db import connections
 
 from quorate.cluster.errors import ConfigurationError
-from quorate.django import sessions
+from quorate.django import reuse, sessions
 from quorate.django.leftovers import close_broken, close_cursors
 from quorate.django.open_transactions import check_committed, mistake_of_step
-from quorate.django.reuse import ConnectionSet, is_reusing
 from quorate.django.tenants import forget_tenant_of_connection
 from quorate.worker.context import Context, GiveUp
 
@@ -48,12 +47,6 @@ class DatabaseThread:
         self._key = ThreadSensitiveContext()  # asgiref keeps a thread for each of these.
         self._lock = threading.Lock()
         self._users = 0
-        self._taken: ConnectionSet | None = None
-
-    def take_connections(self) -> None:
-        """On this thread, take the connections of an earlier run, if the worker reuses them."""
-        if is_reusing.get():
-            self._taken = ConnectionSet.take()
 
     @contextmanager
     def around_task(self) -> Iterator[None]:
@@ -91,7 +84,7 @@ class DatabaseThread:
             return
         self._enter()
         try:
-            with moved_here():
+            with moved_here(is_step=True):
                 AsyncToSync.executors.current = None  # That thread may be waiting for this step.
                 yield
         finally:
@@ -117,15 +110,13 @@ class DatabaseThread:
                 thread.submit(close_broken)
                 return None
             del SyncToAsync.context_to_thread_executor[self._key]
-        if is_sound and self._taken is not None:
-            thread.submit(self._taken.pass_on)
         closing = thread.submit(_close_all, is_sound=is_sound)
         thread.shutdown(wait=False)
         return closing
 
 
 @contextmanager
-def moved_here() -> Iterator[None]:
+def moved_here(*, is_step: bool = False) -> Iterator[None]:
     """Make the run's context values visible on this thread or task, but not its connections."""
     asgiref.sync._restore_context(contextvars.copy_context())
     for alias in caches:
@@ -133,12 +124,14 @@ def moved_here() -> Iterator[None]:
         caches[alias] = None
         del caches[alias]
     has_connections = asyncio._get_running_loop() is None  # Async code has them on another thread.
+    if has_connections:
+        reuse.begin(is_step=is_step)
     is_sound = False
     try:
         yield
         if has_connections:
             check_committed()
-        is_sound = True
+        is_sound = (context := Context.current()) is not None and context.cancelled.reason is None
     finally:
         close_caches()
         if has_connections:
@@ -147,12 +140,14 @@ def moved_here() -> Iterator[None]:
 
 def _close_all(*, is_sound: bool) -> None:
     """Close this thread's connections, or pass them on. The next run may have the same thread."""
+    may_pass_on = reuse.end() and is_sound
     for database in connections.all(initialized_only=True):
         close_cursors(database)
-        if is_sound:
-            sessions.pass_on(database)
-        database.close()
         forget_tenant_of_connection(database)
+        if may_pass_on and reuse.pass_on(database):
+            continue
+        sessions.close(database)
+        database.close()
         # A task's process keeps what its apps have set up, unless Django would never reconnect.
         if database.in_atomic_block or threading.current_thread() is not threading.main_thread():
             del connections[database.alias]

@@ -27,8 +27,7 @@ from quorate.django.interface import Task
 from quorate.django.log_levels import follow_log_level
 from quorate.django.management.backends import add_backend_option, backend_of
 from quorate.django.management.parameters import Parameters
-from quorate.django.reuse import reused_connections
-from quorate.django.sessions import keep_sessions
+from quorate.django.reuse import reuse_connections
 from quorate.logs import configure_logging
 from quorate.node.commands.worker import ProcessOptions, serve, settings_of, start_processes, worker
 from quorate.worker.handler import Handler
@@ -111,11 +110,9 @@ def _serve(backend: QuorateBackend, settings: WorkerSettings) -> int:
     handlers, surroundings = _load(backend, settings)
     _warn_of_migrations()
     emptied_locals.add(connections.close_all)  # No connection stays on a thread.
-    if (reuses := backend.options.get("reuse_connections")) is None:
-        keep_sessions()
+    reuse_connections(backend.options.get("reuse_connections"))
     # Ours is the outermost, so that it also closes the connections of the project's middleware.
-    reusing = [reused_connections] if reuses else []
-    middleware = [own_connections, *reusing, *surroundings.middleware]
+    middleware = [own_connections, *surroundings.middleware]
     surroundings = surroundings._replace(middleware=middleware)
     resources: list[Any] = [] if backend.outbox is None else [backend.outbox]
     if settings.queues is None:  # Django then allows any queue.
