@@ -15,7 +15,6 @@ from typing import Any
 from quorate.client.client import Client
 from quorate.client.errors import Forbidden
 from quorate.cluster.errors import QuorateError
-from quorate.protocol.validation.task_options import SECONDS_MAX
 from quorate.worker.handler import Handler
 from quorate.worker.loading.handlers import Surroundings
 from quorate.worker.resources import Resource
@@ -25,7 +24,6 @@ from quorate.worker.worker import Worker
 
 POLL_SECONDS = 1.0
 QUEUES_MAX = 64  # A worker cannot register more. The queues that were found first are dropped.
-CLOSE_SECONDS = 5.0  # How long the second worker's tasks may run after the first worker has ended.
 _SAMPLED_TASKS = 20  # How many tasks of a queue are checked for a type of this project.
 
 log = logging.getLogger(__name__)
@@ -49,7 +47,9 @@ class FurtherQueues:
         self._running: dict[asyncio.Task[None], Worker] = {}  # Replaced workers finish their tasks.
 
     def __quorate_resource__(self) -> Resource[None]:
-        return Resource(self._watching, name="further queues")
+        resource: Resource[None] = Resource(self._watching, name="further queues")
+        resource.extra_close_seconds = self._settings.drain_seconds
+        return resource
 
     async def _watching(self) -> AsyncIterator[None]:
         async with asyncio.TaskGroup() as group:
@@ -58,11 +58,8 @@ class FurtherQueues:
             yield
             watch.cancel()
             stop.cancel()
-            if self._running:
-                self._drain_workers()
-                await asyncio.wait(self._running, timeout=CLOSE_SECONDS)
-            for running in self._running:
-                running.cancel()
+            for worker in self._running.values():  # The group waits for their drains.
+                worker._runner.stop_by_itself()
 
     async def _stop_with_first(self, watch: asyncio.Task[None]) -> None:
         """Stop when the first worker is asked to. The process may be killed before that ends."""
@@ -70,10 +67,6 @@ class FurtherQueues:
         watch.cancel()
         for worker in self._running.values():
             worker.stop()
-
-    def _drain_workers(self) -> None:
-        for worker in self._running.values():
-            worker._runner.stop_by_itself()
 
     async def _watch(self, group: asyncio.TaskGroup) -> None:
         async with Client(self._settings.urls, token=self._settings.token) as client:
@@ -120,12 +113,12 @@ class FurtherQueues:
         """Replace the second worker by one that also serves *names*. The old one drains."""
         log.info("also serving the queues %s", ", ".join(names))
         self._discovered = [*self._discovered, *names][-QUEUES_MAX:]
-        self._drain_workers()
+        for old in self._running.values():
+            old._runner._begin_drain()  # Without a time limit, until the process is stopped.
         settings = replace(
             self._settings,
             name=f"{self._settings.name}-further",
             queues=self._discovered,
-            drain_seconds=SECONDS_MAX,
             restart_when_blocked=None,
         )
         around = self._surroundings

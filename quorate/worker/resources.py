@@ -30,6 +30,7 @@ class Resource(Generic[T_co]):
         """
         self.name = name or name_of(function)
         self.is_outbox = is_outbox
+        self.extra_close_seconds = 0.0  # How much longer than usual a worker waits for its closing.
         self.number = next(_numbers)  # Resources are opened in the order of their definitions.
         inner = inspect.unwrap(function)
         self.is_async = inspect.isasyncgenfunction(inner)

@@ -2,11 +2,13 @@
 
 import os
 import signal
+import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
+from quorate.worker.runs.open_resources import CLOSE_SECONDS
 from tests.copies import copy_sources
 from tests.ports import next_port
 from tests.processes import children_of
@@ -105,6 +107,37 @@ def test_a_kill_after_a_stop_signal_counts_against_no_task_of_a_further_queue(ho
     assert further.task()["error"] is None
 
 
+def test_the_tasks_of_further_queues_get_the_whole_drain(host):
+    worker = host.start("--drain-seconds", "600", SHOP_QUEUES="")
+    long = host.client.submit("shop.tasks.read", {"args": ["pipe"], "kwargs": {}}, queue="north")
+
+    with host.open():
+        worker.terminate()
+        with pytest.raises(
+            subprocess.TimeoutExpired
+        ):  # Longer than other resources may take.
+            worker.wait(CLOSE_SECONDS + 2)
+
+    assert worker.wait(END_SECONDS) == 0
+    assert (long.status(), long.task()["deliveries"]) == ("completed", 1)
+
+
+def test_the_drain_of_a_replaced_worker_for_further_queues_ends_in_time(host):
+    worker = host.start("--drain-seconds", "1", SHOP_QUEUES="")
+    long = host.client.submit("shop.tasks.read", {"args": ["pipe"], "kwargs": {}}, queue="north")
+
+    with host.open():
+        host.client.submit("shop.tasks.logs", NO_ARGUMENTS, queue="south").result(END_SECONDS)
+        host.heartbeats(6)
+        before = long.task()
+        worker.terminate()
+        worker.wait(END_SECONDS)
+
+    assert (before["status"], before["deliveries"]) == ("processing", 1)
+    assert (long.status(), long.task()["error"]) == ("pending", None)
+    assert "did not close" not in host.log
+
+
 @pytest.mark.parametrize(("of_long", "of_hung"), [("north", "default"), ("default", "north")])
 def test_a_restart_waits_for_the_runs_of_all_queues(host, of_long, of_hung):
     host.start("--drain-seconds", "0", SHOP_QUEUES="")
@@ -114,7 +147,7 @@ def test_a_restart_waits_for_the_runs_of_all_queues(host, of_long, of_hung):
         options = {"queue": of_hung, "timeout": 0.5, "max_attempts": 2}
         hung = host.client.submit("shop.tasks.hang_once", NO_ARGUMENTS, **options)
         until(lambda: "restarts when" in host.log)
-        host.heartbeats(14)  # Longer than a closing worker waits for the further queues.
+        host.heartbeats(14)
         before = hung.status()
 
     assert (before, hung.result(END_SECONDS)) == ("processing", "retried")

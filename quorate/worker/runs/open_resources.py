@@ -233,10 +233,11 @@ class _Holder:
         self._may_close.set()
         if not self._value.done():
             self._task.cancel()
-        _, running = await asyncio.wait([self._task], timeout=CLOSE_SECONDS)
+        seconds = CLOSE_SECONDS + self._resource.extra_close_seconds
+        _, running = await asyncio.wait([self._task], timeout=seconds)
         if running:
             name = self._resource.name
-            log.warning("the resource %s did not close within %g s", name, CLOSE_SECONDS)
+            log.warning("the resource %s did not close within %g s", name, seconds)
             self._task.cancel()
 
     async def _keep(self, thread: _OnThread | None) -> None:
