@@ -79,6 +79,12 @@ class _Sources:
     # In both lists, the last entry counts.
     tests: list[ClientSettings] = field(default_factory=list)
     workers: list[ClientSettings] = field(default_factory=list)
+    # While a framework runs tests, this returns their cluster, or raises if they have none.
+    of_test_runner: Callable[[], ClientSettings | None] | None = None
+
+    def of_tests(self) -> ClientSettings | None:
+        """The cluster of the running test, which replaces the program's own."""
+        return _last(self.tests) or (self.of_test_runner() if self.of_test_runner else None)
 
 
 sources = _Sources()
@@ -136,7 +142,7 @@ def default_settings() -> ClientSettings:
         ConfigurationError: the addresses come from `QUORATE_URL`, and it is invalid.
     """
     return _choose_settings(
-        _last(sources.tests),
+        sources.of_tests(),
         sources.configured,
         _last(sources.workers),
         os.environ.get(URL_VARIABLE),
@@ -168,7 +174,7 @@ def adopt_cluster(urls: Iterable[str], options: ClientOptions) -> None:
 def variables_for_child() -> dict[str, str]:
     """Return the environment variables that pass the default cluster to `adopt_parent_cluster`."""
     settings = default_settings()
-    passed = [bool(sources.tests), settings.urls, asdict(settings.credentials)]
+    passed = [sources.of_tests() is not None, settings.urls, asdict(settings.credentials)]
     return {_PARENT_VARIABLE: json.dumps(passed)}
 
 

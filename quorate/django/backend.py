@@ -12,6 +12,7 @@ from functools import cache
 from typing import TYPE_CHECKING, Any
 
 from django.apps import apps
+from django.conf import settings
 from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS
@@ -20,7 +21,7 @@ from django.utils.module_loading import autodiscover_modules, import_string
 from quorate.client.before_submit import prepared
 from quorate.client.blocking import BlockingClient, keep_open_at_exit
 from quorate.client.current_run import begin_effect
-from quorate.client.defaults import default_settings, sources
+from quorate.client.defaults import ClientSettings, default_settings, sources
 from quorate.client.errors import Forbidden, TaskUnknown
 from quorate.client.outbox.rows import TooLarge
 from quorate.client.submissions import Submission
@@ -92,11 +93,7 @@ class QuorateBackend(BaseTaskBackend):
             return urls
         if url := self.options.get("test_url"):
             return parse_urls(url)
-        raise ImproperlyConfigured(
-            "a test must not use the real cluster: use the fixture `quorate_cluster` or a"
-            ' `MemoryCluster`, or name a cluster for tests as "test_url" in the OPTIONS of'
-            f" TASKS[{self.alias!r}]"
-        )
+        raise _without_test_cluster(self.alias)
 
     @property
     def client(self) -> BlockingClient:
@@ -294,6 +291,28 @@ def check_arguments(task: Task[..., Any], args: Iterable[Any], kwargs: Mapping[s
         signature.bind(*context, *args, **kwargs)
     except TypeError as error:
         raise TypeError(f"{task.module_path}: {error}") from None
+
+
+def _cluster_of_tests() -> ClientSettings | None:
+    """Under a test runner, the default cluster of all clients is that of the default backend."""
+    if not is_under_test():
+        return None
+    configured = getattr(settings, "TASKS", {}).get("default", {})
+    if not (url := configured.get("OPTIONS", {}).get("test_url")):
+        raise _without_test_cluster("default")
+    return _settings_for(parse_urls(url))
+
+
+_settings_for = cache(ClientSettings)  # Clients keep their connections for the same object.
+sources.of_test_runner = _cluster_of_tests
+
+
+def _without_test_cluster(alias: str) -> ImproperlyConfigured:
+    return ImproperlyConfigured(
+        "a test must not use the real cluster: use the fixture `quorate_cluster` or a"
+        ' `MemoryCluster`, or name a cluster for tests as "test_url" in the OPTIONS of'
+        f" TASKS[{alias!r}]"
+    )
 
 
 @cache

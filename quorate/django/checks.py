@@ -14,6 +14,7 @@ from quorate.client.defaults import default_settings
 from quorate.client.outbox.rows import TABLE
 from quorate.client.urls import parse_urls
 from quorate.cluster.errors import ConfigurationError
+from quorate.django.phases import is_under_test
 from quorate.django.task import BACKEND_OPTIONS, mistakes_in
 from quorate.protocol.validation.task_options import SECONDS_MAX
 
@@ -48,7 +49,7 @@ def check_settings(backend: QuorateBackend) -> list[checks.CheckMessage]:
         try:
             if url := options.get(name):
                 parse_urls(url)
-            elif name == "url":
+            elif name == "url" and not is_under_test():
                 default_settings()  # It reads `QUORATE_URL`.
         except ConfigurationError as error:
             mistakes.append(f"{name}: {error}")

@@ -59,8 +59,10 @@ from django.db import transaction
 from django.test import SimpleTestCase, TestCase, TransactionTestCase
 
 from accounts.tasks import greet
-from quorate import BlockingClient
+from quorate import BlockingClient, task
 from quorate.testing import MemoryCluster
+
+own = task("own")(lambda args: None)
 
 class Cases:
     def enqueue(self):
@@ -74,8 +76,10 @@ class Cases:
     def test_without_one(self):
         if "test_url" in os.environ:
             self.enqueue()
+            own.submit(["own"])
             return
-        for call in (self.enqueue, lambda: greet.get_backend().client.cancel("any")):
+        cancel = lambda: greet.get_backend().client.cancel("any")
+        for call in (self.enqueue, cancel, lambda: own.submit({}), BlockingClient().queues):
             with self.assertRaisesRegex(ImproperlyConfigured, "quorate_cluster.*test_url"):
                 call()
 
@@ -121,9 +125,10 @@ def test_no_task_reaches_the_real_cluster(tmp_path, runner, setting):
 @pytest.mark.parametrize("runner", RUNNERS)
 def test_the_cluster_for_tests_gets_the_tasks_of_tests_but_not_of_migrations(tmp_path, runner):
     with MemoryCluster() as real, MemoryCluster() as other:
-        run(tmp_path, *RUNNERS[runner], url=real.url, test_url=other.url)
+        run(tmp_path, *RUNNERS[runner], url=real.url, QUORATE_URL=real.url, test_url=other.url)
 
-        assert (names_in(real), names_in(other)) == ([], ["TestCommits", "TestPlain", "TestSimple"])
+        assert names_in(real) == []
+        assert names_in(other) == ["TestCommits", "TestPlain", "TestSimple", *["own"] * 3]
 
 
 def test_a_data_migration_enqueues_on_a_new_database(tmp_path):
