@@ -177,11 +177,15 @@ class Notifier:
 
     def task_ending(self, task_id: str) -> AbstractContextManager[Wakeup]:
         """Yield a `Wakeup` for when the task ends or is removed."""
-        return self._subscribed(self._by_task, (task_id,), Wakeup(_is_ending))
+        return self._subscribed(self._by_task, (task_id,), Wakeup(is_ending))
 
     def task_changing(self, task_id: str) -> AbstractContextManager[Wakeup]:
         """Yield a `Wakeup` for every event of the task."""
         return self._subscribed(self._by_task, (task_id,), Wakeup(lambda _event: True))
+
+    def following(self, task_id: str, subscriber: S) -> AbstractContextManager[S]:
+        """Send the events of the task to *subscriber* until the context ends."""
+        return self._subscribed(self._by_task, (task_id,), subscriber)
 
     def keys_changing(self, bucket: str, keys: Iterable[str]) -> AbstractContextManager[Wakeup]:
         """Yield a `Wakeup` for every change of these keys of the store."""
@@ -228,7 +232,8 @@ class Notifier:
                     del subscribers[key]
 
 
-def _is_ending(event: Event) -> bool:
+def is_ending(event: Event) -> bool:
+    """Whether the task of *event* has ended, or was removed."""
     return event.status in _FINAL or event.kind == "removed"
 
 

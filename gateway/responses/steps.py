@@ -28,7 +28,7 @@ def cursor_of(text: str | None) -> StepCursor | None:
 
 def serialize_page(page: StepPage) -> types.StepPage:
     response: types.StepPage = {
-        "steps": [_serialize_step(step) for step in page.steps],
+        "steps": [serialize_step(step) for step in page.steps],
         "status": cast("types.TaskStatus", page.status),
         "progress": stored(page.progress, page.progress_content_type),
         "more": page.more,
@@ -73,7 +73,7 @@ def _format_cursor(cursor: StepCursor) -> str:
     return f"s{cursor.epoch:x}-{cursor.change:x}"
 
 
-def _serialize_step(step: StepView) -> types.Step:
+def serialize_step(step: StepView) -> types.Step:
     response: types.Step = {
         "name": step.name,
         "kind": step.kind.value,

@@ -67,7 +67,7 @@ PROBLEM_TYPES: Mapping[str, ProblemType] = {
     "lease_lost": ProblemType(409, "The lease is no longer valid"),
     "id_conflict": ProblemType(409, "The id is already in use"),
     "not_cancellable": ProblemType(409, "The task has already ended"),
-    "task_ended": ProblemType(409, "The task has ended, and takes no more signals"),
+    "task_ended": ProblemType(409, "The task has ended"),
     "limit_in_use": ProblemType(409, "Unfinished tasks name the limit"),
     "signal_discarded": ProblemType(409, "A resume has discarded the signal with this id"),
     "not_retryable": ProblemType(409, "The task cannot be resumed in this way"),

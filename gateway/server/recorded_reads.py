@@ -19,7 +19,7 @@ from quorate.cluster.state_machine.output.queries import GetLogs, GetOutput
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.searches.queries import GetTask, ListDead, ListTasks
 from quorate.cluster.state_machine.uploads.queries import GetChunk
-from quorate.cluster.state_machine.workflows.queries import GetSteps
+from quorate.cluster.state_machine.workflows.queries import GetNewestStep, GetSteps
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server.auditing import subject_of
 from quorate.protocol.wire.ids import wall_ms
@@ -46,7 +46,7 @@ def of_task(task_id: str) -> Read:
 
 def of_query(query: Query[Any], result: Any) -> Read | None:
     """The read to record for this query; None if its *result* has no content of tasks."""
-    if isinstance(query, GetTask | GetSteps | GetOutput | GetLogs | GetChunk):
+    if isinstance(query, GetTask | GetSteps | GetNewestStep | GetOutput | GetLogs | GetChunk):
         return None if result is None else of_task(query.task_id)
     if isinstance(query, ListTasks) and result.tasks:
         return _of_list({"worker": query.filter.worker_id, **query.filter._asdict()})

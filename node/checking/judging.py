@@ -18,6 +18,7 @@ from quorate.cluster.state_machine.step_values import (
     TIMER_PREFIX,
     StepKind,
     StepStatus,
+    base_of,
 )
 from quorate.conversion.annotations import Annotation
 from quorate.conversion.dropped_fields import dropped_fields
@@ -30,7 +31,7 @@ from quorate.worker.context import NotStarted
 from quorate.worker.outcomes import CANCELLED, Completed, Failed, Suspended
 from quorate.worker.progress import Progress
 from quorate.worker.session.actions import Object
-from quorate.worker.steps.core.journal import Saved, base_of, is_explicit_step, is_handler_step
+from quorate.worker.steps.core.journal import Saved, is_explicit_step, is_handler_step
 from quorate.worker.steps.errors import INVALID_PREFIX, is_saved
 
 RUN_SECONDS_MAX = 30.0

@@ -10,13 +10,12 @@ from dataclasses import dataclass, field
 from operator import attrgetter
 from typing import Any, Literal
 
-from quorate.cluster.state_machine.step_values import BEGUN_PREFIX, PATCH_PREFIX
+from quorate.cluster.state_machine.step_values import BEGUN_PREFIX, PATCH_PREFIX, base_of
 from quorate.node.checking.findings import EXAMPLES_MAX, LEVELS, Finding
 from quorate.node.checking.local_run import LocalRun
 from quorate.node.checking.saved_tasks import SavedTask
 from quorate.worker.handler import Handler
 from quorate.worker.session.actions import Object
-from quorate.worker.steps.core.journal import base_of
 
 LeftoverKind = Literal["former_name", "renamed_step", "patch"]
 

@@ -9,13 +9,14 @@ from __future__ import annotations
 from quorate.client.client import Client
 from quorate.client.errors import RequestRefused, TaskUnknown
 from quorate.cluster.constants import LARGE_BYTES_MAX
+from quorate.cluster.state_machine.step_values import base_of
 from quorate.node.checking.findings import Finding
 from quorate.node.checking.local_run import LocalRun
 from quorate.node.checking.saved_tasks import SavedTask
 from quorate.worker.handler import Handler
 from quorate.worker.kept_values import kept_with_size
 from quorate.worker.session.actions import Object
-from quorate.worker.steps.core.journal import Saved, base_of, is_handler_step
+from quorate.worker.steps.core.journal import Saved, is_handler_step
 from quorate.worker.steps.kinds import Single
 from quorate.worker.steps.versions import rules_of
 

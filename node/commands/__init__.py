@@ -50,6 +50,7 @@ COMMANDS = {
     "worker": Spec("worker", "worker", "Run a worker, which executes tasks"),
     "submit": Spec("submit", "submit", "Submit (enqueue) a task, or a file of tasks"),
     "task": Spec("tasks", "show_task", "Show one task, or its events, steps or children"),
+    "step": Spec("workflows", "await_step", "Wait for a step of a workflow, and print its result"),
     "output": Spec("following", "follow_output", "Follow the values that a task emits"),
     "tasks": Spec("tasks", "list_tasks", "List tasks, newest first"),
     "errors": Spec("errors", "list_errors", "Show what has failed, since when and for whom"),
@@ -118,6 +119,7 @@ GROUPS = {
     "Inspect tasks": (
         "tasks",
         "task",
+        "step",
         "output",
         "errors",
         "workflows",

@@ -1,4 +1,4 @@
-"""`quorate workflows`, `signal` and `send`, and the steps and tree that `quorate task` shows."""
+"""`quorate workflows`, `step`, `signal` and `send`, and the steps that `quorate task` shows."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from quorate.client.submissions import Submission
 from quorate.cluster.state_machine.step_values import BEGUN_PREFIX, DEPENDENCY_PREFIX
 from quorate.node.commands.calls import LOOKUPS_MAX, client_command, task_if_known, with_client
 from quorate.node.commands.listings import limit_options, note_more_groups
-from quorate.node.commands.options import client_options, json_value
+from quorate.node.commands.options import SECONDS_MAX, Number, client_options, json_value
 from quorate.node.commands.output import Row, as_json, print_table, truncated
 from quorate.node.commands.repeats import Filter
 from quorate.node.commands.task_flags import chosen_options, flags_except
@@ -52,6 +52,30 @@ async def list_waits(client: Client, *, wants_json: bool, **selection: Any) -> i
     if reply["others"]:
         advice = "add a filter, or list the tasks with `quorate tasks --status blocked --all`"
         note_more_groups(len(waits), tasks=reply["others"], otherwise=advice)
+    return 0
+
+
+@click.command("step")
+@click.argument("task_id", metavar="ID")
+@click.argument("name")
+@click.option(
+    "--wait-timeout",
+    type=Number(0, SECONDS_MAX),
+    help="Wait at most this many seconds; the exit status is 1 if the step has not completed.",
+)
+@client_command
+async def await_step(
+    client: Client, *, task_id: str, name: str, wait_timeout: float | None, **_output: bool
+) -> int:
+    """Print the newest result of a workflow's steps of this NAME as JSON, or wait for the first.
+
+    \b
+    Example: quorate step ID payment-url
+    """
+    try:
+        echo(as_json(await client.handle(task_id).step(name, timeout=wait_timeout)))
+    except (TimeoutError, TypeError) as error:
+        raise click.ClickException(str(error)) from None
     return 0
 
 

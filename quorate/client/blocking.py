@@ -108,6 +108,35 @@ class BlockingHandle(Generic[R]):
         """Wait until the task has ended and return its result, as `Handle.result` does."""
         return self._portal.run(self._original.result(timeout=timeout))
 
+    @overload
+    def step(
+        self,
+        name: str,
+        annotation: type[T],
+        *,
+        timeout: Duration | None = None,
+        newer: bool = False,
+    ) -> T: ...
+    @overload
+    def step(
+        self,
+        name: str,
+        annotation: object = ...,
+        *,
+        timeout: Duration | None = None,
+        newer: bool = False,
+    ) -> Any: ...
+    def step(
+        self,
+        name: str,
+        annotation: object = Any,
+        *,
+        timeout: Duration | None = None,
+        newer: bool = False,
+    ) -> Any:
+        """Return the newest result of the steps of this name, as `Handle.step` does."""
+        return self._portal.run(self._original.step(name, annotation, timeout=timeout, newer=newer))
+
     def output(
         self,
         *,

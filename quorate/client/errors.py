@@ -75,7 +75,7 @@ class TaskUnknown(RequestRefused):
 
 
 class TaskEnded(RequestRefused):
-    """The task has ended, so it takes no more signals."""
+    """The task has ended, so it takes no more signals, and an awaited step will not come."""
 
 
 class StepsFull(RequestRefused):

@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import inspect
 import logging
-from collections.abc import AsyncGenerator, AsyncIterator, Generator
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator
 from contextlib import aclosing
+from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, NoReturn, TypeVar, Unpack, cast, overload
 
 from quorate.client.current_run import waits
-from quorate.client.errors import NO_RESULTS, readable
+from quorate.client.errors import NO_RESULTS, TaskEnded, readable
 from quorate.client.filters import ResumeOptions
 from quorate.client.following import FINAL, OnGap, OnRestart, OnRewind, Page, changes, output_pages
 from quorate.client.signals import Signal
@@ -18,8 +19,10 @@ from quorate.cluster.errors import NotCommitted, OutcomeUnknown
 from quorate.conversion.annotations import Annotation, Misfit
 from quorate.conversion.encryption.envelopes import decrypt, opened
 from quorate.conversion.reports import UNDECLARED, Report, ReportTypes
+from quorate.conversion.results import ANYTHING, ResultType, of_hint
+from quorate.conversion.step_results import Lost, for_caller
 from quorate.protocol import types
-from quorate.protocol.wire.timestamps import Duration, seconds_to_wait
+from quorate.protocol.wire.timestamps import Duration, in_seconds, seconds_to_wait
 
 if TYPE_CHECKING:
     from quorate.client.client import Client
@@ -37,6 +40,8 @@ WAIT_SECONDS = 30.0  # How long one request waits on the server before it is rep
 STALE_READ_SECONDS = 5.0
 _STUCK = frozenset({"worker", "paused"})  # Values of `waiting_for` for tasks that may wait forever.
 LATE_SECONDS = 1.0  # Extra time for a response to arrive after the server's wait has ended.
+
+_FOREVER_SECONDS = 1e9
 
 # What Celery, Dramatiq, Taskiq, arq, RQ and futures call the attributes of a handle.
 _NAMES_ELSEWHERE = {
@@ -72,7 +77,7 @@ class Handle(Generic[R]):
         is_duplicate: whether the task existed before, so that no new one was created.
     """
 
-    __slots__ = ("_client", "_known_index", "_reports", "_returns", "id", "is_duplicate")
+    __slots__ = ("_client", "_known_index", "_reports", "_returns", "_seen", "id", "is_duplicate")
 
     def __init__(
         self,
@@ -90,6 +95,7 @@ class Handle(Generic[R]):
         self._client = client
         self._returns = returns
         self._reports = reports
+        self._seen: dict[str, int] | None = None  # The position of what `step` has returned.
 
     def __repr__(self) -> str:
         return f"<handle of task {self.id}>"
@@ -203,7 +209,7 @@ class Handle(Generic[R]):
         status, why = "has an unknown status", ""
         try:
             async with asyncio.timeout(timeout + LATE_SECONDS):
-                async for task in self._read_repeatedly(timeout):
+                async for task in _read_repeatedly(self._read_task, timeout):
                     if task["status"] in FINAL:
                         return task
                     status, why = f"is {task['status']}", _why_waiting(task)
@@ -211,16 +217,6 @@ class Handle(Generic[R]):
             message = f"task {self.id} {status} after {timeout:g} seconds{why}"
             raise TimeoutError(message) from error
         raise TimeoutError(f"task {self.id} {status} after {timeout:g} seconds{why}")
-
-    async def _read_repeatedly(self, seconds: float) -> AsyncIterator[types.Task]:
-        """Read the task at least once, and repeatedly until *seconds* have passed."""
-        loop = asyncio.get_running_loop()
-        until = loop.time() + seconds
-        left = max(0.0, seconds)
-        while left >= 0:
-            wait = min(left, WAIT_SECONDS)
-            yield await self._read_task(wait, patience_seconds=left - wait + LATE_SECONDS)
-            left = until - loop.time()
 
     async def _read_task(self, wait: float, *, patience_seconds: float | None = None) -> types.Task:
         """Wait up to *wait* seconds for the task to end, and return the task in any case.
@@ -325,6 +321,80 @@ class Handle(Generic[R]):
     async def _poll(self, name: str, parameters: Object, wait: float) -> Any:
         return await self._client.call(name, {"id": self.id, **parameters}, wait=wait)
 
+    @overload
+    async def step(
+        self,
+        name: str,
+        annotation: type[T],
+        *,
+        timeout: Duration | None = None,  # noqa: ASYNC109 - As in `result`.
+        newer: bool = False,
+    ) -> T: ...
+    @overload
+    async def step(
+        self,
+        name: str,
+        annotation: object = ...,
+        *,
+        timeout: Duration | None = None,  # noqa: ASYNC109 - As in `result`.
+        newer: bool = False,
+    ) -> Any: ...
+    async def step(
+        self,
+        name: str,
+        annotation: object = Any,
+        *,
+        timeout: Duration | None = None,  # noqa: ASYNC109 - As in `result`.
+        newer: bool = False,
+    ) -> Any:
+        """Return the newest result of the workflow's steps of this name, or wait for the first.
+
+        Args:
+            name: the name that the handler gives the step, after those of its scopes.
+            annotation: the type of the result. Without it, you get the JSON form.
+            timeout: how long to wait, in seconds or as a `timedelta`. None waits without a limit.
+            newer: wait for a newer result than the last that this handle has returned for *name*.
+
+        Raises:
+            TaskFailed, TaskCancelled, TaskExpired: the workflow has ended so, without this step.
+            TaskEnded: it has completed without this step.
+            TypeError: the result does not fit the type, or could not be saved.
+            TimeoutError: the step has not completed yet, or no node could be reached.
+            TaskUnknown: there is no task with this id, or it is no longer kept.
+        """
+        if isinstance(in_seconds(annotation), int | float):
+            raise TypeError(f"step {name!r} got {annotation!r} as its type: write timeout=…")
+        returns = ANYTHING if annotation is Any else of_hint(annotation)
+        seconds = _FOREVER_SECONDS if timeout is None else seconds_to_wait("timeout", timeout)
+        with waits.get()(self.id):
+            step = await self._newest_step(name, seconds, newer=newer)
+        if "result_bytes" in step:
+            step["result"] = await self._client.result(self.id, step=step["name"])
+        return _result_of_step(step, returns)
+
+    async def _newest_step(self, name: str, seconds: float, *, newer: bool) -> types.Step:
+        after = self._seen.get(name, 0) if newer and self._seen else 0
+        late = f"task {self.id} has no {'newer ' * bool(after)}result of the step {name!r}"
+        try:
+            async with asyncio.timeout(seconds + LATE_SECONDS):
+                if self._known_index is None and self._seen is None:  # As in `_output_pages`.
+                    self._pin_id(await self._client.call("task", {"id": self.id}))
+                seen = self._seen = {} if self._seen is None else self._seen
+                body = {"id": self.id, "name": name, "after": after}
+                read = partial(self._client.call, "newest_step", body)
+                async for reply in _read_repeatedly(read, seconds):
+                    if (step := reply["step"]) is not None:
+                        seen[name] = step["position"]
+                        return cast("types.Step", step)
+        except TaskEnded:
+            task = await self._client.call("task", {"id": self.id})
+            if error := NO_RESULTS.get(task["status"]):
+                raise error(task) from None
+            raise
+        except (NotCommitted, OutcomeUnknown, TimeoutError) as error:
+            raise TimeoutError(f"{late} after {seconds:g} seconds") from error
+        raise TimeoutError(f"{late} after {seconds:g} seconds")
+
     async def steps(self) -> list[types.Step]:
         """Return all steps of the task, in the order in which they were added."""
         return await self._client.steps(self.id)
@@ -407,6 +477,34 @@ class Handle(Generic[R]):
             from_step: the step, such as "reserve#1".
         """
         return await self._client.later_signals(self.id, from_step)
+
+
+async def _read_repeatedly(read: Callable[..., Awaitable[T]], seconds: float) -> AsyncIterator[T]:
+    """Make the long poll *read* at least once, and repeatedly until *seconds* have passed."""
+    loop = asyncio.get_running_loop()
+    until = loop.time() + seconds
+    left = max(0.0, seconds)
+    while left >= 0:
+        wait = min(left, WAIT_SECONDS)
+        yield await read(wait=wait, patience_seconds=left - wait + LATE_SECONDS)
+        left = until - loop.time()
+
+
+def _result_of_step(step: types.Step, returns: ResultType) -> Any:
+    saved, annotation = readable(step["result"]), returns.annotation
+    try:
+        if step["kind"] == "function":
+            return for_caller(saved, returns)
+        value = returns.read(saved if annotation.is_encrypted else opened(saved))
+        return (
+            value if returns is ANYTHING else annotation.with_unset(value, step.get("result_unset"))
+        )
+    except Lost as lost:
+        raise TypeError(
+            f"the result of step {step['name']!r} was not saved: {lost.args[1]}"
+        ) from None
+    except Misfit as error:
+        raise TypeError(f"step {step['name']!r} has completed, but the result {error}") from None
 
 
 def _why_waiting(task: types.Task) -> str:

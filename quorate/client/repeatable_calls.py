@@ -14,7 +14,7 @@ READS = frozenset({
     "schedules", "task", "task_events", "task_logs", "task_output", "task_path", "tasks",
     "steps", "watch_task", "worker", "workers", "buckets", "key", "keys", "read_keys", "subscribe",
     "later_signals", "maintenance", "operations", "waits", "audit", "erasure", "preview",
-    "resume_preview", "read_results",
+    "resume_preview", "read_results", "newest_step",
     "task_chunk", "statistics", "type_statistics", "tenant_statistics", "queue_statistics",
     "symptoms", "error_groups", "work_problems", "waiting_tasks", "worker_work",
     "encryption_rules", "issuer", "issuers", "time",

@@ -20,17 +20,20 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
+from functools import partial
 from numbers import Real
 from types import NoneType
 from typing import Any
 from uuid import UUID
 
 from quorate.conversion import classes, non_finite, unset_fields
-from quorate.conversion.encryption.envelopes import encrypt
-from quorate.conversion.results import ResultType, of_hint
+from quorate.conversion.annotations import Misfit
+from quorate.conversion.encryption.envelopes import encrypt, opened
+from quorate.conversion.results import ANYTHING, ResultType, of_hint
 from quorate.conversion.sizes import check_size
 from quorate.conversion.values import plain
 
@@ -131,6 +134,27 @@ def with_unset(form: Any, result: Any, returns: ResultType) -> dict[str, Any] | 
 def without_types(saved: Any) -> Any:
     """The plain form of a *saved* result."""
     return saved.get(_VALUE) if _has_types(saved) or has_classes(saved) else saved
+
+
+def for_caller(saved: Any, returns: ResultType) -> Any:
+    """Convert a *saved* result for a program that may lack its classes. Raises `Lost` too."""
+    check_present(saved)
+    clear = opened(saved)
+    if returns is ANYTHING:
+        return without_types(clear)
+    if has_classes(clear):
+        with suppress(Misfit):
+            if returns.shape.holds(value := of_classes(clear, returns)):
+                return value
+    read = (
+        returns.read
+        if clear is saved
+        else partial(returns.annotation.privately, returns.read_clear)
+    )
+    value = read(without_types(clear))
+    if without_types(clear) is not clear:
+        unset_fields.unset(value, clear.get(_UNSET))
+    return value
 
 
 def restored(saved: Any, returns: ResultType, read: Callable[[Any], Any]) -> Any:

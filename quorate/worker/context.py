@@ -123,6 +123,7 @@ class Context:
         on_progress: for a test, a function that gets each value of `progress`.
         on_checkpoint: the same for `checkpoint`.
         on_emit: the same for `emit`.
+        on_submit: the same for the `Submission` of each `submit`, which is not sent then.
     """
 
     # A worker sets each field itself, without the constructor: see `runs/contexts.py`.
@@ -149,6 +150,7 @@ class Context:
     on_progress: Callable[[Any], None] = ignore
     on_checkpoint: Callable[[Any], None] = ignore
     on_emit: Callable[[Any], None] = ignore
+    on_submit: Callable[[Submission[Any]], None] = ignore
     signals: Mapping[Any, Sequence[Any]] = field(default_factory=dict, repr=False)
     # Only the worker uses these. They are fields so that `dataclasses.replace` copies them.
     _is_origin: bool = field(default=True, repr=False, compare=False)
@@ -344,7 +346,7 @@ class Context:
         `StepFailed` after the last attempt has failed.
 
         Args:
-            name: a replay finds the saved result by this name. It may be used more than once.
+            name: any text, by which a replay finds the saved result. It may be used repeatedly.
             work: a synchronous or async function, a handler, or a `Submission`.
             *args: the arguments of the function or handler.
             **kwargs: its arguments by name.
@@ -362,6 +364,23 @@ class Context:
             ```
         """
         return (self._workflow or self._open_workflow()).step(name, work, args, kwargs)
+
+    @overload
+    def submit(self, name: str, task: Submission[Any], /) -> Step[str]: ...
+    @overload
+    def submit(
+        self, name: str, task: Submittable[P, Any], /, *args: P.args, **kwargs: P.kwargs
+    ) -> Step[str]: ...
+    def submit(self, name: str, task: Any, /, *args: Any, **kwargs: Any) -> Step[str]:
+        """Start a task once, and return its id. It is no child, so it outlives the workflow.
+
+        Args:
+            name: the step's name.
+            task: a handler, or a `Submission`.
+            *args: the handler's arguments.
+            **kwargs: its arguments by name.
+        """
+        return self._open_workflow().submit(name, task, args, kwargs)
 
     def sleep(self, name: str, duration: SleepTime, /) -> Step[None]:
         """Wait for some seconds, or until a time, without holding a worker.

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
+from quorate.cluster.state_machine.step_values import NAME_CHARACTERS_MAX, saved_name
 from quorate.conversion.annotations import short_repr
-
-STEP_NAME_CHARACTERS_MAX = 200
 
 
 def checked_types(name: str, former: Iterable[str]) -> tuple[str, ...]:
@@ -46,14 +45,19 @@ def checked_steps(name: str, renamed: Mapping[str, str | None] | None) -> dict[s
                 f"{owner} has {new!r} as a former and as a new name: map each former name to the"
                 " one that the code uses today"
             )
-    return dict(renamed)
+    return {saved_name(former): new and saved_name(new) for former, new in renamed.items()}
 
 
 def check_step_name(name: object, what: str) -> None:
-    """Raise `ValueError` unless a step or a patch may have this *name*."""
-    is_text = isinstance(name, str) and 0 < len(name) <= STEP_NAME_CHARACTERS_MAX
-    if not is_text or "#" in str(name) or ":" in str(name):
+    """Raise `ValueError` unless a step or a scope may have this *name*."""
+    if not (isinstance(name, str) and name):
+        raise ValueError(f"{what} must be a text that is not empty, not {short_repr(name)}")
+
+
+def check_plain_name(name: object, what: str) -> None:
+    """Raise `ValueError` unless a signal or a patch may have this *name*, which is not escaped."""
+    if not (isinstance(name, str) and name and saved_name(name) == name):
         raise ValueError(
-            f"{what} must have 1 to {STEP_NAME_CHARACTERS_MAX} characters, without '#' and ':',"
+            f"{what} must have 1 to {NAME_CHARACTERS_MAX} characters, without '#' and ':',"
             f" not {short_repr(name)}"
         )

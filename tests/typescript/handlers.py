@@ -109,6 +109,14 @@ async def ask(context: Context) -> Encrypted[str]:
     return f"{await context.signal(answer)} {await context.signal(code)}"
 
 
+@task("checkout")
+async def checkout(context: Context) -> None:
+    await context.step("https://pay#1", lambda: {"cents": Decimal("1.50")})
+    await context.step("status", str, "open")
+    await context.signal(answer)
+    await context.step("status", str, "paid")
+
+
 @task("parent")
 async def parent(context: Context, word: Encrypted[str]) -> Encrypted[str]:
     return await context.step("shout", node_handlers.shout, word)

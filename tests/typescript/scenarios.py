@@ -92,6 +92,14 @@ def scenarios(directory):
             (["signal", "answer", 42, "a"], None),
             (["signal", "answer", 43, "c"], {"refused": "task_ended"}),
         ],
+        "steps": [
+            (["submit", "checkout", {}, {}], "new"),
+            (["step", "https://pay#1", False], {"cents": "1.50"}),
+            (["step", "status", True], "open"),
+            (["signal", "answer", 42, "a"], None),
+            (["step", "status", True], "paid"),
+            (["step", "status", True], {"refused": "task_ended"}),
+        ],
         "cancelling": [
             (["submit", "parked", {}, {}], "new"),
             (["cancel"], "cancelled"),
@@ -177,6 +185,9 @@ class InPython:
 
     def signal(self, name, data, signal_id):
         self.handle.signal(getattr(handlers, name), data, id=signal_id)
+
+    def step(self, name, newer):
+        return self.handle.step(name, newer=newer)
 
     def cancel(self):
         return self.handle.cancel()["status"]

@@ -39,6 +39,7 @@ const STEPS: Record<string, (...given: any[]) => Promise<unknown>> = {
 	},
 	result: () => handle.result(),
 	signal: (name, data, id) => handle.signal(name, data, { id }),
+	step: (name, newer) => handle.step(name, { newer }),
 	cancel: () => handle.cancel(),
 	retry: async () => void (await handle.retry()),
 };

@@ -147,6 +147,16 @@ export class TaskType {
 		}
 	}
 
+	/** A step's result in its JSON form. A function's may be saved together with its classes. */
+	async readStep(saved: Plain, isOfFunction: boolean): Promise<Plain> {
+		const clear = await this.#keys.decrypt(saved);
+		if (!isOfFunction || !isMembers(clear)) return clear;
+		if ("$placeholder" in clear) {
+			throw new InvalidValue(`the result of the step was not saved: ${clear.$reason}`);
+		}
+		return "$classes" in clear || "$types" in clear ? (clear.$value ?? null) : clear;
+	}
+
 	/** The data of a child whose parent has encrypted what has no type, and its `argument`. */
 	async #unsealed(sealed: Members): Promise<[Plain, string | null]> {
 		const { [UNTYPED]: envelope = null, [MARK]: _, ...kept } = sealed;

@@ -12,7 +12,7 @@ import {
 } from "./errors.js";
 import type { Caller } from "./failover.js";
 import { newId } from "./ids.js";
-import type { Members } from "./msgpack.js";
+import type { Members, Plain } from "./msgpack.js";
 import type { Operation, Request } from "./requests.js";
 import { only } from "./settings.js";
 import type { Status, Task } from "./tasks.js";
@@ -54,6 +54,12 @@ export interface ResumeOptions extends Abortable {
 	alone?: boolean;
 }
 
+export interface StepOptions extends Abortable {
+	/** Wait for a newer result than the last that this handle has returned for the name. */
+	newer?: boolean;
+}
+
+type SavedStep = { name: string; kind: string; position: number; result: Plain };
 type SignalOptions = Abortable & { id?: string };
 type SignalArguments<Data> = null extends Data
 	? [data?: Sendable<Data>, options?: SignalOptions]
@@ -84,6 +90,7 @@ export class Handle<T extends TaskTypes = AnyTask> {
 	#caller: Caller;
 	#type: TaskType;
 	#isConfirmed: boolean; // Whether the task is known to have this type.
+	#seen = new Map<string, number>(); // The position of what `step` has returned for each name.
 
 	/** Use `Client.submit` or `Client.handle`. */
 	constructor(caller: Caller, type: TaskType, id: string, receipt?: { isDuplicate: boolean }) {
@@ -169,6 +176,22 @@ export class Handle<T extends TaskTypes = AnyTask> {
 		}
 	}
 
+	/**
+	 * Return the newest result of the workflow's steps of this name in its JSON form, or wait for
+	 * the first. If the workflow ends without it, this throws what `result` throws, or else
+	 * `RequestRefused` with the code `task_ended`.
+	 */
+	async step<Result = unknown>(name: string, options: StepOptions = {}): Promise<Result> {
+		const { signal, newer } = only(options, "signal", "newer");
+		await this.#confirmType(signal);
+		const step = await this.#newestStep(name, (newer && this.#seen.get(name)) || 0, signal);
+		this.#seen.set(name, step.position);
+		if ("result_bytes" in step) {
+			step.result = await this.#call("task_value", { of: "result", step: step.name }, { signal });
+		}
+		return (await this.#type.readStep(step.result, step.kind === "function")) as Result;
+	}
+
 	/** Send a signal to the workflow. It is stored once; give it an `id` to repeat it yourself. */
 	async signal<Name extends keyof T["signals"] & string>(
 		name: Name,
@@ -216,6 +239,24 @@ export class Handle<T extends TaskTypes = AnyTask> {
 		while (true) {
 			const task = await this.#task(poll(signal));
 			if (hasEnded(task.status)) return task;
+		}
+	}
+
+	async #newestStep(name: string, after: number, signal?: AbortSignal): Promise<SavedStep> {
+		try {
+			while (true) {
+				const reply = this.#call<{ step: SavedStep | null }>(
+					"newest_step",
+					{ name, after },
+					poll(signal),
+				);
+				const { step } = await reply;
+				if (step !== null) return step;
+			}
+		} catch (error) {
+			const hasEnded = error instanceof RequestRefused && error.code === "task_ended";
+			if (hasEnded) throwIfNoResult(await this.#task({ signal }));
+			throw error;
 		}
 	}
 

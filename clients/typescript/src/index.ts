@@ -21,5 +21,6 @@ export type {
 	Handle,
 	OutputOptions,
 	ResumeOptions,
+	StepOptions,
 } from "./handle.js";
 export type { Status, SubmitOptions, Task } from "./tasks.js";

@@ -11,6 +11,7 @@ export const ROUTES = {
 	task_value: "GET /tasks/{id}/{of}", // Only over HTTP.
 	task_output: "GET /tasks/{id}/output",
 	watch_task: "GET /tasks/{id}/watch",
+	newest_step: "GET /tasks/{id}/steps/newest",
 	signal: "POST /tasks/{task_id}/signals/{name}",
 	cancel: "DELETE /tasks/{id}",
 	resume: "POST /tasks/{id}/resume",

@@ -101,12 +101,13 @@ def _collect(
             size += len(step.name) + (large or outcome_size(step.outcome))
             if views and size > PAGE_BYTES_MAX:
                 break
-            views.append(_view(state, task, step))
+            views.append(view(state, task, step))
         change += 1
     return change
 
 
-def _view(state: State, task: Task, step: Step) -> StepView:
+def view(state: State, task: Task, step: Step) -> StepView:
+    """A copy of *step*."""
     offset_ms = state.calendar_offset_ms
     outcome = step.outcome or _NO_OUTCOME
     attempts = step.attempts or NO_ATTEMPTS

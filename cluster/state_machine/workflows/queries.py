@@ -16,6 +16,9 @@ from quorate.cluster.state_machine.step_values import (
     BATCH_STEPS_MAX,
     StepCursor,
     StepPage,
+    StepStatus,
+    StepView,
+    base_of,
 )
 from quorate.cluster.state_machine.tasks import later_signals, retries, step_pages
 
@@ -34,6 +37,41 @@ def get_steps(state: State, query: GetSteps) -> StepPage | None:
     """The next page of the steps, if the task exists."""
     task = lookups.read_task(state, query.task_id)
     return None if task is None else step_pages.page_after(state, task, query.after, query.limit)
+
+
+class NewestStep(NamedTuple):
+    """A task's status, and its step if there is one."""
+
+    queue: str
+    status: str
+    step: StepView | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class GetNewestStep(Query[NewestStep | None]):
+    """The use of a name that has completed last; None if the task does not exist."""
+
+    task_id: str
+    name: str
+    after: int = 0  # A position. Restarts and resumes do not lower those of later steps.
+
+
+@answers(GetNewestStep, scope=no_queue, hides=Hides.RESULT)
+def get_newest_step(state: State, query: GetNewestStep) -> NewestStep | None:
+    """Search from the newest change back to the position `after`."""
+    task = lookups.read_task(state, query.task_id)
+    if task is None:
+        return None
+    steps = steps_of(task)
+    changes = [] if steps is None else steps.changes
+    for place in range(len(changes), 0, -1):
+        step = changes[place - 1]  # A step is listed at its start too, which does not count.
+        if step.changed == place and step.status is StepStatus.COMPLETED:
+            if step.position <= query.after:
+                break
+            if base_of(step.name) == query.name:
+                return NewestStep(task.spec.queue, task.status, step_pages.view(state, task, step))
+    return NewestStep(task.spec.queue, task.status)
 
 
 class LaterSignals(NamedTuple):

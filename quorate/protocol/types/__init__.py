@@ -132,7 +132,15 @@ from quorate.protocol.types.statistics import (
     VersionFigures,
     Window,
 )
-from quorate.protocol.types.steps import Sent, Signalled, Step, StepKind, StepPage, StepStatus
+from quorate.protocol.types.steps import (
+    NewestStep,
+    Sent,
+    Signalled,
+    Step,
+    StepKind,
+    StepPage,
+    StepStatus,
+)
 from quorate.protocol.types.store import (
     Bucket,
     BucketCleared,
@@ -292,6 +300,7 @@ __all__ = [
     "Messages",
     "MovedTask",
     "NamedCount",
+    "NewestStep",
     "Node",
     "NodeRole",
     "Nodes",

@@ -86,6 +86,10 @@ class StepPage(TypedDict):
     cluster_full: NotRequired[Annotated[bool, "Present if the run may begin no further step."]]
 
 
+class NewestStep(TypedDict):
+    step: Annotated[Step | None, "Null if no such step has completed by the end of the wait."]
+
+
 class Signalled(TypedDict):
     step: Annotated[str, "The step that stores the signal, such as `signal:approved#1`."]
     duplicate: NotRequired[Annotated[Literal[True], "The signal had already been stored."]]

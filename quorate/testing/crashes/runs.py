@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, cast
 
 from quorate.client.current_run import pooled_origin
 from quorate.client.locks import LOCK_WAIT
-from quorate.cluster.state_machine.step_values import CLEANUP
+from quorate.cluster.state_machine.step_values import CLEANUP, base_of
 from quorate.cluster.system.clocks import monotonic_seconds
 from quorate.testing.crashes.holdings import Holdings
 from quorate.testing.crashes.points import Call, Fault, Line, Moment, Untried
@@ -29,7 +29,6 @@ from quorate.testing.node import Node
 from quorate.worker.context import Context, ignore
 from quorate.worker.executor import ENDED
 from quorate.worker.outcomes import GivenBack
-from quorate.worker.steps.core.journal import base_of
 from quorate.worker.steps.core.replay import Replay
 from quorate.worker.steps.interpreter import compensation
 from quorate.worker.steps.kinds import Part, Single, Wait

@@ -58,6 +58,7 @@ def context_of(
     context.on_progress = reporter.on_progress
     context.on_checkpoint = reporter.on_checkpoint
     context.on_emit = ignore if output is None else output.emit
+    context.on_submit = ignore
     context.items = ()
     context._is_origin = True
     context.signals = _NO_SIGNALS

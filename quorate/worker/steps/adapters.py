@@ -13,6 +13,7 @@ from functools import cached_property
 from typing import Any, NoReturn
 
 from quorate.cluster.errors import EncryptionError
+from quorate.cluster.state_machine import step_values
 from quorate.cluster.state_machine.step_values import (
     BEGUN_PREFIX,
     NOTE_PREFIX,
@@ -26,7 +27,6 @@ from quorate.conversion.encryption.envelopes import decrypt
 from quorate.conversion.reports import ReportTypes
 from quorate.worker.context import Context, NotStarted
 from quorate.worker.steps import conditions, workflow
-from quorate.worker.steps.core import journal
 from quorate.worker.steps.core.journal import Saved, is_explicit_step
 from quorate.worker.steps.errors import SavedError
 from quorate.worker.steps.interpreter import blocks
@@ -37,7 +37,7 @@ from quorate.worker.steps.shells.event_loop import AsyncioShell
 from quorate.worker.steps.step import Step
 
 checked_options, sleep_fields = workflow.checked_options, workflow.sleep_fields
-base_of, on_nested_step = journal.base_of, functions.on_nested_step
+base_of, on_nested_step = step_values.base_of, functions.on_nested_step
 working_at_exit = blocks.working_at_exit
 Objection = conditions.Objection
 

@@ -12,8 +12,8 @@ from quorate.worker.context import GiveUp
 _IN_FUNCTION = "do it in a step's function, as in"
 _FORMS = {
     "task": (
-        'make it a child, as in context.step("NAME", handler, …), or send it in a step\'s'
-        " function, with using(idempotency_key=context.step_key), and return at most its `.id`"
+        'make it a child, as in context.step("NAME", handler, …), or if the workflow need not wait'
+        ' for it, await context.submit("NAME", handler, …)'
     ),
     "signal": f"{_IN_FUNCTION} handle.signal(…, id=context.step_key)",
     "message": f"{_IN_FUNCTION} handler.inbox(…).send(…, id=context.step_key)",

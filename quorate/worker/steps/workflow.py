@@ -27,6 +27,7 @@ from quorate.cluster.state_machine.step_values import (
     DEPENDENCY_PREFIX,
     PATCH_PREFIX,
     STEPS_MAX,
+    saved_name,
 )
 from quorate.conversion import classes, placeholders, results
 from quorate.conversion.annotations import short_repr, tolerates_changes
@@ -41,10 +42,10 @@ from quorate.runtime.mistakes import suggestion
 from quorate.worker.context import Context, GiveUp, NotStarted
 from quorate.worker.handler import Handler
 from quorate.worker.kept_values import kept_with_size
-from quorate.worker.renames import check_step_name
+from quorate.worker.renames import check_plain_name, check_step_name
 from quorate.worker.retry import SECONDS_MAX
 from quorate.worker.session.actions import Object
-from quorate.worker.steps import conditions, effects, secret_names
+from quorate.worker.steps import conditions, effects, secret_names, submitting
 from quorate.worker.steps.core.replay import Replay
 from quorate.worker.steps.errors import is_saved
 from quorate.worker.steps.interpreter import compensation
@@ -194,10 +195,7 @@ class Workflow:
 
     def step(self, name: str, work: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Part:
         """Create the step of a function or a child."""
-        name = self.scoped(name)
-        for check in step_checks:
-            if self.engine is not None and not self.is_in_step and (mistake := check()):
-                self.reject(GiveUp(f"the step {name!r} {mistake}"))
+        name = self._allowed(name)
         # Check the class, because a mock has every attribute.
         if type(work) is not FunctionType and (
             type(work) is Submission or hasattr(type(work), "submission")
@@ -216,6 +214,27 @@ class Workflow:
                 f"step {name!r} needs a function, a @task handler or a Submission, not"
                 f" {short_repr(work)}: {advice}"
             )
+        self.replay.unawaited[step] = None
+        return step
+
+    def submit(self, name: str, work: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Part:
+        """Create a step that submits a task. Its inputs are compared as those of a child."""
+        name = self._allowed(name)
+        if type(work) is Submission and not (args or kwargs):
+            submission = work
+        elif hasattr(type(work), "submission"):
+            submission = work.submission(*args, **kwargs)
+        else:
+            raise TypeError(
+                f"step {name!r} needs a @task handler and its arguments, or a Submission, not"
+                f" {short_repr(work)}"
+            )
+        if submission.options.get("id") is not None:
+            raise ValueError(f"step {name!r} chooses the id of its task: remove the option 'id'")
+        step = Single(self, self._number(name), "function", results.of_hint(str))
+        step.call = (work, args, kwargs) if isinstance(work, Handler) else (submission, (), {})
+        self._add(step)
+        step.given, step.call = step.call, (submitting.submit, (step, submission), {})
         self.replay.unawaited[step] = None
         return step
 
@@ -238,7 +257,7 @@ class Workflow:
 
     def patched(self, name: str) -> Part:
         """Return the answer for a patch. Each call with this *name* gets the same step."""
-        check_step_name(name, "a patch's name")
+        check_plain_name(name, "a patch's name")
         check_caller(self.replay, PATCH_PREFIX + name)
         with self.lock:
             patch = self._patches.setdefault(name, Patch(self, PATCH_PREFIX + name))
@@ -310,6 +329,14 @@ class Workflow:
             watch(key)
         return key
 
+    def _allowed(self, name: str) -> str:
+        """*name* in the caller's scope, if the caller may begin a function or a child now."""
+        name = self.scoped(name)
+        for check in step_checks:
+            if self.engine is not None and not self.is_in_step and (mistake := check()):
+                self.reject(GiveUp(f"the step {name!r} {mistake}"))
+        return name
+
     def _number(self, name: str, prefix: str = "") -> str:
         """Count a use of *name*, and return the step's full name, such as `charge#1`.
 
@@ -317,11 +344,15 @@ class Workflow:
         far, so this also notes that a retry must keep them.
         """
         check_caller(self.replay, name)
+        if not isinstance(name, str):
+            raise TypeError(f"the first argument must be the step's name, not {short_repr(name)}")
+        (check_plain_name if prefix else check_step_name)(name, "a step's name")
+        given, name = name, saved_name(name)
         with self.lock:
             if self.replay.unhandled and not prefix and not self.is_harmless():
                 self.replay.keep_failures()
-            if self.replay.secrets.declared:
-                self._check_secrecy(name)
+            if self.replay.secrets.declared and f"{name}#1" not in self.replay.saved:
+                self._check_secrecy(given)
             try:
                 numbered = self._branches.number(name, self._branches.current(), prefix)
             except GiveUp as mistake:
@@ -332,9 +363,7 @@ class Workflow:
                 self.reject(GiveUp(f"the handler uses the step name {name!r}, but {advice}"))
             return numbered
 
-    def _check_secrecy(self, name: object) -> None:
-        if not isinstance(name, str) or f"{name}#1" in self.replay.saved:
-            return
+    def _check_secrecy(self, name: str) -> None:
         if mistake := secret_names.mistake_in(name, self, self._branches.names):
             self.reject(mistake)
 

@@ -84,6 +84,7 @@ class World:
             "emit": leased | {"offset": 0, "values": [1]},
             "keep_logs": leased | {"offset": 0, "lines": [LINE]},
             "complete_batch": {"results": [leased | {"id": self.task}]},
+            "newest_step": {"name": "s"},
             "later_signals": {"from": "s"},
             "preview": {"action": "cancel", "ids": self.task},
             "task_chunk": {"of": "data", "number": 0},

@@ -184,6 +184,7 @@ REQUESTS = {
     **same(each_task(), "task task_events task_path task_logs task_output watch_task steps"),
     **same(each_task(), "cancel delete_task retry resume resume_preview"),
     **same(each_task(), "run_now wake retry_dead_letter delete_dead_letter"),
+    "newest_step": each_task(name="child"),
     "later_signals": each_task(**{"from": "child#1"}),
     "task_chunk": each_task(of="data", number=0),
     "signal": each_task("task_id", name="go"),

@@ -192,3 +192,11 @@ async def test_a_setting_that_would_record_nothing_is_refused(tmp_path, value, m
     done = CliRunner().invoke(node.node, [*words, "--audit-reads-by", value])
 
     assert message in done.output
+
+
+async def test_a_steps_result_is_recorded(person, marked):
+    ann, task_id = person(queues=[marker("queue")]), marked.tasks["blocked"]
+
+    status, _ = await ann.get(f"/tasks/{task_id}/steps/newest?name={marker('step')}")
+
+    assert (status, ann.records) == (200, [("read_task", task_id)])

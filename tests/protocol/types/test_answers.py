@@ -85,6 +85,7 @@ async def use_a_worker(client):
     await client.signal(task, "go", id="once")
     await client.steps(task)
     await client.steps_page(task)
+    await client.call("newest_step", {"id": task, "name": "a"})
     await client.restart(*await leased(), "checkpoint")
     await client.release(*await leased())
     await failed()

@@ -43,7 +43,7 @@ def test_a_submission_before_a_step_fails_the_task_for_good(quorate_cluster, pla
 
     assert (ended["status"], ended["deliveries"], mails()) == ("failed", place + 1, 1)
     assert "the task 'mail' outside a step" in ended["error"]
-    assert "idempotency_key=context.step_key" in ended["error"]
+    assert "context.submit(" in ended["error"]
 
 
 def test_a_submission_after_the_last_step_is_sent_once(quorate_cluster):

@@ -18,6 +18,7 @@ FAILURES = "docs/workflows/failures.md"
 PAGES = [
     "docs/workflows/first-workflow.md",
     "docs/workflows/signals.md",
+    "docs/workflows/asking.md",
     CHILDREN,
     FAILURES,
     "docs/reference/workflows.md",
@@ -55,7 +56,7 @@ def page(monkeypatch):
             raise ValueError("the parcel is too large")
         return recording("ship")()
 
-    names = ("reserve", "release", "ask_manager", "remind", "alert", "print_label")
+    names = ("reserve", "release", "ask_manager", "remind", "alert", "print_label", "payment_page")
     service = SimpleNamespace(charge=charge, stream=stream, **{n: recording(n) for n in names})
     service.ship, service.Declined = ship, ValueError
     service.refund = service.void = service.recall = lambda _order_id: None
@@ -290,3 +291,19 @@ def test_only_a_resume_with_new_keys_changes_the_key(quorate_cluster, page, comm
             command_line.run(*shlex.split(line, comments=True)[1:], QUORATE_URL=quorate_cluster.url)
         settle(quorate_cluster)
         assert len(page.keys) == keys
+
+
+@pytest.mark.slow
+def test_the_checkout_and_the_approval_answer_their_callers(page, quorate_cluster):
+    quorate_cluster.serve(page.check_out, page.decide)
+    client = BlockingClient()
+
+    task_id, link = page.on_buy(7)
+    statuses = page.statuses_of(client, task_id)
+    assert (link, next(statuses)) == ("payment_page", "waiting for your payment")
+    client.signal(task_id, "paid")
+    assert list(statuses) in (["packing", "shipped"], ["shipped"])
+
+    task_id = page.decide.submit(500).id
+    assert page.on_approve(client, task_id, 100).startswith("refused")
+    assert page.on_approve(client, task_id, 500) == "approved"

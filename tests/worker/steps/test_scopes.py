@@ -92,11 +92,11 @@ def test_a_child_that_a_test_calls_is_outside_the_scope():
         assert (step.name, step.result()) == ("a/child#1", "pause#1")
 
 
-@pytest.mark.parametrize("name", ["", "a#1", "a:b", "a" * 201, 7])
+@pytest.mark.parametrize("name", ["", 7])
 def test_an_invalid_name_is_refused_for_a_scope_and_inside_one(name):
     context = Context()
 
-    with pytest.raises(ValueError, match="a scope's name must have"), context.scope(name):
+    with pytest.raises(ValueError, match="a scope's name must be a text"), context.scope(name):
         pass
     with pytest.raises((TypeError, ValueError), match="step's name"), context.scope("a"):
         context.sleep(name, 0)

@@ -40,11 +40,6 @@ def is_explicit_step(name: str) -> bool:
     return is_handler_step(name) and not name.startswith(TIMER_PREFIX)
 
 
-def base_of(name: str) -> str:
-    """The name of a step without its number."""
-    return name.rpartition("#")[0] or name
-
-
 def is_resumed(page: Object | None) -> bool:
     """Whether the *page* of a lease shows that an earlier run has come to a step."""
     if page is None:

@@ -12,13 +12,13 @@ from collections.abc import Iterable
 from typing import Any
 
 from quorate.cluster.errors import EncryptionError
-from quorate.cluster.state_machine.step_values import AFTER_FAILURE, CANCEL, STEPS_MAX
+from quorate.cluster.state_machine.step_values import AFTER_FAILURE, CANCEL, STEPS_MAX, base_of
 from quorate.conversion.results import ResultType
 from quorate.conversion.scrubbing import NO_RUN
 from quorate.worker.context import GiveUp, NotStarted
 from quorate.worker.session.actions import Object
 from quorate.worker.steps.core import saved_results
-from quorate.worker.steps.core.journal import Journal, base_of
+from quorate.worker.steps.core.journal import Journal
 from quorate.worker.steps.core.phases import Event, Phases
 from quorate.worker.steps.core.unsaved import Backlog, Unsaved
 from quorate.worker.steps.errors import SavedError

@@ -11,9 +11,7 @@ from collections.abc import Iterable
 from contextvars import ContextVar
 from typing import Any
 
-from quorate.conversion.annotations import short_repr
 from quorate.worker.context import GiveUp
-from quorate.worker.renames import STEP_NAME_CHARACTERS_MAX, check_step_name
 
 _DEPTH_MAX = 32  # The thread of a pool is a new branch in each run that it serves.
 
@@ -76,17 +74,11 @@ class Branches:
         """Count a use of *name*, and return the full name of its step.
 
         Raises:
-            TypeError, ValueError: the name is invalid.
             GiveUp: another branch uses it too.
         """
-        if not isinstance(name, str):
-            raise TypeError(f"the first argument must be the step's name, not {short_repr(name)}")
-        key = prefix + name[: STEP_NAME_CHARACTERS_MAX + 1]  # A huge name is refused, not copied.
+        key = prefix + name
         count, last_branch, last_use = self._names.get(key, (0, branch, 0))
-        # A known key needs no check, unless a name with ":" only looks like a prefixed one.
-        if count == 0 or ":" in name:
-            check_step_name(name, "a step's name")
-        elif last_branch is not branch and branch.races_with(other=last_branch, used=last_use):
+        if last_branch is not branch and branch.races_with(other=last_branch, used=last_use):
             # 1. Two branches use one name, and the first to come gets the number 1.
             # 2. In a replay the other may come first, and would get that step's result.
             raise GiveUp(

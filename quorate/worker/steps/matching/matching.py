@@ -19,6 +19,7 @@ from quorate.cluster.state_machine.step_values import (
     BEGUN_PREFIX,
     CLEANUP,
     RETRIES_FROM,
+    base_of,
 )
 from quorate.conversion.encryption.keys import Key, key_of
 from quorate.worker.context import GiveUp
@@ -26,7 +27,6 @@ from quorate.worker.handler import Handler
 from quorate.worker.session.actions import Object
 from quorate.worker.steps.core.journal import (
     Journal,
-    base_of,
     is_explicit_step,
     is_handler_step,
 )
@@ -259,7 +259,7 @@ class Matching:
         if step.inputs is not None:
             step.inputs = self._form(step, step.inputs)
         digest = step.inputs
-        if step.kind == "task" and step.inputs is not None:
+        if step.kind != "sleep" and step.inputs is not None:
             self._use_former_type(step)
         if step.inputs is not None and (self._journal.newest or self._journal.resumable):
             self._use_former_fields(step, step.inputs)
@@ -327,7 +327,7 @@ class Matching:
 
     def _use_former_type(self, child: Single) -> None:
         """If *child* was saved with a former name of its type, compare it by that name."""
-        handler, args, kwargs = child.call
+        handler, args, kwargs = child.given or child.call
         if not isinstance(handler, Handler):
             return
         for name in handler.former_names:

@@ -16,9 +16,10 @@ from quorate.cluster.state_machine.step_values import (
     BEGUN_PREFIX,
     CANCEL,
     RETRIES_FROM,
+    base_of,
     signal_step,
 )
-from quorate.worker.steps.core.journal import Journal, base_of
+from quorate.worker.steps.core.journal import Journal
 from quorate.worker.steps.core.phases import Phases
 from quorate.worker.steps.kinds import Single, StepsChanged
 

@@ -12,11 +12,10 @@ from functools import partial
 from types import FunctionType
 from typing import Any
 
-from quorate.cluster.state_machine.step_values import COPIES_BYTES_MAX
+from quorate.cluster.state_machine.step_values import COPIES_BYTES_MAX, base_of
 from quorate.conversion.copies import SCALARS
 from quorate.runtime import once
 from quorate.worker.context import GiveUp
-from quorate.worker.steps.core.journal import base_of
 from quorate.worker.steps.kinds import Call, Single
 from quorate.worker.steps.plain_data import Copier, differs
 from quorate.worker.steps.running.binding import Binding, RunningCode

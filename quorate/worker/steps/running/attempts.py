@@ -15,6 +15,7 @@ from threading import Thread
 from typing import TYPE_CHECKING, Any, cast
 
 from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
+from quorate.cluster.state_machine.step_values import base_of
 from quorate.cluster.system.clocks import monotonic_seconds
 from quorate.worker.context import GiveUp
 from quorate.worker.exceptions import log_failure
@@ -27,7 +28,6 @@ from quorate.worker.outcomes import (
 )
 from quorate.worker.retry import Retry
 from quorate.worker.session.actions import Object
-from quorate.worker.steps.core.journal import base_of
 from quorate.worker.steps.interpreter import blocks
 from quorate.worker.steps.kinds import Part, Single, Wait
 from quorate.worker.steps.running.functions import Ended, FunctionRun, call_on, failure_fields

@@ -15,13 +15,13 @@ from concurrent.futures import Future
 from functools import partial
 from typing import Any, Literal, NoReturn, Protocol, cast
 
-from quorate.cluster.state_machine.step_values import CANCEL, CLEANUP
+from quorate.cluster.state_machine.step_values import CANCEL, CLEANUP, base_of
 from quorate.worker.context import Context, GiveUp, NotStarted
 from quorate.worker.kept_values import kept, kept_checkpoint
 from quorate.worker.outcomes import Suspended
 from quorate.worker.session.actions import Object
 from quorate.worker.session.output import OfStep
-from quorate.worker.steps.core.journal import Journal, base_of, is_resumed
+from quorate.worker.steps.core.journal import Journal, is_resumed
 from quorate.worker.steps.core.replay import AT_ONCE
 from quorate.worker.steps.interpreter import blocks
 from quorate.worker.steps.kinds import Part, StepsChanged

@@ -115,6 +115,7 @@ class BareShell:
             tenant=task.get("tenant", parent.tenant),
             resources=parent.resources,
             signals=parent.signals,
+            on_submit=parent.on_submit,
         )
         if task.get("forward_output"):
             context.on_emit = parent.on_emit

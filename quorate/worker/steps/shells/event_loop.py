@@ -12,10 +12,9 @@ import math
 from collections.abc import Generator
 from typing import Any, NoReturn, cast
 
-from quorate.cluster.state_machine.step_values import CLEANUP
+from quorate.cluster.state_machine.step_values import CLEANUP, base_of
 from quorate.worker.context import GiveUp, NotStarted
 from quorate.worker.retry import Retry
-from quorate.worker.steps.core.journal import base_of
 from quorate.worker.steps.core.wait_order import Order
 from quorate.worker.steps.errors import is_saved
 from quorate.worker.steps.interpreter import blocks, compensation

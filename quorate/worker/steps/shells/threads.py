@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import threading
 
+from quorate.cluster.state_machine.step_values import base_of
 from quorate.runtime.thread_frames import current_frames
-from quorate.worker.steps.core.journal import base_of
 from quorate.worker.steps.interpreter import blocks, compensation
 from quorate.worker.steps.running.engine import Engine
 from quorate.worker.steps.running.waiters import Waiter

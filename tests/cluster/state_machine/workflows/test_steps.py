@@ -18,7 +18,7 @@ from quorate.cluster.state_machine.workflows.commands import (
     Signal,
     Suspend,
 )
-from quorate.cluster.state_machine.workflows.queries import GetSteps
+from quorate.cluster.state_machine.workflows.queries import GetNewestStep, GetSteps
 from quorate.cluster.state_machine.workflows.runs import READERS_MAX
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.workflows.conftest import (
@@ -311,3 +311,19 @@ def test_a_token_needs_the_queues_of_the_children_that_it_adds():
 
     assert scope(AddSteps("a", 1, ())) == (UsesTask("a"),)
     assert scope(AddSteps("a", 1, (), children)) == (UsesTask("a"), AddsTasks(children))
+
+
+def test_the_newest_result_of_a_name_follows_a_position_through_restarts(driver):
+    def newest(after=0):
+        found = driver.machine.answer(GetNewestStep("a", "x", after))
+        return found and found.step and (found.step.result, found.step.position)
+
+    assert newest() is None
+    driver.start("a")
+    assert newest() is None
+    driver.add("a", saved("x#1", b"1"), saved("x#2", b"2"), failed("x#3"), saved("y#1"))
+    assert (newest(), newest(1), newest(2)) == ((b"2", 2), (b"2", 2), None)
+    driver.restart("a")
+    driver.start("a")
+    driver.add("a", saved("x#1", b"3"))
+    assert newest(2) == (b"3", 5)
