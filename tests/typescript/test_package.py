@@ -134,7 +134,7 @@ def compare_clients(runtime, client, tmp_path, newer=()):
 
 @pytest.mark.integration
 def test_a_released_client_gives_what_the_scenarios_expect(released, client, tmp_path):
-    compare_clients(released, client, tmp_path, ["added limits"])
+    compare_clients(released, client, tmp_path, ["added limits", "steps"])
 
 
 def test_a_released_worker_passes_generated_values_on(released, client, values):
@@ -153,7 +153,7 @@ def test_released_programs_and_generated_files_work_with_this_package(
     upgraded.build(released.project.root, archive=project.archive)
     runtime = Runtime(upgraded, "node24", urls)
 
-    compare_clients(runtime, client, tmp_path, ["added limits"])  # The release lacks its task.
+    compare_clients(runtime, client, tmp_path, ["added limits", "steps"])  # The release lacks its task.
     test_a_released_worker_passes_generated_values_on(runtime, client, values)
 
 
