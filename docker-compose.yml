@@ -127,7 +127,7 @@ services:
     scale: 3
     environment:
       QUORATE_URL: http://node1:5000,http://node2:5000,http://node3:5000
-      QUORATE_SLOTS: ${QUORATE_SLOTS:-4}
+      QUORATE_SLOTS: ${QUORATE_SLOTS:-}
     # Workers wait for a quorum by themselves, so they do not need healthy nodes to start.
     depends_on: [node1, node2, node3]
     networks: [http]

@@ -12,6 +12,7 @@ CELERY_MESSAGE: Final = "celery.message"  # The type of Celery's messages that n
 PRIORITY_MAX: Final = 9
 WORKER_QUEUES_MAX: Final = 1_000
 WORKER_TYPES_MAX: Final = 1_000
+ASYNC_SLOTS = 100  # So many tasks of a worker's `async_types` need none of its slots.
 BATCH_TASKS_MAX: Final = 1_000  # In one request.
 BATCH_SIZE_MAX: Final = 1_000
 BATCH_WAIT_SECONDS_MAX: Final = 3_600

@@ -365,3 +365,5 @@ WAITING_RUNS_FROM: Final = 12
 NEXT_PAGES_FROM: Final = 12
 # A new task whose submission or type says `max_attempts=1` starts at most once (`at_most_once.py`).
 AT_MOST_ONCE_FROM: Final = 12
+# A worker has further slots for the types of its async handlers (`tasks/leases.py`).
+ASYNC_SLOTS_FROM: Final = 12

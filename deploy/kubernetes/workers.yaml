@@ -47,8 +47,6 @@ spec:
               valueFrom: {secretKeyRef: {name: quorate-tokens, key: worker}}
             - name: "QUORATE_LIVENESS_FILE"
               value: "/tmp/quorate-liveness"
-            - name: "QUORATE_SLOTS"
-              value: "4"
             - name: "QUORATE_URL"
               value: "http://quorate-0.quorate-nodes:5000,http://quorate-1.quorate-nodes:5000,http://quorate-2.quorate-nodes:5000"
           resources:

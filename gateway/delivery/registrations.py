@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.model import WorkerStatus
-from quorate.cluster.state_machine.rule_versions import AT_MOST_ONCE_FROM
+from quorate.cluster.state_machine.rule_versions import ASYNC_SLOTS_FROM, AT_MOST_ONCE_FROM
 from quorate.cluster.state_machine.scheduling.commands import Register
 from quorate.cluster.state_machine.scheduling.queries import GetWorker, WorkerView
 from quorate.cluster.state_machine.step_values import FIRST_REPLAY, newest_replay
@@ -19,10 +19,12 @@ class Abilities(NamedTuple):
     takes_large: bool = False
     replay: int = FIRST_REPLAY
     reports_starts: bool = False
+    async_types: tuple[str, ...] = ()
 
     def are_set_on(self, worker: WorkerView) -> bool:
         """Whether *worker* has all of them. `>=` fits the flags too, since True > False."""
-        return all(getattr(worker, name) >= value for name, value in self._asdict().items())
+        wanted = self._asdict() | {"async_types": self.async_types and ("",)}  # Any will do.
+        return all(getattr(worker, name) >= value for name, value in wanted.items())
 
 
 NO_ABILITIES = Abilities()
@@ -42,6 +44,8 @@ async def enable(replica: Replica, worker_id: str, abilities: Abilities, seconds
     replay = min(abilities.replay, newest_replay(replica.machine.version))
     reports_starts = abilities.reports_starts and replica.machine.version >= AT_MOST_ONCE_FROM
     supported = abilities._replace(replay=replay, reports_starts=reports_starts)
+    if replica.machine.version < ASYNC_SLOTS_FROM:
+        supported = supported._replace(async_types=())
     if not supported.are_set_on(worker):
         served = (worker.queues, worker.types, worker.tags)
         again = Register(

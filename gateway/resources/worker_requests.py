@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple, TypeVar
 
 from quorate.cluster.constants import (
+    ASYNC_SLOTS,
     DEFAULT_QUEUE,
     OVERRUN_SECONDS_MAX,
     PLACE_CHARACTERS_MAX,
@@ -127,6 +128,13 @@ STARTS = Field(
     "Otherwise the lease counts as the start. Repeat it like `steps`.",
     default=False,
 )
+ASYNC_TYPES = Field(
+    "async_types",
+    field_types.list_of(check_type, items_max=WORKER_TYPES_MAX),
+    f"Types of which the worker runs {ASYNC_SLOTS} tasks in all beside those in its `slots`. It "
+    "gets tasks only while one of `slots` is free. Repeat it like `steps`.",
+    default=[],
+)
 OPTIONS = Field(
     "options",
     _check_options,
@@ -150,6 +158,7 @@ REGISTRATION = Shape(
     REPLAY,
     ROUND_ROBIN,
     STARTS,
+    ASYNC_TYPES,
 )
 
 TASKS_MAX = Field("max", field_types.integer(1, SLOTS_MAX), "Maximum number of tasks.", default=1)
@@ -255,6 +264,7 @@ OFFER = Shape(
     LARGE_AGAIN,
     REPLAY,
     STARTS,
+    ASYNC_TYPES,
 )
 
 
@@ -285,6 +295,7 @@ def registration_of(body: object, defaults: SubmitDefaults, *, node: str) -> Reg
         replay=fields[REPLAY],
         is_round_robin=fields[ROUND_ROBIN],
         reports_starts=fields[STARTS],
+        async_types=distinct(fields[ASYNC_TYPES]),
     )
     command = type_options_of(fields.get(OPTIONS, {}), defaults)
     return Registration(session, command if command.types else None)
@@ -318,7 +329,7 @@ def offering_of(body: Body) -> Offering:
         slots=fields[OFFERED_SLOTS],
         lease_tokens=_held_tokens(fields),
         ahead=prefetch,
-        abilities=_abilities(fields),
+        abilities=_abilities(fields)._replace(async_types=distinct(fields[ASYNC_TYPES])),
         batching=batching,
         arriving_after=fields.get(ARRIVING_AFTER, None),
         ahead_timeouts=fields[PREFETCH_TIMEOUTS],

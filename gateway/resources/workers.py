@@ -7,10 +7,11 @@ from dataclasses import replace
 from prometheus_client.core import Metric
 
 from quorate.cluster.constants import (
+    ASYNC_SLOTS,
     WORKER_TYPES_MAX,
 )
 from quorate.cluster.state_machine.problems.remaining import CountRemaining, Remaining
-from quorate.cluster.state_machine.rule_versions import AT_MOST_ONCE_FROM
+from quorate.cluster.state_machine.rule_versions import ASYNC_SLOTS_FROM, AT_MOST_ONCE_FROM
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
     Heartbeat,
@@ -108,6 +109,8 @@ async def register(call: Call, registration: Registration) -> Reply[types.Sessio
     session, options = registration
     if call.service.rules < AT_MOST_ONCE_FROM:  # The worker repeats it when it asks for tasks.
         session = replace(session, reports_starts=False)
+    if call.service.rules < ASYNC_SLOTS_FROM:
+        session = replace(session, async_types=())
     allowed = None if options is None else allowed_for_worker(call, options)
     async with registering(call.service.replica, allowed, session.worker_id):
         committed = await call.service.propose(session)
@@ -317,6 +320,8 @@ def _serialize_worker(view: WorkerView) -> types.Worker:
         "tags": list(view.tags),
         "slots": view.slots,
         "slots_used": view.slots_used,
+        "async_slots": ASYNC_SLOTS if view.async_types else 0,
+        "async_slots_used": view.async_slots_used,
         "blocked_slots": view.blocked_slots,
         "current_tasks": list(view.current_tasks),
         "running": [

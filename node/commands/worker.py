@@ -123,8 +123,8 @@ class _Lines(click.types.StringParamType):
     "--slots",
     variable="QUORATE_SLOTS",
     type=click.IntRange(1, SLOTS_MAX),
-    default=4,
-    help="Concurrency: the number of tasks to run at once.",
+    help="Concurrency: the number of tasks to run at once; by default 4, and 100 more for async "
+    "handlers.",
 )
 @option(
     "--lease-ahead",

@@ -13,7 +13,7 @@ from quorate.runtime.wording import format_count
 
 COLUMNS = ("id", "name", "status", "node", "queues", "slots", "current_tasks", "tasks_processed")
 # These columns are shown only if at least one worker has a value in them.
-OPTIONAL_COLUMNS = ("blocked_slots", "held_back", "code_version")
+OPTIONAL_COLUMNS = ("async_slots", "blocked_slots", "held_back", "code_version")
 
 
 @click.group("workers", cls=ListGroup)
@@ -31,7 +31,7 @@ def workers(
         rows = await client.workers()
         if wants_active:
             rows = [row for row in rows if row["status"] == "active"]
-        drop_first = ("queues", "slots", "tasks_processed", "node", "current_tasks")
+        drop_first = ("async_slots", "queues", "slots", "tasks_processed", "node", "current_tasks")
         optional = [name for name in OPTIONAL_COLUMNS if any(row.get(name) for row in rows)]
         print_table(rows, (*COLUMNS, *optional), drop_first=drop_first, wants_json=wants_json)
         return 0

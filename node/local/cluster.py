@@ -99,7 +99,7 @@ class LocalSettings:
     raft_port: int = RAFT_PORT
     # The handler modules that workers import. If empty, workers serve the built-in task types.
     modules: tuple[str, ...] = ()
-    slots: int = 4
+    slots: int | None = None
     keep_logs: bool = False  # See `quorate worker --keep-logs`.
     lease_seconds: float = 15.0
     election_seconds: float = ELECTION_SECONDS
@@ -224,7 +224,8 @@ class LocalCluster:
     async def start_worker(self, name: str) -> Child:
         """Start a worker with the URLs of all nodes, except the nodes that failed to start."""
         urls = (place.url for node, place in self.places.items() if node not in self.given_up)
-        options = ["--url", ",".join(urls), "--slots", str(self.settings.slots)]
+        options = ["--url", ",".join(urls)]
+        options += ["--slots", str(self.settings.slots)] if self.settings.slots else []
         if self.settings.keep_logs:
             options.append("--keep-logs")
         return await self._start(name, "worker", *self.settings.modules, "--name", name, *options)

@@ -39,6 +39,7 @@ PROCESSES = "quorate.django.processes"  # A subprocess imports its handler from 
 class _TaskHandler(Handler[..., Any]):
     """Also takes the data that `notify` submits, which becomes the task's only argument."""
 
+    _needs_slot = True  # Each run has its own connections to the databases.
     task_function: Callable[..., Any]  # The project's own, which `function` calls.
 
     def bind(self, payload: Any, argument: str | None = None) -> dict[str, Any]:

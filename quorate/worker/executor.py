@@ -41,7 +41,7 @@ from quorate.worker.outcomes import (
 from quorate.worker.processes.process_pool import Processes
 from quorate.worker.readings import ambiguities
 from quorate.worker.resources import Resource
-from quorate.worker.runs.calling import Unfinished, on_loop, on_thread, with_steps
+from quorate.worker.runs.calling import Unfinished, on_loop, on_thread, unless_stalled, with_steps
 from quorate.worker.runs.contexts import Reporter, RunListener, context_of
 from quorate.worker.runs.failed_runs import judge_start, log_failed, log_stop
 from quorate.worker.runs.garbage import GARBAGE
@@ -140,6 +140,8 @@ class HandlerRun:
             return
         enter = partial(entered, self._middleware, context)
         if handler.in_process or handler.is_async:
+            if self._steps is not None and (has_stalled := self._steps.shared.has_stalled):
+                enter = partial(unless_stalled, has_stalled, enter)
             work = on_loop(enter, self._call, context)
             self._track(self._loop.create_task(work, context=self._variables))
             # Even a handler without a context may use steps, through `Context.current`.

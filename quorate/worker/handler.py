@@ -97,6 +97,7 @@ class Handler(ManyItems[R], Generic[P, R]):
 
     batching: dict[str, Any] | None = None  # For a batch handler: `size`, `wait` and `per_tenant`.
     is_program = False  # Whether it runs a command of `quorate worker --exec`.
+    _needs_slot = False  # Set for an async handler that must not use a worker's further slots.
     _outcome_options: OutcomeOptions | None = None
 
     def __init__(

@@ -13,6 +13,8 @@ from quorate.worker.handler import Handler
 from quorate.worker.session.description import Description
 from quorate.worker.tasks import options_of, queues_of
 
+SLOTS = 4
+
 
 def default_name() -> str:
     """Return a worker's default name: its host name and process id."""
@@ -26,7 +28,8 @@ class WorkerSettings:
     Args:
         urls: the nodes' addresses, as a list or a string with commas.
         name: the worker's name in lists. By default, its host name and process id.
-        slots: the concurrency: how many tasks may run at the same time.
+        slots: the concurrency: how many tasks may run at the same time. By default 4, and 100 more
+            for async handlers.
         lease_ahead: whether to prefetch short tasks while all slots are busy.
         queues: the queues to consume. By default, `default` and those of the handlers.
         tags: what the worker offers to tasks with the option `requires`.
@@ -50,7 +53,7 @@ class WorkerSettings:
 
     urls: str | Iterable[str]
     name: str = field(default_factory=default_name)
-    slots: int = 4
+    slots: int | None = None
     lease_ahead: bool = True
     queues: Sequence[str] | None = None
     tags: Sequence[str] = ()
@@ -76,7 +79,8 @@ def describe(handlers: Mapping[str, Handler[..., Any]], settings: WorkerSettings
     declaring = {type_: handler for type_, handler in handlers.items() if not handler.is_program}
     return Description(
         name=settings.name,
-        slots=settings.slots,
+        slots=SLOTS if settings.slots is None else settings.slots,
+        async_types=_async_types(handlers) if settings.slots is None else (),
         queues=tuple(queues_of(handlers) if settings.queues is None else settings.queues),
         types=tuple(sorted(handlers)),
         tags=tuple(settings.tags),
@@ -86,4 +90,13 @@ def describe(handlers: Mapping[str, Handler[..., Any]], settings: WorkerSettings
         takes_large=True,
         lease_ahead=settings.lease_ahead,
         batches={type_: h.batching for type_, h in handlers.items() if h.batching},
+    )
+
+
+def _async_types(handlers: Mapping[str, Handler[..., Any]]) -> tuple[str, ...]:
+    """The types whose runs need nothing but the event loop."""
+    return tuple(
+        type_
+        for type_, handler in sorted(handlers.items())
+        if handler.is_async and not (handler.in_process or handler.batching or handler._needs_slot)
     )

@@ -86,6 +86,7 @@ def webhook(
     pace = _paces.setdefault(url, Pace())
     receiver = _Receiver(name, endpoint, pace, _keys_of(name, secrets), chosen)
     handler = task(name, **cast("TaskOptions", chosen))(receiver.deliver)
+    handler._needs_slot = True
     # The receiver gets JSON, so a date or a `Decimal` is meant to become text.
     handler.annotations["data"] = Annotation(Any, owner=f"the data of {name!r}", is_lenient=True)
     return handler

@@ -24,7 +24,7 @@ from quorate.client.urls import parse_urls
 from quorate.cluster.constants import OVERRUN_SECONDS_MAX, PLACES_MAX
 from quorate.cluster.errors import NoQuorum
 from quorate.cluster.system import signals
-from quorate.cluster.system.clocks import monotonic_seconds
+from quorate.cluster.system.clocks import monotonic_seconds, uptime_seconds
 from quorate.conversion.encryption import places
 from quorate.logs import is_on_terminal
 from quorate.runtime.event_loop import unless_set
@@ -59,6 +59,7 @@ from quorate.worker.runs.waits import Waiting
 from quorate.worker.session import watch_board
 from quorate.worker.session.output import OutputSender, RunOutput
 from quorate.worker.session.session_driver import SessionDriver
+from quorate.worker.session.slots import Slots
 from quorate.worker.settings import WorkerSettings, describe
 from quorate.worker.steps.core.replay import Replay
 from quorate.worker.steps.interpreter import compensation, self_check
@@ -281,13 +282,14 @@ class _Runner(SessionDriver):
         )
         # Each handler starts with a copy of these context variables.
         self._variables = contextvars.copy_context()
-        self._variables.run(Waiting(self._settings.slots).watch)
+        self._variables.run(Waiting(Slots(self._slots, self._async_types)).watch)
         self._variables.run(compensation.of_program.set, sys.exception())
         self._shared = Shared(self._loop, self._settings.replay, await self_check.refusal())
         self._shared.new_replay = self.new_replay
-        self._shared.has_free_slot = lambda: (
-            len(self._runs) + len(set(self._batches.values())) < self._settings.slots
-        )
+        session = self._session
+        self._shared.has_free_slot = lambda: session.slots.free > 0
+        if self._async_types:
+            self._shared.has_stalled = lambda: uptime_seconds() >= session.stalls_at
         if self._shared.refusal:
             log.warning("%s", self._shared.refusal)
         with cluster_of_worker(self._urls, self._credentials):

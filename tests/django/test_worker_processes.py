@@ -113,9 +113,7 @@ def test_the_tasks_of_further_queues_get_the_whole_drain(host):
 
     with host.open():
         worker.terminate()
-        with pytest.raises(
-            subprocess.TimeoutExpired
-        ):  # Longer than other resources may take.
+        with pytest.raises(subprocess.TimeoutExpired):  # Longer than other resources may take.
             worker.wait(CLOSE_SECONDS + 2)
 
     assert worker.wait(END_SECONDS) == 0

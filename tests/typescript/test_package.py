@@ -153,7 +153,9 @@ def test_released_programs_and_generated_files_work_with_this_package(
     upgraded.build(released.project.root, archive=project.archive)
     runtime = Runtime(upgraded, "node24", urls)
 
-    compare_clients(runtime, client, tmp_path, ["added limits", "steps"])  # The release lacks its task.
+    compare_clients(
+        runtime, client, tmp_path, ["added limits", "steps"]
+    )  # The release lacks its task.
     test_a_released_worker_passes_generated_values_on(runtime, client, values)
 
 

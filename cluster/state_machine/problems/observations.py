@@ -7,7 +7,6 @@ It assumes that a task which has reported anything did so just before the node f
 from __future__ import annotations
 
 from collections.abc import Generator
-from itertools import islice
 from typing import Final, NamedTuple
 
 from quorate.cluster.state_machine import payloads
@@ -15,7 +14,7 @@ from quorate.cluster.state_machine.problems.census import CHUNK, Viewpoint, Work
 from quorate.cluster.state_machine.records.ready.worker_groups import Profile
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, steps_of
 from quorate.cluster.state_machine.statistics.records import OPEN_ROWS_MAX, RANGES_MS, Key
-from quorate.cluster.state_machine.tasks.leases import running_count
+from quorate.cluster.state_machine.tasks import leases
 
 STARTING_MS: Final = 120_000  # An autoscaler or a deployment may need this long for a worker.
 _LONG_STEP_MS: Final = 30_000
@@ -62,8 +61,8 @@ class Observations:
             yield len(chunk)
         running, by_token = [], {}
         for worker in list(state.tables.workers.values()):
-            count = running_count(state, worker)
-            for token, task_id in islice(worker.leases.items(), count):
+            started = leases.running(state, worker)
+            for token, task_id in started.items():
                 task = state.tables.tasks[task_id]
                 assert task.run is not None, "a running task must have a Run record"
                 leased_ms, marks = task.run.leased_at_ms or 0, _marks_of(task)
@@ -75,7 +74,7 @@ class Observations:
                 ran_ms, quiet_ms = view.cluster_ms - leased_ms, view.cluster_ms - progress.since_ms
                 is_assumed = progress.since_ms == self._began_ms
                 running.append(Running(task, worker.number, ran_ms, quiet_ms, is_assumed))
-            yield 1 + _RUN_WORK * count
+            yield 1 + _RUN_WORK * len(started)
         self._by_token = by_token
         yield from self._note_workers(view)
         return running

@@ -300,7 +300,14 @@ def type_options_bytes(options: TypeOptions) -> int:
 
 def worker_bytes(worker: Worker) -> int:
     """Size of a worker's session with its leases."""
-    words = (worker.id, worker.name, *worker.queues, *worker.types, *worker.tags)
+    words = (
+        worker.id,
+        worker.name,
+        *worker.queues,
+        *worker.types,
+        *worker.tags,
+        *worker.async_types,
+    )
     size = WORKER_BYTES + sum(map(text_bytes, words)) + text_bytes(worker.code_version)
     return size + LEASE_BYTES * len(worker.leases) + offer_bytes(worker)
 

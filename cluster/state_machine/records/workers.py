@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from dataclasses import dataclass, field
 from typing import Final
 
+from quorate.cluster.constants import ASYNC_SLOTS
 from quorate.cluster.state_machine.model import WorkerStatus
 from quorate.cluster.state_machine.new_task import Batching
 from quorate.cluster.state_machine.step_values import FIRST_REPLAY
@@ -79,11 +81,13 @@ class Worker:
     ahead_timeouts: bool = False  # Whether it prefetches tasks with a timeout: see `Offer`.
     places: tuple[tuple[str, str], ...] = ()  # As in the last `Heartbeat`.
     reports_starts: bool = False  # See `at_most_once.py`.
+    async_types: tuple[str, ...] = ()  # Sorted, and none is in `batching`: see `tasks/leases.py`.
     # The worker's sort key in its worker group. It is set only while the worker has free slots.
     load_key: tuple[int, int, int] | None = None
     # How many leases of each batch the worker still holds, by `Item.first_token`.
     batches: dict[int, int] = field(default_factory=dict)
-    riders: int = 0  # How many leases need no slot: all of each batch but one.
+    async_leases: int = 0  # How many leases are of `async_types`.
+    riders: int = 0  # How many leases need no slot: all of each batch but one, and async ones.
     # The work from which it is held back: see `holding_back/`. It gets no such task now, or one.
     barred: tuple[Work, ...] = ()
     probes: tuple[Work, ...] = ()
@@ -92,3 +96,13 @@ class Worker:
     def slots_used(self) -> int:
         """How many slots its leases need, including the prefetched ones."""
         return len(self.leases) - self.riders
+
+    @property
+    def async_slots_used(self) -> int:
+        """How many of the further slots for `async_types` its leases need."""
+        return min(self.async_leases, ASYNC_SLOTS)
+
+    def is_async(self, type_: str) -> bool:
+        """Whether *type_* is one of `async_types`."""
+        at = bisect_left(self.async_types, type_)
+        return at < len(self.async_types) and self.async_types[at] == type_

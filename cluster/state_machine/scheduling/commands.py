@@ -49,6 +49,8 @@ class Register(Command[Registered | Refused]):
     is_round_robin: bool = field(default=False, metadata={"since": 5})
     # Whether it reports the starts of tasks that start at most once. It can be turned on too.
     reports_starts: bool = field(default=False, metadata={"since": 12})
+    # The types for which it has `ASYNC_SLOTS` further slots. A session without any can gain them.
+    async_types: tuple[str, ...] = field(default=(), metadata={"since": 12})
 
 
 class Offered(NamedTuple):

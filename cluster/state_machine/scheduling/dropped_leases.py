@@ -30,21 +30,16 @@ _ERROR: Final = (
 def revoke(state: State, worker: Worker, reported: Mapping[int, None], *, was_silent: bool) -> None:
     """End the leases of *worker* whose tokens are not in *reported*, unless they are too recent."""
     tasks = state.tables.tasks
-    omitted = [
-        (place, tasks[task_id])
-        for place, (token, task_id) in enumerate(worker.leases.items())
-        if token not in reported
-    ]
+    omitted = [(token, tasks[id_]) for token, id_ in worker.leases.items() if token not in reported]
     if not omitted:
         return
     # A worker that is stalled or stopping takes no leases, whatever their tasks are.
     is_stalled = was_silent or worker.blocked_slots >= worker.slots
     is_working = worker.status is WorkerStatus.ACTIVE and not is_stalled
     counts_drops = is_working and state.machine_version >= DROPPED_LEASES_FROM
-    # Prefetched leases come last, and are not counted as dropped.
-    counted_places = leases.running_count(state, worker) if counts_drops else 0
-    for place, task in omitted:
-        _revoke(state, task, counts=place < counted_places)
+    counted = leases.running(state, worker) if counts_drops else {}  # Not the prefetched ones.
+    for token, task in omitted:
+        _revoke(state, task, counts=token in counted)
 
 
 def _revoke(state: State, task: Task, *, counts: bool) -> None:

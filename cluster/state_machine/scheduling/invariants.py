@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 
+from quorate.cluster.constants import ASYNC_SLOTS
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.model import (
     ARRIVAL_STEP,
@@ -251,6 +252,7 @@ def _check_groups(state: State) -> Iterator[str]:
             continue
         member_counts[group.profile] += 1
         load = worker.slots_used * 1_000 // worker.slots if worker.slots else 0
+        load += worker.async_slots_used * 1_000 // ASYNC_SLOTS
         is_served = worker.free_slots > 0 and not worker.is_silent and not worker.is_reserved
         load_key = (load, worker.newest_token, worker.number) if is_served else None
         if worker.load_key != load_key:

@@ -43,7 +43,7 @@ from quorate.cluster.state_machine.scheduling import (
 )
 from quorate.cluster.state_machine.scheduling.batches import end_due, next_ms
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks.leases import count_item
+from quorate.cluster.state_machine.tasks.leases import count_async, count_item
 
 
 def _dump_paused(_state: State, tables: Tables) -> Contents:
@@ -78,7 +78,7 @@ _WORKERS = Layout(
         2: "newest_token", 3: "ahead", 4: "takes_large", 8: "batching", 9: "is_stopping",
         10: "ahead_timeouts", 11: "places",
     },
-    derived=("load_key", "batches", "riders", "barred", "probes"),
+    derived=("load_key", "batches", "async_leases", "riders", "barred", "probes"),
     shared=("status", "node", "queues", "types", "tags", "code_version"),
     namespace_at=2,
 )  # fmt: skip
@@ -90,7 +90,7 @@ class _WithoutSession(dict[int, Worker]):
 
 def _worker_bytes(worker: Worker) -> int:
     """About the size of the fields that may be large."""
-    names = worker.types + worker.queues[_QUEUES_UNCOUNTED:]
+    names = worker.types + worker.async_types + worker.queues[_QUEUES_UNCOUNTED:]
     offered = len(worker.ahead) + len(worker.batching)
     # A lease's token and task id take about 50 bytes. Each offered type is counted with 255.
     return 50 * len(worker.leases) + 255 * offered + sum(map(len, names))
@@ -122,6 +122,7 @@ def _load_workers(loading: Loading, *columns: Any) -> None:
         tables.roster.add(worker)
         for task_id in worker.leases.values():
             count_item(state, tables.tasks[task_id], worker, 1)
+            count_async(tables.tasks[task_id], worker, 1)
         if worker.status is not WorkerStatus.LOST:
             _add_suspects(state, worker)
         if worker.status is WorkerStatus.ACTIVE:

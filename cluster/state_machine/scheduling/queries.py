@@ -6,7 +6,6 @@ from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
 from heapq import nsmallest
-from itertools import islice
 from typing import NamedTuple
 
 from quorate.cluster.state_machine import calendar
@@ -72,6 +71,8 @@ class WorkerView(NamedTuple):
     replay: int = FIRST_REPLAY
     is_round_robin: bool = False
     slots_used: int = 0  # A batch uses one slot.
+    async_types: tuple[str, ...] = ()
+    async_slots_used: int = 0
     held_back: tuple[str, ...] = ()  # The types of which it gets only an occasional task.
 
     @property
@@ -262,7 +263,7 @@ def _running_task(state: State, task: Task) -> RunningTask:
 
 def _worker_view(state: State, worker: Worker) -> WorkerView:
     tasks = state.tables.tasks
-    running = list(islice(worker.leases.values(), leases.running_count(state, worker)))
+    running = leases.running(state, worker).values()
     return WorkerView(
         id=worker.id,
         name=worker.name,
@@ -281,6 +282,8 @@ def _worker_view(state: State, worker: Worker) -> WorkerView:
         code_version=worker.code_version,
         attempts_failed=worker.attempts_failed,
         slots_used=min(worker.slots, worker.slots_used),
+        async_types=worker.async_types,
+        async_slots_used=worker.async_slots_used,
         leased_ahead=len(worker.leases) - len(running),
         is_round_robin=worker.is_round_robin,
         has_child_processes=worker.has_child_processes,

@@ -98,13 +98,17 @@ def _check_riders(state: State) -> Iterator[str]:
         if task.status is TaskStatus.PROCESSING and task.run and (item := batch_of(task))
     )
     sessions = tables.workers.values()
-    by_worker = Counter[str | None]({worker.id: worker.riders for worker in sessions})
+    by_worker = Counter[str | None]({one.id: one.riders - one.async_slots_used for one in sessions})
     by_queue = Counter({queue.name: queue.riders for queue in tables.queues})
     for (worker_id, queue, _), size in sizes.items():
         by_worker[worker_id] -= size - 1
         by_queue[queue] -= size - 1
     if any(by_worker.values()) or any(by_queue.values()):
         yield "the counts of riders do not match the running batches"
+    for worker in sessions:
+        tasks = filter(None, map(tables.tasks.get, worker.leases.values()))
+        if worker.async_leases != sum(worker.is_async(task.spec.type) for task in tasks):
+            yield f"worker {worker.id} has a wrong count of async leases"
 
 
 def _holds(worker: Worker, task: Task | None, token: int) -> bool:

@@ -108,6 +108,8 @@ def register(state: State, command: Register) -> Registered | Refused:
         if worker.status is WorkerStatus.LOST:
             return _lost_refusal(worker)
         worker.reports_starts |= command.reports_starts
+        if command.async_types and not (worker.async_types or worker.batches):
+            _gain_async_types(state, worker, command.async_types)
         gains_steps = runs_steps and not worker.runs_steps
         if gains_steps or (takes_large and not worker.takes_large) or replay > worker.replay:
             worker.replay = max(worker.replay, replay)
@@ -139,9 +141,19 @@ def register(state: State, command: Register) -> Registered | Refused:
         replay=replay,
         is_round_robin=command.is_round_robin and state.machine_version >= ROUND_ROBIN_FROM,
         reports_starts=command.reports_starts,
+        async_types=tuple(sorted(command.async_types)),
     )
     _add(state, worker)
     return Registered(worker.id)
+
+
+def _gain_async_types(state: State, worker: Worker, types: tuple[str, ...]) -> None:
+    state.bytes_used -= sizes.worker_bytes(worker)
+    worker.async_types = tuple(sorted([one for one in types if one not in worker.batching]))
+    state.bytes_used += sizes.worker_bytes(worker)
+    for task_id in worker.leases.values():
+        leases.count_async(state.tables.tasks[task_id], worker, 1)
+    leases.update_free_slots(state, worker)
 
 
 def _add(state: State, worker: Worker) -> None:
@@ -177,7 +189,8 @@ def offer(state: State, command: Offer) -> Offered | Refused:
             if state.machine_version >= TIMEOUTS_PREFETCHED_FROM:
                 worker.ahead_timeouts = command.ahead_timeouts
             if state.machine_version >= BATCH_HANDLERS_FROM:
-                worker.batching = {row[0]: Batching(*row[1:]) for row in command.batching}
+                rows = [row for row in command.batching if not worker.is_async(row[0])]
+                worker.batching = {row[0]: Batching(*row[1:]) for row in rows}
                 batches.end_unbatched(state, (worker,))
             state.bytes_used += sizes.offer_bytes(worker)
         if command.slots > 0 and state.machine_version >= WHOLE_LEASES_FROM:
@@ -340,9 +353,8 @@ def expire_due(state: State) -> bool:
 
     tasks = state.tables.tasks
     # Prefetched tasks are not suspected of having crashed the worker, nor those of a stopping one.
-    suspected_slots = 0 if worker.is_stopping else worker.slots
-    if worker.slots_used > suspected_slots:  # Prefetched leases come last.
-        return_from_lost(state, tasks[next(reversed(worker.leases.values()))])
+    if worker.leases and (worker.is_stopping or worker.slots_used > worker.slots):
+        return_from_lost(state, tasks[next(reversed(worker.leases.values()))])  # The newest.
     elif worker.leases:
         lose_delivery(state, tasks[next(iter(worker.leases.values()))])
     else:

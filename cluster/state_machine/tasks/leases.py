@@ -7,12 +7,17 @@ Tokens come from one increasing counter. A token becomes invalid when the task i
 out, when a heartbeat does not list the lease, or when the worker leaves. The token of a lost worker
 stays valid until the task is leased again, because the worker may just be slow and may still
 deliver a result.
+
+A lease needs a slot of its worker, except for the first `ASYNC_SLOTS` of its `async_types`. A
+worker gets tasks only while it has a free slot, so the scheduler need not tell these apart.
 """
 
 from __future__ import annotations
 
+from itertools import islice
 from typing import Final
 
+from quorate.cluster.constants import ASYNC_SLOTS
 from quorate.cluster.state_machine import calendar, payloads
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.flow_control import usage
@@ -114,10 +119,21 @@ def grant(
         state.groups.add_suspect(worker, token, run.suspects_max)
     state.bytes_used += sizes.LEASE_BYTES
     worker.newest_token = token
+    slots = 1 - count_async(task, worker, 1) if worker.async_types else 1
     if worker.free_slots and not is_rider:
-        state.groups.set_free_slots(worker, worker.free_slots - 1)
+        state.groups.set_free_slots(worker, worker.free_slots - slots)
     streaks.leased(state, task, worker)
     state.emit_event("leased", task, worker.id, run.attempts + 1)
+
+
+def count_async(task: Task, worker: Worker, change: int) -> int:
+    """Count the start (1) or the end (-1) of a lease. Return the change of `async_slots_used`."""
+    if not worker.is_async(task.spec.type):
+        return 0
+    before = worker.async_slots_used
+    worker.async_leases += change
+    worker.riders += worker.async_slots_used - before
+    return worker.async_slots_used - before
 
 
 def count_item(state: State, task: Task, worker: Worker, change: int) -> None:
@@ -154,17 +170,23 @@ def begin_reports(state: State, task: Task, run: TaskRun) -> None:
             )
 
 
-def running_count(state: State, worker: Worker) -> int:
-    """How many of the worker's leases have a slot. The later ones are prefetched."""
+def running(state: State, worker: Worker) -> dict[int, str]:
+    """Those of the worker's leases that have a slot. The others are prefetched."""
     if not worker.riders:
-        return min(len(worker.leases), worker.slots)
-    tasks, ids = state.tables.tasks, list(worker.leases.values())
-    count = 0
-    # Each slot holds one task, or the adjacent leases of one batch.
-    for _ in range(min(worker.slots, worker.slots_used)):
-        item = batch_of(tasks[ids[count]])
-        count += 1 if item is None else worker.batches[item.first_token]
-    return count
+        return dict(islice(worker.leases.items(), worker.slots))
+    found: dict[int, str] = {}
+    slots, async_slots, batch = worker.slots, ASYNC_SLOTS, 0
+    for token, task_id in worker.leases.items():
+        task = state.tables.tasks[task_id]
+        item = batch_of(task)
+        if async_slots and worker.is_async(task.spec.type):
+            async_slots -= 1
+        elif item is None or item.first_token != batch:  # The leases of a batch share a slot.
+            if not slots:
+                continue
+            slots, batch = slots - 1, 0 if item is None else item.first_token
+        found[token] = task_id
+    return found
 
 
 def deadline_ms(run: TaskRun, timeout_ms: int) -> int:
@@ -223,6 +245,8 @@ def take_back(state: State, task: Task) -> Worker:
     del worker.leases[run.lease_token]
     if run.item is not None:
         count_item(state, task, worker, -1)
+    if worker.async_leases:
+        count_async(task, worker, -1)
     if task.spec.notify is not None:
         state.of(Notifying).running -= 1
     if state.groups.suspects_of:

@@ -54,7 +54,7 @@ def charge(state: State, worker: Worker) -> None:
     table = state.tables.tasks
     tasks = [table[task_id] for task_id in worker.leases.values()]
     runs = [transitions.run_of(state, task) for task in tasks]
-    in_slots = tasks[: leases.running_count(state, worker)]  # The others were only prefetched.
+    in_slots = [table[task_id] for task_id in leases.running(state, worker).values()]
     # A task that starts at most once cannot crash a second worker.
     running = [task.run for task in in_slots if task.run and not task.spec.plain.is_at_most_once]
     for run in running:

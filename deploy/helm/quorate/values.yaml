@@ -87,8 +87,7 @@ workers:
   args: []
   # QUORATE_MODULES names your modules. QUORATE_DRAIN_SECONDS says how long tasks may go on when a
   # pod stops. All settings are in docs/reference/configuration.md.
-  env:
-    QUORATE_SLOTS: "4"
+  env: {}
   # The name of a Secret whose keys become environment variables of the workers, such as
   # QUORATE_ENCRYPTION_KEYS. A variable in `env` takes precedence.
   envSecret: ""
@@ -126,7 +125,7 @@ autoscaling:
   idleSeconds: 300
   max: 20
   # KEDA starts one worker for this many tasks that run or could start. By default, it is
-  # QUORATE_SLOTS times QUORATE_WORKER_PROCESSES.
+  # QUORATE_SLOTS, or 4, times QUORATE_WORKER_PROCESSES. For async handlers, set it to 100.
   tasksPerWorker: 0
 
 # Lets the Prometheus Operator scrape the nodes (docs/operating/kubernetes.md#monitoring).

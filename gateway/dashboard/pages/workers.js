@@ -292,11 +292,7 @@ function runningTypes(running) {
 }
 
 function slots(worker) {
-	const {
-		slots: total,
-		blocked_slots: blocked,
-		running: { length: taken },
-	} = worker;
+	const { slots: total, blocked_slots: blocked, slots_used: taken } = worker;
 	return [
 		gauge(
 			total,
@@ -304,6 +300,7 @@ function slots(worker) {
 			[Math.max(0, total - taken - freeSlots(worker)), `striped ${blocked ? "bad" : "quiet"}`],
 		),
 		`${taken} of ${total}`,
+		worker.async_slots > 0 && `, async ${worker.async_slots_used} of ${worker.async_slots}`,
 		blocked > 0 &&
 			h("span.tag.bad", { title: "By handlers that do not stop" }, `${blocked} blocked`),
 	];

@@ -34,6 +34,8 @@ class Worker(TypedDict):
     tags: list[str]
     slots: Count
     slots_used: Annotated[Count, "How many slots its running tasks use. A batch uses one."]
+    async_slots: Annotated[Count, "Its further slots, which only async handlers use."]
+    async_slots_used: Count
     blocked_slots: Count
     current_tasks: list[Id]
     running: list[RunningTask]

@@ -50,7 +50,7 @@ _LEFT_BEHIND = (
 class Program(Handler[..., Any]):
     """A handler that runs a command. The cluster keeps the stored options of its type."""
 
-    is_program = True
+    is_program = _needs_slot = True
 
     def __init__(self, type_: str, command: Sequence[str], url: str) -> None:
         async def run_program(context: Context, data: Any) -> Any:

@@ -19,6 +19,7 @@ from quorate.worker.context import Context
 from quorate.worker.kept_values import Marked, kept_encrypted, kept_result, kept_with_size
 from quorate.worker.outcomes import (
     Completed,
+    GivenBack,
     HandlerCancelledError,
     Suspended,
     UnreportableError,
@@ -52,6 +53,15 @@ class Unfinished:
         # Leave the middleware as if the handler had been cancelled inside it.
         with contextlib.suppress(asyncio.CancelledError, Exception), self.middleware:
             raise asyncio.CancelledError
+
+
+def unless_stalled(
+    has_stalled: Callable[[], bool], enter: Enter
+) -> AbstractContextManager[Any, None]:
+    """*enter* a run. If handlers block the event loop, a hundred must not wait behind them."""
+    if has_stalled():
+        raise GivenBack("other async handlers have blocked the event loop", has_started=False)
+    return enter()
 
 
 async def on_loop(enter: Enter, call: Callable[[], Awaitable[Any]], context: Context) -> Returned:

@@ -11,7 +11,8 @@ import contextlib
 import logging
 from collections.abc import Callable, Iterator
 
-from quorate.client.current_run import current_run, waits
+from quorate.client.current_run import HandlerRun, current_run, waits
+from quorate.worker.session.slots import Slots
 
 # Warn only after all handlers have waited this long. Shorter waits are normal.
 WARNING_SECONDS = 10.0
@@ -22,11 +23,10 @@ log = logging.getLogger(__name__)
 class Waiting:
     """The handlers of one worker that wait for other tasks. Create it on the worker's loop."""
 
-    def __init__(self, slots: int) -> None:
-        self._slots = slots
+    def __init__(self, slots: Slots) -> None:
+        self._slots = slots  # Only the waiting handlers are counted in these.
         self._loop = asyncio.get_running_loop()
-        # Pairs of a handler's lease token and the id of the task that the handler waits for.
-        self._waits: list[tuple[int, str]] = []
+        self._waits: dict[int, list[str]] = {}  # The ids of the awaited tasks, by lease token.
         self._warning: asyncio.TimerHandle | None = None
 
     def watch(self) -> None:
@@ -38,36 +38,38 @@ class Waiting:
         """Record, from any thread, that the calling handler waits for the task in this block."""
         run = current_run.get()
         assert run is not None, "only runs have the worker's context variables"
-        token = run.lease_token
-        self._on_loop(self._begin, token, task_id)
+        self._on_loop(self._begin, run, task_id)
         try:
             yield
         finally:
-            self._on_loop(self._end, token, task_id)
+            self._on_loop(self._end, run, task_id)
 
-    def _begin(self, token: int, task_id: str) -> None:
-        self._waits.append((token, task_id))
-        if self._warning is None and self._are_all_waiting:
+    def _begin(self, run: HandlerRun, task_id: str) -> None:
+        if run.lease_token not in self._waits:
+            self._slots.take(run.type)
+        self._waits.setdefault(run.lease_token, []).append(task_id)
+        if self._warning is None and self._slots.free <= 0:
             self._warning = self._loop.call_later(WARNING_SECONDS, self._warn)
 
-    def _end(self, token: int, task_id: str) -> None:
-        self._waits.remove((token, task_id))
-        if self._warning is not None and not self._are_all_waiting:
+    def _end(self, run: HandlerRun, task_id: str) -> None:
+        self._waits[run.lease_token].remove(task_id)
+        if not self._waits[run.lease_token]:
+            del self._waits[run.lease_token]
+            self._slots.give(run.type)
+        if self._warning is not None and self._slots.free > 0:
             self._warning.cancel()
             self._warning = None
-
-    @property
-    def _are_all_waiting(self) -> bool:
-        return len({token for token, _ in self._waits}) >= self._slots
 
     def _warn(self) -> None:
         log.warning(
             "all slots (%d) have handlers that wait for other tasks, such as %s: if no other worker"
             " runs those tasks, none will end; start a worker for them, or raise --slots",
-            self._slots,
-            self._waits[0][1],
+            len(self._waits),
+            next(iter(self._waits.values()))[0],
         )
 
-    def _on_loop(self, change: Callable[[int, str], None], token: int, task_id: str) -> None:
+    def _on_loop(
+        self, change: Callable[[HandlerRun, str], None], run: HandlerRun, task_id: str
+    ) -> None:
         with contextlib.suppress(RuntimeError):  # The worker has ended.
-            self._loop.call_soon_threadsafe(change, token, task_id)
+            self._loop.call_soon_threadsafe(change, run, task_id)

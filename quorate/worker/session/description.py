@@ -36,6 +36,7 @@ class Description:
     slots: int
     queues: tuple[str, ...]
     types: tuple[str, ...]
+    async_types: tuple[str, ...] = ()  # `ASYNC_SLOTS` of their tasks need no slot.
     tags: tuple[str, ...] = ()
     code_version: str | None = None
     options: Mapping[str, Object] | None = None  # By type.
@@ -83,7 +84,10 @@ class Description:
 
     def newest_abilities(self) -> Object:
         """The fields that differ for a node of the last release, which has refused `replay`."""
-        return {"replay": self.replay, **({"starts": True} if self.replay == NEWEST_REPLAY else {})}
+        if self.replay != NEWEST_REPLAY:
+            return {"replay": self.replay}
+        further = {"async_types": self.async_types} if self.async_types else {}
+        return {"replay": self.replay, "starts": True, **further}
 
     def without(self, field: str | None) -> Description:
         """Return a copy without the option at *field*, such as `options.images.resize.timeout`.

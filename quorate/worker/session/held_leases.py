@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import logging
 from collections import OrderedDict
-from collections.abc import Callable, Container, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from enum import Enum, auto
 from typing import Any, Final, Protocol
 
@@ -30,6 +30,7 @@ from quorate.worker.outcomes import (
 )
 from quorate.worker.session.actions import Ask, Calls, Object, Start, StartBatch, Stop
 from quorate.worker.session.prefetch import WAIT_SECONDS_MAX, Prefetcher
+from quorate.worker.session.slots import Slots
 
 log = logging.getLogger(__name__)
 
@@ -128,11 +129,11 @@ class Tokens(Protocol):
 class HeldLeases:
     """All leases of one worker.
 
-    At most *slots* tasks run at a time, and the rest wait in order of arrival.
+    Tasks for which there are no *slots* wait in order of arrival.
     """
 
     def __init__(
-        self, slots: int, calls: Calls, clock: Callable[[], float], prefetch: Prefetcher
+        self, slots: Slots, calls: Calls, clock: Callable[[], float], prefetch: Prefetcher
     ) -> None:
         # The leases that heartbeats renew. The leases of tasks that wait for a slot are not
         # renewed, so that the cluster takes those tasks back if a handler blocks the whole worker.
@@ -140,7 +141,7 @@ class HeldLeases:
         self.waiting: OrderedDict[int, HeldLease] = OrderedDict()
         self.is_draining = False
         self.worker_id = ""
-        self._free_slots = slots
+        self._slots = slots
         self._calls = calls
         self._clock = clock
         self._prefetch = prefetch
@@ -190,7 +191,7 @@ class HeldLeases:
             self._by_token[held.token] = held
             if self._arriving is not None or "batch" in lease:
                 self._assemble(held, now)
-            elif self._free_slots:
+            elif self._slots.fits(lease["type"]):
                 self._start(held, now)
             else:
                 self.waiting[held.token] = held
@@ -205,7 +206,7 @@ class HeldLeases:
         if batch is not None:
             batch.running -= 1
         if batch is None or not batch.running:
-            self._free_slots += 1
+            self._slots.give(held.lease["type"])
             self._prefetch.measure(held.lease["type"], now - held.since, is_batch=batch is not None)
         is_valid = held.hold is not LOST
         # A late result completes a task that has had its only start.
@@ -223,7 +224,7 @@ class HeldLeases:
                 # sooner than from the next heartbeat. That frees the limits of a batch all at once.
                 self._calls.ask("release", {"id": held.task_id, "lease_token": token})
         # If the waiting tasks are overdue, `return_overdue` gives them back, and returns 0.
-        if self.waiting and self._free_slots and self.return_overdue(now):
+        if self._next_fits() and self.return_overdue(now):
             self._start_waiting(now)
         return is_valid
 
@@ -265,7 +266,7 @@ class HeldLeases:
             leases = [held.lease for held in items]
             self._calls.actions.append(StartBatch(leases) if items[0].batch else Start(leases[0]))
         elif items:
-            self._free_slots += 1
+            self._slots.give(items[0].lease["type"])
 
     def return_starting(self, tokens: Container[int] | None = None) -> None:
         """Give back the tasks that wait for their stored start: all, or the slots of *tokens*."""
@@ -335,13 +336,19 @@ class HeldLeases:
                 batch = HeldBatch(place["id"])
             held.batch, batch.arrived = batch, now
             batch.tokens.append(held.token)
-            if self._free_slots:  # It waits only for the rest of its batch, which may take long.
+            if self._slots.free:  # It waits only for the rest of its batch, which may take long.
                 self.renewed.add(held.token)
             self._arriving = batch if place["more"] else None
         self._start_waiting(now)
 
+    def _next_fits(self) -> bool:
+        """Whether a task waits, and the first has a slot."""
+        for held in self.waiting.values():
+            return self._slots.fits(held.lease["type"])
+        return False
+
     def _start_waiting(self, now: float) -> None:
-        while self._free_slots and self.waiting:
+        while self._next_fits():
             held = self.waiting.popitem(last=False)[1]
             batch = held.batch
             if batch is None:
@@ -357,7 +364,7 @@ class HeldLeases:
                 self._start_batch(batch, [held, *others], now)
 
     def _start_batch(self, batch: HeldBatch, items: list[HeldLease], now: float) -> None:
-        self._free_slots -= 1
+        self._slots.take(items[0].lease["type"])
         batch.running = len(items)
         for held in items:
             held.hold, held.since = RUNNING, now
@@ -369,7 +376,7 @@ class HeldLeases:
             self._calls.actions.append(StartBatch(leases))
 
     def _start(self, held: HeldLease, now: float) -> None:
-        self._free_slots -= 1
+        self._slots.take(held.lease["type"])
         held.hold = RUNNING
         held.since = now
         self.renewed.add(held.token)
@@ -386,8 +393,8 @@ class HeldLeases:
         tokens = [held.token for held in items]
         self._calls.ask("heartbeat", {"id": self.worker_id, "starting": tokens})
 
-    def _undo_start(self, leases: Iterable[Object]) -> None:
-        self._free_slots += 1
+    def _undo_start(self, leases: Sequence[Object]) -> None:
+        self._slots.give(leases[0]["type"])
         for lease in leases:
             held = self._by_token[lease["lease_token"]]
             log.info("task %s returns to its queue, because the worker has stalled", held.task_id)
@@ -447,7 +454,7 @@ class HeldLeases:
             return bool(self._results)
         if self._batches:
             return False
-        may_wait = self._may_collect and not self._free_slots
+        may_wait = self._may_collect and not self._slots.free
         return not may_wait or len(self._results) >= len(self.waiting)
 
     def send_batch(self) -> None:

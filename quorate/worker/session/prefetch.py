@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from quorate.worker.session.slots import Slots
+
 # These bounds hold for short types.
 WORK_SECONDS: Final = 0.05  # The worker asks for as many tasks as it can start in this time.
 # If a prefetched task has waited this long, all prefetched tasks go back to the cluster.
@@ -39,7 +41,7 @@ class _RunTimes:
 class Prefetcher:
     """How many tasks of each type the worker wants to hold in addition to those that it runs."""
 
-    def __init__(self, slots: int, *, is_enabled: bool = True) -> None:
+    def __init__(self, slots: Slots, *, is_enabled: bool = True) -> None:
         self.counts: dict[str, int] = {}
         # Whether `counts` has changed since it was last sent to the cluster.
         self.has_changed = False
@@ -64,14 +66,15 @@ class Prefetcher:
         before = self.counts.get(type_, 0)
         work_seconds = WORK_SECONDS * LONGER if type_ in self._longer else WORK_SECONDS
         # Enough means as many runs as are prefetched, unless they already exceed the time for all.
-        is_slower = before > 0 and runs.seconds > work_seconds * self._slots
+        slots = self._slots.count_for(type_)
+        is_slower = before > 0 and runs.seconds > work_seconds * slots
         needed = max(before, RUNS_MIN) if before or type_ in self._slow else 1
         if not is_slower and (runs.count < needed or self._measured < RUNS_MIN):
             return
         del self._runs[type_]
         short_seconds = RUN_SECONDS_MAX * (_HYSTERESIS if type_ in self._longer else 1)
         factor = LONGER if runs.seconds > runs.count * short_seconds else 1
-        tasks = self._tasks_for(runs, before, factor)
+        tasks = self._tasks_for(runs, before, factor, slots)
         if not tasks:
             self.counts.pop(type_, None)
             self._slow.add(type_)
@@ -94,11 +97,11 @@ class Prefetcher:
         self._longer.clear()
         self.wait_seconds_max = WAIT_SECONDS_MAX
 
-    def _tasks_for(self, runs: _RunTimes, before: int, factor: int) -> int:
+    def _tasks_for(self, runs: _RunTimes, before: int, factor: int, slots: int) -> int:
         mean_seconds = max(runs.seconds / runs.count, 1e-6)  # Never 0, which it divides by.
         if mean_seconds > RUN_SECONDS_MAX * factor:
             return 0
-        fitting = int(WORK_SECONDS * factor * self._slots / mean_seconds)
+        fitting = int(WORK_SECONDS * factor * slots / mean_seconds)
         # `fitting` is how many tasks the worker can start in that time. Each change of the
         # prefetch count must be sent to the cluster. To keep changes rare although run times vary,
         # ask for fewer than `fitting` tasks, and keep the old count if it is close enough.

@@ -32,6 +32,7 @@ from quorate.worker.session.description import Description
 from quorate.worker.session.held_leases import LOST, REPORTING, RUNNING, HeldLeases, Hold
 from quorate.worker.session.overdue_leases import OverdueLeases
 from quorate.worker.session.prefetch import Prefetcher
+from quorate.worker.session.slots import Slots
 
 log = logging.getLogger(__name__)
 
@@ -55,8 +56,9 @@ class Session:
     ) -> None:
         self.calls = Calls()
         self._clock = clock
-        self._prefetch = Prefetcher(description.slots, is_enabled=description.lease_ahead)
-        self.leases = HeldLeases(description.slots, self.calls, clock, self._prefetch)
+        self.slots = Slots(description.slots, description.async_types)
+        self._prefetch = Prefetcher(self.slots, is_enabled=description.lease_ahead)
+        self.leases = HeldLeases(self.slots, self.calls, clock, self._prefetch)
         self.worker_id = ""
         self.heartbeat_seconds: float | None = None  # None until registered.
         self.has_left = False

@@ -14,6 +14,7 @@ from typing import Any
 
 from quorate.client.credentials import Credentials
 from quorate.client.errors import refusal
+from quorate.cluster.constants import ASYNC_SLOTS
 from quorate.cluster.system.clocks import uptime_seconds
 from quorate.protocol.wire.frames import PushFrame
 from quorate.runtime.child_process import announce
@@ -52,7 +53,7 @@ class SessionDriver(ABC):
     ) -> None:
         self._urls = urls
         self._credentials = credentials
-        self._slots = description.slots
+        self._slots, self._async_types = description.slots, description.async_types
         self._session = Session(description, worker_ids(), uptime_seconds)
         self._lock = RLock()
         self._link = WorkerConnection(
@@ -293,7 +294,8 @@ class SessionDriver(ABC):
             case Joined(worker_id, heartbeat_seconds):
                 self._has_joined = True
                 self._changed.set()
-                log.info("registered as %s with %d slots", worker_id, self._slots)
+                more = f", and {ASYNC_SLOTS} more for async handlers" if self._async_types else ""
+                log.info("registered as %s with %d slots%s", worker_id, self._slots, more)
                 announce(session=worker_id)
                 assert self._heartbeats is not None, "a worker registers only while it runs"
                 beat = Beat(worker_id, heartbeat_seconds, self._slots, self._overrun_seconds)

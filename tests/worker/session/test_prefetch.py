@@ -13,6 +13,7 @@ from quorate.worker.session.prefetch import (
     WORK_SECONDS,
     Prefetcher,
 )
+from quorate.worker.session.slots import Slots
 from tests.worker.session.test_session import Wire
 
 
@@ -24,14 +25,14 @@ def measured(ahead: Prefetcher, seconds: float, runs: int = 2_000) -> int:
 
 @pytest.mark.parametrize("seconds", [0.0005, 0.002, 0.02])
 def test_a_worker_asks_for_up_to_50_ms_of_work(seconds: float) -> None:
-    tasks = measured(Prefetcher(4), seconds)
+    tasks = measured(Prefetcher(Slots(4)), seconds)
 
     assert WORK_SECONDS * 0.45 <= tasks * seconds / 4 <= WORK_SECONDS
 
 
 @pytest.mark.parametrize("seconds", [0.026, 0.06, 0.099])
 def test_a_worker_asks_for_up_to_200_ms_of_longer_tasks(seconds):
-    ahead = Prefetcher(4)
+    ahead = Prefetcher(Slots(4))
 
     tasks = measured(ahead, seconds)
 
@@ -41,7 +42,7 @@ def test_a_worker_asks_for_up_to_200_ms_of_longer_tasks(seconds):
 
 def test_the_bounds_are_those_of_short_types_once_no_longer_type_is_prefetched():
     for seconds in (0.002, 0.3):
-        ahead = Prefetcher(4)
+        ahead = Prefetcher(Slots(4))
         measured(ahead, 0.06)
 
         tasks = measured(ahead, seconds)
@@ -51,19 +52,19 @@ def test_the_bounds_are_those_of_short_types_once_no_longer_type_is_prefetched()
 
 
 def test_a_worker_asks_for_no_long_or_hardly_known_tasks() -> None:
-    assert measured(Prefetcher(1_000), 0.11) == 0
-    assert measured(Prefetcher(4), 0.0, RUNS_MIN - 1) == 0
+    assert measured(Prefetcher(Slots(1_000)), 0.11) == 0
+    assert measured(Prefetcher(Slots(4)), 0.0, RUNS_MIN - 1) == 0
 
 
 def test_a_type_that_becomes_slow_is_dropped_after_few_runs() -> None:
-    ahead = Prefetcher(4)
+    ahead = Prefetcher(Slots(4))
     assert measured(ahead, 0.0) == TASKS_MAX
 
     assert measured(ahead, 1.0, 2) == 0
 
 
 def test_one_short_run_is_enough_for_a_further_type_unless_it_was_slow():
-    ahead = Prefetcher(4)
+    ahead = Prefetcher(Slots(4))
     measured(ahead, 0.001)
     ahead.measure("slow", 5)
     ahead.forget()

@@ -180,7 +180,8 @@ class StallingDriver(SessionDriver):
 @pytest.mark.slow
 async def test_a_stall_between_two_starts_prevents_the_second():
     driver = StallingDriver()
-    leases = [{"id": "t", "lease_token": each, "cancel_requested": False} for each in (1, 2)]
+    lease = {"id": "t", "type": "t", "cancel_requested": False}
+    leases = [lease | {"lease_token": each} for each in (1, 2)]
 
     driver.on_pushed(PushFrame("leased", leases))
 

@@ -15,6 +15,7 @@ from collections.abc import Iterable
 from operator import attrgetter
 from typing import Final
 
+from quorate.cluster.constants import ASYNC_SLOTS
 from quorate.cluster.state_machine.records.ready import precedence
 from quorate.cluster.state_machine.records.ready.bundles import bundle_new
 from quorate.cluster.state_machine.records.ready.partitions import Ready
@@ -253,6 +254,8 @@ class WorkerGroups:
             worker.load_key = None
         if free_slots > 0 and not worker.is_silent and not worker.is_reserved:
             load = (len(worker.leases) - worker.riders) * 1_000 // worker.slots
+            if worker.async_leases:
+                load += worker.async_slots_used * 1_000 // ASYNC_SLOTS
             worker.load_key = (load, worker.newest_token, worker.number)
             group.available.add(worker)
         if group.sorted_in:

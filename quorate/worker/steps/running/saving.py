@@ -91,6 +91,7 @@ class Shared:
     # Whether a handler has used steps. Until its first run has ended, it may.
     uses_steps: dict[str, bool] = field(default_factory=dict)
     has_free_slot: Callable[[], bool] = bool  # Only a worker knows. The default returns False.
+    has_stalled: Callable[[], bool] | None = None  # Set if the worker has slots for async handlers.
     new_replay: Callable[..., Replay] = Replay  # `node/checking` has one that starts no steps.
 
 

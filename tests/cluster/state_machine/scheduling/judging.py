@@ -154,13 +154,14 @@ def others_for(state, task):
 
 def worker_of(worker):
     able = ability_tags(steps=worker.runs_steps, large=worker.takes_large, replay=worker.replay)
+    load = worker.slots_used * 1_000 // worker.slots + min(worker.async_leases, 100) * 10
     return model.Worker(
         id=worker.id,
         queues=worker.queues,
         types=worker.types,
         tags=worker.tags + able,
         has_free_slot=worker.free_slots > 0 and not (worker.is_silent or worker.is_reserved),
-        load=(worker.slots_used * 1_000 // worker.slots, worker.newest_token, worker.number),
+        load=(load, worker.newest_token, worker.number),
         barred=worker.barred,
     )
 

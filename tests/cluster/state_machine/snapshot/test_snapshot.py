@@ -184,7 +184,7 @@ def test_every_field_of_a_task_is_kept():
 @sources_only
 def test_every_field_of_a_worker_is_kept():
     worker = Worker(**{field.name: field.name for field in fields(Worker)})
-    worker.leases = {}
+    worker.leases, worker.async_leases = {}, 0
     worker.status = WorkerStatus.LOST
     worker.load_key, worker.barred, worker.probes = None, (), ()
     worker.batching, worker.batches, worker.riders = {"t": Batching(3, 5, True)}, {}, 0
