@@ -25,7 +25,7 @@ PUBLIC = (
     quorate.Bucket, quorate.BlockingBucket, Subscription, EventSource,
 )  # fmt: skip
 # `call`, and the methods that return the user's own data, or a handle with its type.
-UNTYPED_METHODS = {"call", "data", "result", "output", "submit", "handle", "map"}
+UNTYPED_METHODS = {"call", "data", "result", "output", "step", "submit", "handle", "map"}
 USERS_FIELDS = {
     "data", "result", "value", "progress", "last_progress", "checkpoint", "attributes",
     "task",  # The submission of a schedule.
