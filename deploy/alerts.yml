@@ -308,7 +308,7 @@ groups:
           max by (quorate_cluster, kind, queue, type) (
           quorate_work_problems{kind=~"crashing_tasks|failing_tasks|failing_worker|no_worker", level="error"}
           or quorate_work_problems{kind=~"backlog|skipped_occurrences", level="warning"}
-          or quorate_work_problems{kind=~"stalled|long_runs|slow_runs|repeating_tasks|unread_signals|held_key|small_limit|unknown_limit|full_cluster"}) > 0
+          or quorate_work_problems{kind=~"stalled|long_runs|slow_runs|repeating_tasks|unread_signals|held_key|small_limit|unknown_limit|unapplied|full_cluster"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -11,7 +11,7 @@ import contextlib
 import json
 import logging
 import shlex
-from collections.abc import AsyncIterator, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -19,24 +19,32 @@ from quorate.client.client import Client
 from quorate.client.declarations import Declaration
 from quorate.client.errors import InvalidRequest, RequestRefused
 from quorate.client.failover import Object
-from quorate.client.schedules import schedule_body, times_of
+from quorate.client.schedules import times_of
 from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.gateway.access.roles import Role, queues_with
-from quorate.node.type_owners import TypeOwners, application_of, set_type_options
+from quorate.node.type_owners import (
+    WORKERS,
+    TypeOwners,
+    aliases_of,
+    application_of,
+    owners_of_types,
+    set_type_options,
+)
 from quorate.worker.kept_values import kept
 from quorate.worker.loading.declared import (
     Declared,
     Key,
     Modules,
+    body_of,
     declared_in,
+    digests_in,
     handlers_of,
 )
 from quorate.worker.loading.encryption_rules import apply_encryption_rules
 from quorate.worker.loading.handlers import queue_of
 from quorate.worker.loading.modules import covers
-from quorate.worker.schedules import Stated
 from quorate.worker.tasks import options_of
 
 log = logging.getLogger(__name__)
@@ -50,6 +58,8 @@ _DOUBT = (
     " To let {new} run: quorate schedules delete {old}"
 )
 _UNFINISHED = {status.value for status in TaskStatus if not status.is_final}
+
+StoredCheck = Callable[[Object], None]  # Raises if a stored schedule must not be replaced.
 
 
 class Change(NamedTuple):
@@ -70,6 +80,7 @@ class ApplyOptions:
     dry_run: bool = False
     application: str | None = None  # It is put before the names of the modules.
     taken_over: tuple[str, ...] = ()  # Further owners whose items count as the modules' own.
+    check_stored: StoredCheck | None = None
 
     def owners(self, modules: Iterable[str]) -> set[str]:
         """The names under which the cluster records these modules."""
@@ -98,12 +109,8 @@ async def apply_declarations(
         ConfigurationError: a declaration is invalid, or would change what others may own.
         QuorateError: a request has failed.
     """
-    declared = declared_in(modules)
     plan = _Plan(await _read_existing(client), options, modules)
-    for key, declaration in declared.items():
-        is_change = await _is_change(client, key, declaration, plan.existing)
-        plan.declare(key, declaration, is_change=is_change)
-    steps = plan.finish()
+    steps = await _steps_of(client, plan, modules, options)
     plan.check_removals(steps)
     steps = plan.with_safe_renames(steps)
     await _check_token(client, steps)
@@ -121,8 +128,64 @@ async def apply_declarations(
         yield Change("encryption", name, change)
     for step in steps:
         if not options.dry_run:
-            await _carry_out(client, step)
+            await _carry_out(client, step, {})
         yield Change(*step.key, step.change, step.note)
+    if not options.dry_run:
+        digests = {min(options.owners([name])): d for name, d in digests_in(modules).items()}
+        with contextlib.suppress(RequestRefused):  # Workers then only look for missing items.
+            await client.call("declare", {"modules": digests})
+
+
+async def apply_turn(
+    client: Client, modules: Modules, options: ApplyOptions, worker_id: str
+) -> list[Change]:
+    """Like `apply_declarations`, for a worker. It prunes only schedules, and changes no type."""
+    existing, handlers = await _read_existing(client), handlers_of(modules)
+    plan = _Plan(existing, options, modules)
+    scheduled = {item["task"]["type"] for key, item in existing.items() if key.kind == "schedule"}
+    for type_, alias in await aliases_of(client, sorted(scheduled - handlers.keys())):
+        if alias in handlers:  # This is a rollback, after a deployment has renamed the type.
+            plan.new_names[type_] = handlers[alias].name
+    steps = plan.with_safe_renames(await _steps_of(client, plan, modules, options))
+    for step in steps:
+        await _carry_out(client, step, {"worker": worker_id})
+    return [Change(*step.key, step.change, step.note) for step in steps]
+
+
+def is_postponed(change: Change) -> bool:
+    """Whether a schedule has kept its old name, so that it must be applied again."""
+    return (change.note or "").startswith(_POSTPONED.format(new=""))
+
+
+async def left_to_workers(client: Client, modules: Modules) -> list[str]:
+    """Those of *modules* of whose items and types `quorate apply` owns none."""
+    existing, declared = await _read_existing(client), declared_in(modules)
+    taken = set()
+    for key, item in existing.items():
+        for owner in item["owners"]:
+            if application_of(owner) != WORKERS:
+                taken |= {name for name in modules if covers(owner, name) or covers(name, owner)}
+                taken |= {*declared[key].modules} if key in declared else set()
+    owned = (await owners_of_types(client, handlers_of(modules))).values()
+    types = {type_ for of_owner in owned for type_ in of_owner}
+    return [
+        name
+        for name, objects in modules.items()
+        if name not in taken and types.isdisjoint(handlers_of({name: objects}))
+    ]
+
+
+async def _steps_of(
+    client: Client, plan: _Plan, modules: Modules, options: ApplyOptions
+) -> list[_Step]:
+    for key, stored in plan.existing.items():
+        if options.check_stored and key.kind == "schedule":
+            options.check_stored(stored)
+    for key, declared in declared_in(modules).items():
+        plan.declare(
+            key, declared, is_change=await _is_change(client, key, declared, plan.existing)
+        )
+    return plan.finish()
 
 
 async def apply_types(client: Client, modules: Modules, options: ApplyOptions) -> list[Change]:
@@ -166,7 +229,11 @@ class _Plan:
     def __init__(self, existing: Mapping[Key, Object], options: ApplyOptions, modules: Modules):
         self.existing = existing
         self._options = options
-        named = options.owners(modules) | {*options.taken_over}
+        named = (
+            options.owners(modules) | {*options.taken_over} | {f"{WORKERS}:{m}" for m in modules}
+        )
+        self._declared = declared_in(modules).keys()
+        self._is_of_worker = options.application == WORKERS
         owners = {owner for key in existing for owner in self._owners(key)}
         self._ours = {owner for owner in owners if any(covers(name, owner) for name in named)}
         self._steps: dict[Key, _Step] = {}
@@ -175,7 +242,7 @@ class _Plan:
         self._handlers = handlers_of(modules)
         handlers = self._handlers.items()
         # Maps each former name of a task type to the current name.
-        self._new_names = {old: handler.name for old, handler in handlers if old != handler.name}
+        self.new_names = {old: handler.name for old, handler in handlers if old != handler.name}
 
     def declare(self, key: Key, declared: Declared, *, is_change: bool) -> None:
         """Plan for an item that the modules declare."""
@@ -200,10 +267,10 @@ class _Plan:
         step = self._steps[key] = _Step(key, change, note)
         if is_change or (key in self.existing and not declaring <= owners):
             # A module that has passed the item on to another still has to allow the change.
-            step.body, step.claimed = _body(key, declared.value), declaring | ours
-        step.leaving = ours - declaring
+            step.body, step.claimed = body_of(key, declared.value), declaring | ours
+        step.leaving = set() if self._is_of_worker else ours - declaring
         if key.kind == "schedule":
-            self._schedules[key] = _body(key, declared.value)
+            self._schedules[key] = body_of(key, declared.value)
 
     def finish(self) -> list[_Step]:
         """Plan for the items that the modules no longer declare, and return all steps in order."""
@@ -212,11 +279,14 @@ class _Plan:
             for key in sorted(self.existing.keys() - self._steps.keys())
             if (ours := self._our_owners(key))
         ]
-        renamed = self._renamed(stale)
+        renamed = self._renamed([s for s in stale if not self._is_of_worker or self._serves(s.key)])
         stale = [step for step in stale if step not in renamed]
         for step in stale:
             others = ", ".join(sorted(self._owners(step.key) - step.leaving))
-            if not self._options.prune:
+            is_pruned = self._options.prune
+            if self._is_of_worker and step.key.kind == "schedule":
+                is_pruned = self._is_handled(step.key) or bool(others)
+            if not is_pruned:
                 step.change, step.leaving = "kept", set()
                 step.note = self._twin_note(step.key) or "no longer declared; --prune removes it"
             elif others:
@@ -239,13 +309,14 @@ class _Plan:
         Raises:
             ConfigurationError: the item may belong to another application with such a module.
         """
-        if self._options.application:
-            return
         doubtful: dict[Key, set[str]] = {}
         for step in steps:
             if step.key not in self._steps and not self._is_handled(step.key):
                 taken = self._options.taken_over
-                if owners := {o for o in step.leaving if not any(covers(n, o) for n in taken)}:
+                owners = {o for o in step.leaving if not any(covers(n, o) for n in taken)}
+                if self._options.application:
+                    owners = {owner for owner in owners if application_of(owner) == WORKERS}
+                if owners:
                     doubtful[step.key] = owners
         if doubtful:
             items = ", ".join(f"the {kind} {name}" for kind, name in sorted(doubtful))
@@ -273,7 +344,14 @@ class _Plan:
                 new.note = f"{new.note}, and is paused too"
             # `overlap` counts the tasks of one name. Other owners must keep their settings.
             is_ours = old.leaving == self._owners(old.key)
-            if is_certain and is_ours and _is_running(stored) and body.get("overlap") != "allow":
+            can_end = stored["task"]["type"] in self._handlers  # It cannot after a rollback.
+            if (
+                is_certain
+                and is_ours
+                and can_end
+                and _is_running(stored)
+                and body.get("overlap") != "allow"
+            ):
                 old.change, old.note = "updated", _POSTPONED.format(new=new.key.name)
                 old.body, old.claimed = body | {"name": old.key.name}, new.claimed | old.leaving
                 old.leaving -= new.claimed
@@ -281,18 +359,21 @@ class _Plan:
         return steps
 
     def _is_same_task(self, old: Object, new: Object) -> bool:
-        is_same_type = new["type"] in (old["type"], self._new_names.get(old["type"]))
+        is_same_type = new["type"] in (old["type"], self.new_names.get(old["type"]))
         return is_same_type and bool(old["data"] == kept(new["data"]))
 
     def _is_handled(self, key: Key) -> bool:
         """Whether an item is a schedule whose tasks the modules' own handlers run."""
-        if key.kind != "schedule":
+        if not self._serves(key):
             return False
         schedule = self.existing[key]
-        handler = self._handlers.get(type_ := schedule["task"]["type"])
-        if handler is None:
-            return False
-        return type_ in handler.former_names or queue_of(handler) == _queue_of(schedule)
+        type_ = schedule["task"]["type"]
+        return type_ in self.new_names or queue_of(self._handlers[type_]) == _queue_of(schedule)
+
+    def _serves(self, key: Key) -> bool:
+        """Whether an item is a schedule for one of the modules' types, in whichever queue."""
+        type_ = self.existing[key].get("task", {}).get("type")
+        return type_ in self._handlers or type_ in self.new_names
 
     def _renamed(self, stale: list[_Step]) -> list[_Step]:
         """Pair undeclared schedules with similar new ones, the most similar first.
@@ -329,14 +410,14 @@ class _Plan:
         """
         old, new = self.existing[old_key], self._schedules[new_key]
         type_, new_type = old["task"]["type"], new["task"]["type"]
-        is_former = self._new_names.get(type_) == new_type
+        is_former = self.new_names.get(type_) == new_type
         has_times = times_of(old) == times_of(new)
         has_data = old["task"]["data"] == new["task"]["data"]
         if new_key in self.existing:
             return int(is_former and has_times and has_data)
         if is_former or type_ == new_type:
             return int(3 + has_times + has_data)
-        if type_ in self._new_names:  # Its successor is known, and is another task.
+        if type_ in self.new_names:  # Its successor is known, and is another task.
             return 0
         return 2 if has_times and has_data and _queue_of(old) == _queue_of(new) else 0
 
@@ -357,15 +438,16 @@ class _Plan:
     def _our_owners(self, key: Key) -> set[str]:
         """The owners of an item that count as the modules' own.
 
-        The schedule of a former task type may belong to a former module of the application.
+        The schedule of a former task type may belong to a former module of the application. What a
+        worker has applied passes to any module that declares it, or has its handler.
         """
         owners = self._owners(key)
         type_ = self.existing.get(key, {}).get("task", {}).get("type")
-        if type_ not in self._new_names:
-            return owners & self._ours
-        application = self._options.application or ""
-        same_application = {owner for owner in owners if application_of(owner) == application}
-        return (owners & self._ours) | same_application
+        is_ours = key in self._declared or (key in self.existing and self._is_handled(key))
+        applications = {WORKERS} if is_ours else set()
+        if type_ in self.new_names:
+            applications |= {WORKERS, self._options.application or ""}
+        return {o for o in owners if o in self._ours or application_of(o) in applications}
 
     def _owners(self, key: Key) -> set[str]:
         return set(self.existing.get(key, {}).get("owners", ()))
@@ -381,16 +463,17 @@ def _is_in_use(item: Object) -> bool:
     return bool(item.get("in_use") or ("in_use" in item and item["waiting"]))
 
 
-async def _carry_out(client: Client, step: _Step) -> None:
+async def _carry_out(client: Client, step: _Step, fence: Object) -> None:
     kind, name = step.key
     if step.body is not None:
-        await client.call(_SETTERS[kind], step.body | {"owners": sorted(step.claimed)})
+        await client.call(_SETTERS[kind], step.body | {"owners": sorted(step.claimed)} | fence)
     if step.pause is not None:
         await client.call("pause_schedule", step.pause)
     if not step.leaving:
         return
     try:
-        reply = await client.call(f"disown_{kind}", {"name": name, "owners": sorted(step.leaving)})
+        body = {"name": name, "owners": sorted(step.leaving), **fence}
+        reply = await client.call(f"disown_{kind}", body)
     except RequestRefused as error:
         if error.code != f"{kind}_unknown":  # A repeated request finds the item deleted.
             raise
@@ -427,16 +510,10 @@ async def _is_change(
     if isinstance(declared.value, Declaration):
         return not declared.value.matches(existing.get(key, {}))
     try:
-        reply = await client.call("put_schedule", _body(key, declared.value) | {"dry_run": True})
+        reply = await client.call("put_schedule", body_of(key, declared.value) | {"dry_run": True})
     except InvalidRequest as error:
         raise ConfigurationError(f"the schedule {key.name} is invalid: {error}") from None
     return bool(reply["change"] != "none")
-
-
-def _body(key: Key, value: Declaration | Stated) -> Object:
-    if isinstance(value, Declaration):
-        return {"name": key.name, **value.settings}
-    return schedule_body(key.name, value.task, value.options)
 
 
 def _queue_of(schedule: Object) -> str:

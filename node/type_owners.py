@@ -27,6 +27,7 @@ log = logging.getLogger(__name__)
 
 Handlers = Mapping[str, Handler[..., Any]]
 
+WORKERS = "@worker"  # The application in whose name workers own what they apply.
 _TYPES_MAX = 1_000  # In one request.
 
 
@@ -54,6 +55,27 @@ async def set_type_options(client: Client, handlers: Handlers, *, dry_run: bool)
     return changes
 
 
+async def owners_of_types(client: Client, handlers: Handlers) -> dict[str, list[str]]:
+    """The recorded owners of the handlers' types, each with those types."""
+    declared: dict[str, list[str]] = defaultdict(list)
+    for batch in _batches(list(handlers)):
+        reply = await client.call("declare_types", {"types": batch, "dry_run": True})
+        for owner, types in reply["shared"].items():
+            declared[owner] += types
+    return declared
+
+
+async def aliases_of(client: Client, types: list[str]) -> list[tuple[str, str]]:
+    """Each of *types* with each of its other names, as its last worker has stored them."""
+    pairs = []
+    for batch in _batches(types):
+        body = {"options": {type_: {} for type_ in batch}, "dry_run": True}
+        for change in (await client.call("set_type_options", body))["options"]:
+            if change["option"] == "aliases":
+                pairs += [(change["type"], alias) for alias in change["old"]]
+    return pairs
+
+
 class TypeOwners:
     """The owners of the types of one `quorate apply`. Call `check`, and then `claim`."""
 
@@ -78,7 +100,7 @@ class TypeOwners:
             ConfigurationError: applying would change one of them.
         """
         try:
-            declared = await self._declared()
+            declared = await owners_of_types(self._client, self._handlers)
         except Forbidden:
             return {}  # Such a token can change no type.
         foreign: dict[str, str] = {}
@@ -111,15 +133,6 @@ class TypeOwners:
                 except ClusterFull as error:  # Its backlog may wait for a limit of this command.
                     log.warning("the owners of the task types were not recorded: %s", error)
                     return
-
-    async def _declared(self) -> dict[str, list[str]]:
-        """The recorded owners of the handlers' types, each with those types."""
-        declared: dict[str, list[str]] = defaultdict(list)
-        for batch in _batches(list(self._handlers)):
-            reply = await self._client.call("declare_types", {"types": batch, "dry_run": True})
-            for owner, types in reply["shared"].items():
-                declared[owner] += types
-        return declared
 
     def _owner_of(self, type_: str) -> str:
         return f"{self._application}:{self._handlers[type_].function.__module__}"

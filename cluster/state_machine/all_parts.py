@@ -22,6 +22,7 @@ from quorate.cluster.state_machine.messages.hand_over import MESSAGES
 from quorate.cluster.state_machine.operations.part import OPERATIONS
 from quorate.cluster.state_machine.output.part import OUTPUT
 from quorate.cluster.state_machine.owners.declared_types import DECLARED_TYPES
+from quorate.cluster.state_machine.owners.in_force import DECLARATIONS
 from quorate.cluster.state_machine.owners.part import OWNERS
 from quorate.cluster.state_machine.parts import Parts
 from quorate.cluster.state_machine.schedules.part import SCHEDULES
@@ -86,4 +87,5 @@ PARTS = Parts(
     KNOWN_SIGNALS,
     FORGOTTEN,
     DEBTS,
+    DECLARATIONS,
 )

@@ -32,6 +32,8 @@ import quorate.cluster.state_machine.output.appending
 import quorate.cluster.state_machine.output.queries
 import quorate.cluster.state_machine.owners.declared_types
 import quorate.cluster.state_machine.owners.disowning
+import quorate.cluster.state_machine.owners.in_force
+import quorate.cluster.state_machine.owners.unapplied
 import quorate.cluster.state_machine.problems.queries
 import quorate.cluster.state_machine.problems.remaining
 import quorate.cluster.state_machine.resubmitting.importing

@@ -330,3 +330,8 @@ def _without_escapes(payload: bytes) -> bytes:
 
 def _nothing(_value: object) -> None:
     """Replace a binary value by None, because binary values are not searched."""
+
+
+def digest_of_rule(parameter: str | None, clear: Iterable[str]) -> str:
+    """The digest of a rule on encryption, by which a worker compares its own with the cluster's."""
+    return digest_of_chunks(["\n".join((parameter or "", *clear)).encode()]).hex()

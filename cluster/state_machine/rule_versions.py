@@ -367,3 +367,6 @@ NEXT_PAGES_FROM: Final = 12
 AT_MOST_ONCE_FROM: Final = 12
 # A worker has further slots for the types of its async handlers (`tasks/leases.py`).
 ASYNC_SLOTS_FROM: Final = 12
+# Workers put their declarations in force (`owners/in_force.py`), and hold a queue that lacks its
+# settings (`flow_control/changes.py`).
+DECLARATIONS_FROM: Final = 12

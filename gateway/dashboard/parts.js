@@ -258,7 +258,7 @@ export const ownersFact = ({ owners }) =>
 
 /** The end of a dialog's text, if code declares what the dialog changes. */
 export const declaredNote = ({ owners }) =>
-	owners?.length ? ` It is declared in ${owners.join(", ")}: quorate apply undoes this.` : "";
+	owners?.length ? ` It is declared in ${owners.join(", ")}: a deployment may undo this.` : "";
 
 export function fact(name, ...value) {
 	return h("div", h("dt", name), h("dd", value));

@@ -136,6 +136,7 @@ function targetOf({ kind, filters: [filter], task_id: id }) {
 	if (filter.worker) return [["workers", filter.worker]];
 	if (filter.schedule) return [["schedules", filter.schedule]];
 	if (kind === "unknown_limit") return [["limits"]];
+	if (kind === "unapplied") return [["workers"]];
 	if (/^(refused_starts|slow_runs)$/.test(kind) && filter.type) return [["types", filter.type]];
 	if (/^(backlog|full_queue|no_worker)$/.test(kind)) return [["queues", filter.queue]];
 	if (id && kind !== "failing_tasks") return [["tasks", id]];

@@ -49,8 +49,15 @@ KINDS: Mapping[types.WorkProblemKind, Kind] = {
         "task waits for a limit that does not exist",
         "tasks wait for a limit that does not exist",
         "Create the limit with `quorate apply`. If its name is a mistake, create it with"
-        " `quorate limits set`, or cancel the tasks.",
+        " `quorate limits set` or `quorate queues set`, or cancel the tasks.",
         name=", with the limit {}",
+    ),
+    "unapplied": Kind(
+        "warning",
+        "worker has declarations that are not in force",
+        "workers have declarations that are not in force",
+        "Until then, schedules and limits differ from the code. The worker's log has the details.",
+        name="{}",
     ),
     "stalled": Kind(
         "warning",

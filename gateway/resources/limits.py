@@ -84,6 +84,7 @@ SETTINGS = Shape(
     RATE,
     PER,
     owners.OWNERS,
+    owners.WORKER,
     ONLY_IF_MISSING,
     KEEP,
     rule={
@@ -107,6 +108,7 @@ def _command_of(body: Body) -> SetLimit:
         owners=fields[owners.OWNERS],
         only_if_missing=fields[ONLY_IF_MISSING],
         kept=fields[KEEP],
+        worker_id=fields[owners.WORKER],
     )
 
 
@@ -187,7 +189,7 @@ async def resume_limit(call: Call, name: str, body: FieldValues) -> Reply[types.
     return Reply(_serialize_limit(or_404(view, "limit", name, headers)), headers=headers)
 
 
-@_post("/{name}/disown", body=owners.DISOWNING, problems=["limit_unknown"])
+@_post("/{name}/disown", body=owners.DISOWNING, problems=["limit_unknown", *owners.OF_WORKER])
 async def disown_limit(call: Call, name: str, body: FieldValues) -> Reply[types.Disowned]:
     """Remove owners from a limit. The last ones delete it, or stay while tasks name it."""
     return await owners.disown(call, Kind.LIMIT, name, body)

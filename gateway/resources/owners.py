@@ -13,7 +13,8 @@ from quorate.protocol import types
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.fields import Field, FieldValues, Shape
 
-PROBLEMS = ("owned_by_others", "too_large")  # A request that names owners can get these.
+OF_WORKER = ("worker_lost", "upgrade_pending")  # A request that names a worker can get these.
+PROBLEMS = ("owned_by_others", "too_large", *OF_WORKER)  # And one that also names owners.
 
 _check_owners = field_types.list_of(field_types.text(characters_max=255), items_max=OWNERS_MAX)
 OWNERS = Field(
@@ -24,13 +25,16 @@ OWNERS = Field(
     "field, the owners stay as they are, and a schedule with owners must keep its task's type.",
     default=[],
 )
+WORKER = Field("worker", field_types.uuid, "Refuse the request if this worker's session has ended.")
 LEAVING = Field("owners", _check_owners, "The owners to remove.", is_required=True)
-DISOWNING = fields_of(Shape("Disowning", LEAVING))
+DISOWNING = fields_of(Shape("Disowning", LEAVING, WORKER))
 
 
 async def disown(call: Call, kind: Kind, name: str, body: FieldValues) -> Reply[types.Disowned]:
     """Remove the owners that *body* names from an item."""
-    committed = await call.service.propose(Disown(kind, name, body[LEAVING]))
+    committed = await call.service.propose(
+        Disown(kind, name, body[LEAVING], worker_id=body[WORKER])
+    )
     owners, is_deleted = committed.reply
     return Reply({"owners": list(owners), "deleted": is_deleted}, headers=write_headers(committed))
 

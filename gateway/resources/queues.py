@@ -119,6 +119,12 @@ TENANT_WEIGHTS = Field(
     " their stored weight if `keep` names this setting.",
     default={},
 )
+ONLY_IF_MISSING = Field(
+    "only_if_missing",
+    field_types.boolean,
+    "If the queue has or has had settings, change nothing.",
+    default=False,
+)
 KEEP = keep_field({name: name for name in QueueSettings._fields})
 SETTINGS = Shape(
     "QueueSettings",
@@ -130,6 +136,8 @@ SETTINGS = Shape(
     TENANT_RATE,
     TENANT_WEIGHTS,
     owners.OWNERS,
+    owners.WORKER,
+    ONLY_IF_MISSING,
     KEEP,
 )
 
@@ -146,7 +154,12 @@ def _command_of(body: Body) -> SetQueue:
         tenant_weights=fields[TENANT_WEIGHTS],
     )
     return SetQueue(
-        body.call.path["name"], settings, owners=fields[owners.OWNERS], kept=fields[KEEP]
+        body.call.path["name"],
+        settings,
+        owners=fields[owners.OWNERS],
+        kept=fields[KEEP],
+        worker_id=fields[owners.WORKER],
+        only_if_missing=fields[ONLY_IF_MISSING],
     )
 
 
@@ -218,7 +231,7 @@ async def purge_queue(call: Call, name: str) -> Reply[types.Started]:
     return await start_operation(call, PurgeQueue(new_id(), name))
 
 
-@_post("/{name}/disown", body=owners.DISOWNING)
+@_post("/{name}/disown", body=owners.DISOWNING, problems=owners.OF_WORKER)
 async def disown_queue(call: Call, name: str, body: FieldValues) -> Reply[types.Disowned]:
     """Remove owners from a queue. If they were its last, the queue's settings are removed."""
     return await owners.disown(call, Kind.QUEUE, name, body)

@@ -182,6 +182,7 @@ SCHEDULE = Shape(
     ENDS_AT,
     DRY_RUN,
     owners.OWNERS,
+    owners.WORKER,
     rule={"oneOf": [{"required": [CRON.name]}, {"required": [EVERY.name]}]},
 )
 
@@ -205,6 +206,7 @@ class _Put(NamedTuple):
     definition: Definition
     is_dry_run: bool
     owners: tuple[str, ...]
+    worker_id: str | None
 
 
 def _put_of(body: Body) -> _Put:
@@ -238,7 +240,7 @@ def _put_of(body: Body) -> _Put:
         fields[JITTER],
         fields[CATCH_UP] is CatchUp.LATEST,
     )
-    return _Put(definition, fields[DRY_RUN], fields[owners.OWNERS])
+    return _Put(definition, fields[DRY_RUN], fields[owners.OWNERS], fields[owners.WORKER])
 
 
 def _check_timing(fields: FieldValues) -> None:
@@ -302,7 +304,6 @@ async def get_schedule(call: Call, name: str, reading: Reading) -> Reply[types.S
         "schedules_full",
         "cluster_full",
         "not_encrypted",
-        "upgrade_pending",
         *owners.PROBLEMS,
     ],
 )
@@ -310,7 +311,7 @@ async def put_schedule(call: Call, name: str, put: _Put) -> Reply[types.ChangedS
     """Create or replace a schedule. Repeating the request changes nothing."""
     service = call.service
     await service.check_options([put.definition])
-    command = PutSchedule(name, put.definition, owners=put.owners)
+    command = PutSchedule(name, put.definition, owners=put.owners, worker_id=put.worker_id)
     command = cast("PutSchedule", await service.allowed(command))
     is_exact = put.is_dry_run or put.definition.timing.counts_local_days
     old = (await service.read(GetSchedule(name), FRESH if is_exact else STALE)).value
@@ -389,7 +390,7 @@ async def run_schedule(call: Call, name: str, body: FieldValues) -> Reply[types.
     return reply
 
 
-@_post("/{name}/disown", body=owners.DISOWNING, problems=["schedule_unknown"])
+@_post("/{name}/disown", body=owners.DISOWNING, problems=["schedule_unknown", *owners.OF_WORKER])
 async def disown_schedule(call: Call, name: str, body: FieldValues) -> Reply[types.Disowned]:
     """Remove owners from a schedule. If they were its last, the schedule is deleted."""
     return await owners.disown(call, Kind.SCHEDULE, name, body)

@@ -23,10 +23,11 @@ from quorate.cluster.state_machine.event_queries import GetEventSpan
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.messages.sending import Send
+from quorate.cluster.state_machine.owners.disowning import is_of_worker
 from quorate.cluster.state_machine.problems.observations import Observations
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.resubmitting.commands import Resubmit
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
+from quorate.cluster.state_machine.rule_versions import DECLARATIONS_FROM, NEWEST_VERSION
 from quorate.cluster.state_machine.searches.queries import GetTask, TaskView
 from quorate.cluster.state_machine.tasks.commands import Submit, SubmitEach
 from quorate.cluster.state_machine.tasks.required_encryption import EncryptionRules
@@ -256,6 +257,8 @@ class Service:
             await self.check_rules(since, command.op)
         if self.rules < NEWEST_VERSION and isinstance(command, _WITH_NEW_TASKS):
             await self.check_options(command.tasks)
+        if self.rules < DECLARATIONS_FROM and is_of_worker(command):
+            await self.check_rules(DECLARATIONS_FROM, "a worker's declaration")
         if self.replica.machine.state.of(Maintenance).is_restricting:
             await self._check_restrictions(command)
         if rules := self.replica.machine.state.of(EncryptionRules).by_type:

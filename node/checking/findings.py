@@ -29,6 +29,7 @@ Kind = Literal[
     "warning",
     "other_queue",
     "needs_apply",
+    "new_schedule",
 ]
 LEVELS: dict[Kind, Level] = {
     "no_handler": "problem",
@@ -45,6 +46,7 @@ LEVELS: dict[Kind, Level] = {
     "warning": "note",
     "other_queue": "note",
     "needs_apply": "note",
+    "new_schedule": "note",
 }
 
 # A check does not know the former code, so each remedy names the change that it is for.

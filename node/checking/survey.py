@@ -157,7 +157,13 @@ class Survey:
     def _check_schedules(self, schedules: list[Object]) -> None:
         options = ApplyOptions(application=self._application)
         replaced = renamed_schedules(schedules, self._modules, options)
-        replaced |= schedules_of(self._program.handlers.values()).keys()
+        declared = schedules_of(self._program.handlers.values())
+        replaced |= declared.keys()
+        for name in sorted(declared.keys() - {schedule["name"] for schedule in schedules}):
+            type_ = declared[name].task.type
+            if not self._queues or self._queue_of({"type": type_}) in self._queues:
+                text = "the cluster does not have it yet, so deploying this code starts it"
+                self.findings.add([Finding("new_schedule", text)], type_, "schedule", name)
         for schedule in schedules:
             name, task = schedule["name"], schedule["task"]
             if self._queues and self._queue_of(task) not in self._queues:
@@ -165,7 +171,7 @@ class Survey:
                 continue
             findings = judge_data(self._program, task)
             if findings and name in replaced:
-                text = f"`quorate apply` must replace it before its next run: {findings[0].text}"
+                text = f"the deployment must replace it before its next run: {findings[0].text}"
                 findings = [Finding("needs_apply", text)]
             self.findings.add(findings, task["type"], "schedule", name)
             self.leftovers.add_task(task, name)

@@ -7,6 +7,7 @@ import os
 import shlex
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import asdict
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -33,6 +34,7 @@ from quorate.node.commands.options import (
     option,
     url_option_without_login,
 )
+from quorate.node.declaring import Declarer
 from quorate.protocol.validation import field_types
 from quorate.runtime import systemd
 from quorate.runtime.event_loop import collect_less_often, run
@@ -41,9 +43,8 @@ from quorate.runtime.terminal import prepare_log_output
 from quorate.tracing.active import WORKER, finish
 from quorate.tracing.active import start as start_tracing
 from quorate.worker.handler import Handler
-from quorate.worker.loading.declared import limits_in
+from quorate.worker.loading.declared import declarations_in, load_objects
 from quorate.worker.loading.handlers import Surroundings, load_handlers, queue_of, surroundings_in
-from quorate.worker.loading.unapplied import Declarations
 from quorate.worker.loading.unserved import (
     load_overlooked,
     log_other_queues,
@@ -248,13 +249,12 @@ def worker(
     else:
         handlers = _load(modules, settings.queues)
     surroundings = surroundings_in(modules, handlers.values(), queues=settings.queues)
-    apply_command = shlex.join(("quorate", "apply", *modules))
     if wants_check:
         describe(handlers, settings)
-        Declarations(handlers.values(), surroundings.declarations, apply_command).log_unchecked()
         limit_wait_for_threads(partial(exit_now, 0))
         return 0
-    process_exit.status = serve(handlers.values(), settings, surroundings, apply_command)
+    declarer = Declarer(load_objects(modules), shlex.join(("quorate", "apply", *modules)))
+    process_exit.status = serve(handlers.values(), settings, surroundings, declarer)
     return process_exit.status
 
 
@@ -343,21 +343,24 @@ def serve(
     handlers: Iterable[Handler[..., Any]],
     settings: WorkerSettings,
     surroundings: Surroundings | None = None,
-    apply_command: str = "quorate apply",
+    declarer: Declarer | None = None,
 ) -> int:
     """Run a worker until a signal, and return the exit status."""
     start_tracing(WORKER, settings.name)
     collect_less_often()
     handlers = list(handlers)
     resources, middleware, declared = surroundings or Surroundings([], [])
-    limits = limits_in((*declared, *handlers))
+    limits = list(declarations_in([*declared, *handlers]))
     task_worker = Worker(
         handlers, settings, resources=resources, middleware=middleware, limits=limits
     )
+    if declarer is not None:
+        task_worker._runner.is_declaring = lambda: declarer.is_busy
+        if any(handler.require_encryption for handler in handlers):
+            task_worker._runner.creations["the rules on encryption"] = declarer.set_new_rules
     mark_all_records()
     try:
-        declarations = Declarations(handlers, declared, apply_command)
-        restarts = run(_work(task_worker, settings, declarations), new_users_loop)
+        restarts = run(_work(task_worker, settings, declarer), new_users_loop)
     except BaseException:
         kill_abandoned()
         raise
@@ -366,7 +369,7 @@ def serve(
     return 0
 
 
-async def _work(task_worker: Worker, settings: WorkerSettings, declarations: Declarations) -> bool:
+async def _work(task_worker: Worker, settings: WorkerSettings, declarer: Declarer | None) -> bool:
     """Run the worker, and return whether this process must restart."""
     status, restarts = 1, False  # What `finally` uses if the worker raises.
     is_supervised = worker_number() is not None
@@ -381,7 +384,7 @@ async def _work(task_worker: Worker, settings: WorkerSettings, declarations: Dec
     background = [
         asyncio.create_task(_stop_when(stopping, task_worker, settings.drain_seconds)),
         asyncio.create_task(keep_ticking()),
-        asyncio.create_task(_check_applied(task_worker, settings, declarations)),
+        asyncio.create_task(_declare(task_worker, settings, declarer)),
     ]
     try:
         with log_thread():
@@ -413,13 +416,13 @@ async def _stop_when(stopping: asyncio.Event, task_worker: Worker, drain_seconds
     task_worker.stop()
 
 
-async def _check_applied(
-    task_worker: Worker, settings: WorkerSettings, declarations: Declarations
+async def _declare(
+    task_worker: Worker, settings: WorkerSettings, declarer: Declarer | None
 ) -> None:
-    if declarations:
+    if declarer is not None and declarer.is_busy:
         await task_worker.joined()  # The cluster answers, and missing limits have been created.
-        async with Client(settings.urls, token=settings.token) as client:
-            await declarations.log_unapplied(client)
+        async with Client(settings.urls, **asdict(task_worker._runner._credentials)) as client:
+            await declarer.follow(client, task_worker._runner.registered_id)
 
 
 def _restart() -> None:

@@ -1,7 +1,7 @@
 """`Limit` and `Queue`: settings of the cluster that a program declares beside its tasks.
 
-A declaration does no I/O, and imports neither the client nor the worker. `quorate apply` sets the
-declared values in the cluster.
+A declaration does no I/O, and imports neither the client nor the worker. Workers and
+`quorate apply` set the declared values in the cluster.
 """
 
 from __future__ import annotations

@@ -28,7 +28,7 @@ _ALWAYS = READS | {
     "begin_maintenance", "end_maintenance", "refuse_type", "accept_type", "cancel_operation",
     "emit", "keep_logs", "set_type_options", "declare_types",
     "add_steps", "suspend", "restart", "wake", "run_now",
-    "announce_stop",
+    "announce_stop", "declare", "check_declarations", "report_declarations", "hold_queue",
 }  # fmt: skip
 # These are safe if the request has an id or an idempotency key.
 _IF_NAMED = (

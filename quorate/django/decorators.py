@@ -79,7 +79,7 @@ def schedule(
     arguments: Mapping[str, Any] | None = None,
     **timing: Unpack[ScheduleOptions],
 ) -> Callable[[T], T]:
-    """`quorate.schedule` for a Django task. `manage.py quorate_apply` creates the schedule.
+    """`quorate.schedule` for a Django task. The project's workers create the schedule.
 
     A cron expression is in the project's `TIME_ZONE`, unless you give a `timezone`.
 

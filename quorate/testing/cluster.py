@@ -38,14 +38,14 @@ from quorate.runtime.once import forget_marks
 from quorate.testing.clock import Clock
 from quorate.testing.crashes.runs import WatchedReplay
 from quorate.testing.crashes.trial import Trial
-from quorate.testing.declared import create_queues, create_schedules, require_encryption
+from quorate.testing.declared import create_schedules, require_encryption
 from quorate.testing.history import History, SubmittedTask
 from quorate.testing.idleness import Idleness
 from quorate.testing.memory_host import MemoryHost
 from quorate.testing.node import Node
 from quorate.testing.raised import keep_exception, raised
 from quorate.worker.handler import Handler
-from quorate.worker.loading.declared import declarations_in, limits_in
+from quorate.worker.loading.declared import declarations_in
 from quorate.worker.loading.handlers import (
     by_type,
     handlers_in,
@@ -275,10 +275,9 @@ class MemoryCluster:
         """Start a worker, and return it with its asyncio task once it has joined the cluster."""
         raised.set(self._history.raised)
         is_paced.set(False)
-        await create_queues(self.url, declared)
         if any(handler.require_encryption for handler in handlers):
             await require_encryption(self.url, handlers)
-        worker = Worker(handlers, settings, limits=limits_in(declared), **around)
+        worker = Worker(handlers, settings, limits=declared, **around)
         if Trial.current is not None:
             worker._runner.new_replay = WatchedReplay
         running = asyncio.create_task(worker.run())

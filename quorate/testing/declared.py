@@ -1,4 +1,4 @@
-"""Creates the queues and schedules of served handlers, as `quorate apply` would.
+"""Creates the schedules and the rules on encryption of served handlers, at once.
 
 What the test has already made under the same name stays as it is.
 """
@@ -9,21 +9,11 @@ from collections.abc import Iterable
 from typing import Any
 
 from quorate.client.client import Client
-from quorate.client.declarations import Declaration, Queue
 from quorate.client.errors import Forbidden
 from quorate.cluster.errors import ConfigurationError
 from quorate.worker.handler import Handler
 from quorate.worker.loading.encryption_rules import apply_encryption_rules
 from quorate.worker.loading.handlers import by_type
-
-
-async def create_queues(url: str, declarations: Iterable[Declaration]) -> None:
-    """Give the queues among *declarations* their settings."""
-    async with Client(url) as client:
-        for queue in [item for item in declarations if isinstance(item, Queue)]:
-            stored = (await client.queue(queue.name))["settings"]
-            if Queue(queue.name).matches(stored):  # It still has the default settings.
-                await client.set_queue(queue.name, **queue.settings)
 
 
 async def require_encryption(url: str, handlers: Iterable[Handler[..., Any]]) -> None:

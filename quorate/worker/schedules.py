@@ -1,6 +1,6 @@
 """The `@schedule` decorator, which defines schedules beside their handler.
 
-It only records the schedules. `quorate apply` and `quorate up --app` create them in the cluster.
+It only records the schedules. `quorate worker` and `quorate apply` create them in the cluster.
 """
 
 from __future__ import annotations

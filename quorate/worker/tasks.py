@@ -238,7 +238,7 @@ def task(
             converted as arguments are, and `Handle.output` yields that type.
         progress: the same for `Context.progress`, and the field `last_progress` in a handle's task.
         checkpoint: the same for `Context.checkpoint`, `restart` and `last_checkpoint`.
-        require_encryption: after `quorate apply`, nodes reject a task of this type if an
+        require_encryption: once it is applied, nodes reject a task of this type if an
             `Encrypted` parameter has a value in plaintext. False allows that.
         retry_on: the exception class, or several, after which the task is retried. Any other
             exception of the function fails the task at once. By default, all are retried.

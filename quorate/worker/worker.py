@@ -13,11 +13,11 @@ import contextvars
 import logging
 import signal
 import sys
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 from quorate.client.credentials import Credentials
-from quorate.client.declarations import Limit
+from quorate.client.declarations import Declaration
 from quorate.client.defaults import cluster_of_worker
 from quorate.client.middleware import Middleware
 from quorate.client.urls import parse_urls
@@ -35,9 +35,9 @@ from quorate.worker.context import Context
 from quorate.worker.executor import HandlerRun
 from quorate.worker.handler import Handler
 from quorate.worker.loading import flask_context
-from quorate.worker.loading.declared import limits_in
+from quorate.worker.loading.declared import settings_in
 from quorate.worker.loading.handlers import by_type, on_thread
-from quorate.worker.loading.missing_limits import create_missing
+from quorate.worker.loading.missing_settings import create_missing, creations_of
 from quorate.worker.middleware import RunMiddleware, in_running_order
 from quorate.worker.outcomes import STOP_SIGNAL_SECONDS, Completed, Failed, Outcome
 from quorate.worker.processes.process_exit import note_abandoned_run
@@ -90,7 +90,7 @@ class Worker:
         *,
         resources: Resources = (),
         middleware: Iterable[RunMiddleware] = (),
-        limits: Iterable[Limit] | None = None,
+        limits: Iterable[Declaration] | None = None,
     ) -> None:
         """Create the worker. `run` starts it.
 
@@ -100,8 +100,8 @@ class Worker:
             resources: the resources to open, in order. A mapping gives the value that replaces each
                 one, or the resource to open for it.
             middleware: what runs around each handler. The first is the outermost.
-            limits: the worker creates those that do not exist, before it takes tasks. By default,
-                the handlers' limits.
+            limits: limits and queues. The worker creates the missing ones, before it takes tasks.
+                By default, those of the handlers.
 
         Raises:
             ConfigurationError: a URL or a limit is invalid, or two handlers have the same type.
@@ -164,10 +164,12 @@ class _Runner(SessionDriver):
         settings: WorkerSettings,
         resources: Resources,
         middleware: Iterable[RunMiddleware],
-        limits: Iterable[Limit] | None,
+        limits: Iterable[Declaration] | None,
     ) -> None:
         self._handlers = by_type(handlers if settings.uses_processes else map(on_thread, handlers))
-        self._limits = limits_in(self._handlers.values() if limits is None else limits)
+        declared = settings_in(self._handlers.values() if limits is None else limits)
+        self.creations = creations_of(declared)  # They run before it registers.
+        self.is_declaring: Callable[[], bool] = lambda: False  # A burst waits for that too.
         self._settings = settings
         urls = parse_urls(settings.urls)
         credentials = Credentials.given(
@@ -240,15 +242,18 @@ class _Runner(SessionDriver):
         if isinstance(ended, Exception):
             raise ended
 
+    def registered_id(self) -> str | None:
+        """The worker's id, while it is registered. Only then does it have a heartbeat interval."""
+        return self._session.worker_id if self._session.heartbeat_seconds else None
+
     async def _drain_when_done(self) -> None:
         session = self._session
         try:
             remaining = await burst.until_done(
                 self._urls,
                 self._credentials,
-                # The session has a heartbeat interval only while it is registered.
-                worker_id=lambda: session.worker_id if session.heartbeat_seconds else None,
-                is_idle=lambda: session.is_idle,
+                worker_id=self.registered_id,
+                is_idle=lambda: session.is_idle and not self.is_declaring(),
             )
         except Exception as error:
             if session.is_draining:  # The worker is ending anyway.
@@ -297,8 +302,8 @@ class _Runner(SessionDriver):
                 handlers = self._handlers.values()
                 opening = open_where_needed(self._resources, handlers, self._processes)
                 await unless_set(self._is_stopping, opening)
-                if self._limits:
-                    creating = create_missing(self._limits, self._urls, self._credentials)
+                if self.creations:
+                    creating = create_missing(self.creations, self._urls, self._credentials)
                     await unless_set(self._is_stopping, creating)
                 if not self._is_stopping.is_set():
                     await self._work()

@@ -69,6 +69,7 @@ from quorate.cluster.state_machine.operations.text_matches import ReportMatches
 from quorate.cluster.state_machine.output.commands import Emit, KeepLogs
 from quorate.cluster.state_machine.owners.declared_types import DeclareTypes
 from quorate.cluster.state_machine.owners.disowning import Disown, Kind
+from quorate.cluster.state_machine.owners.in_force import Declare, ReportUnapplied
 from quorate.cluster.state_machine.records.error_filters import FormerErrorFilter
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
@@ -185,6 +186,10 @@ WRITTEN = {
     SetAuditRetention(7): "924a07",
     RefuseType("t", "r"): "9343a174a172",
     AcceptType("t"): "9244a174",
+    Declare(
+        (("m", (("limit l", "d"),)),), "w", ("m",)
+    ): "94549192a16d9192a76c696d6974206ca164a17791a16d",
+    ReportUnapplied("w", "t"): "9355a177a174",
     DeclareTypes("a", ("t",), prunes=True): "9453a16191a174c3",
     SetEncryptionRule("t", "p", ("p.a",)): "944ea174a17091a3702e61",
     Send((NewTask("i", b"", TaskSpec("t", "j")),), "n", b"p", "json", ("q",)): (

@@ -133,6 +133,17 @@ def test_a_schedule_has_the_projects_time_zone_and_moves_only_if_the_code_says_s
     assert apply("Europe/Oslo")[:2] == (0, "Europe/Oslo")
 
 
+def test_a_worker_applies_a_schedule_and_keeps_its_time_zone(project, client):
+    def work(zone):
+        project.variables["SHOP_TIME_ZONE"] = zone
+        status, output = project.run("django", "quorate_worker", "--burst")
+        return status, client.schedule("kiosk.tasks.report")["timezone"], output
+
+    assert work("Asia/Tokyo")[:2] == (0, "Asia/Tokyo")
+    status, zone, output = work("Europe/Oslo")
+    assert (status, zone, 'timezone="Asia/Tokyo" to keep' in output) == (0, "Asia/Tokyo", True)
+
+
 def test_the_result_of_a_renamed_task_is_found(project, client):
     waiting = client.submit("kiosk.tasks.purchase", {"args": [7]})
     renamed = '@options(former_names=["kiosk.tasks.purchase"])\n@task\ndef order('

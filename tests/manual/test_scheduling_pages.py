@@ -10,8 +10,8 @@ from types import SimpleNamespace
 import pytest
 
 import quorate
-from quorate import BatchItem, Context, RequestRefused, task
-from tests.manual.examples import echoing, follow_sessions
+from quorate import BatchItem, BlockingClient, Context, RequestRefused, task
+from tests.manual.examples import echoing
 from tests.manual.pages import block, code
 
 SCHEDULES = "docs/guide/schedules.md"
@@ -38,7 +38,11 @@ def without_workers(page, **given):
 def test_the_declarations_are_applied(quorate_cluster, command_line, page, file):
     (command_line.directory / file).write_text(block(page, f"# {file}"))
 
-    follow_sessions(page, command_line, url=quorate_cluster.url)
+    command_line.run("worker", file.removesuffix(".py"), "--burst", "--url", quorate_cluster.url)
+
+    with BlockingClient(quorate_cluster.url) as client:
+        (item, *_) = client.schedules() + client.limits()
+    assert item["owners"] == [f"@worker:{file.removesuffix('.py')}"]
 
 
 @pytest.mark.slow
@@ -89,9 +93,9 @@ def test_the_commands_leave_only_the_schedule_made_at_run_time(run, quorate_clus
     source = block(SCHEDULES, "# reports.py") + block(SCHEDULES, "def sum_sales")
     module.write_text(source)
 
-    follow("quorate apply reports\n" + block(SCHEDULES, "schedules pause", "sh"))
+    follow("quorate worker reports --burst\n" + block(SCHEDULES, "schedules pause", "sh"))
     module.write_text(source.replace("@schedule", "# @schedule"))
-    follow(block(SCHEDULES, "--prune", "sh"))
+    follow("quorate worker reports --burst")
 
     assert [each["name"] for each in page.client.schedules()] == ["digest-42"]
 

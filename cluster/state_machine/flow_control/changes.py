@@ -15,7 +15,13 @@ from quorate.cluster.state_machine.flow_control.commands import (
     unknown_limit,
 )
 from quorate.cluster.state_machine.model import PROCESSING, WAITING
-from quorate.cluster.state_machine.owners.records import Owners, claim, described
+from quorate.cluster.state_machine.owners.records import (
+    Declarations,
+    Owners,
+    claim,
+    described,
+    fenced,
+)
 from quorate.cluster.state_machine.records.limit_registry import Limit, tenant_limiter
 from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.queues import Queue
@@ -28,6 +34,7 @@ from quorate.cluster.state_machine.records.settings import NO_SETTINGS, LimitSet
 from quorate.cluster.state_machine.records.tasks import SharedSpec
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import (
+    DECLARATIONS_FROM,
     FLOW_CONTROL_FROM,
     MISSING_LIMITS_FROM,
     OWNERS_FROM,
@@ -38,6 +45,7 @@ from quorate.cluster.state_machine.workflows.records import Workflows
 
 LIMITS_MAX = 10_000  # The maximum number of limits.
 SET_QUEUES_MAX = 10_000  # How many queues may have settings.
+RESET_QUEUES_MAX = 1_000  # Of how many the cluster remembers that they have had some.
 
 
 @handles(
@@ -51,10 +59,15 @@ def set_queue(state: State, command: SetQueue) -> SettingsChanged | Refused:
     """
     if state.machine_version < FLOW_CONTROL_FROM:
         return _limits_unavailable(state)
+    if refused := fenced(state.tables.workers, command.worker_id):
+        return refused
     queues = state.open_tables().queues
     existing = queues.by_name.get(command.queue)
     before = NO_SETTINGS if existing is None else existing.settings
-    settings = merging.of_queue(command, before)
+    is_missing = before == NO_SETTINGS and command.queue not in state.of(Declarations).reset_queues
+    if command.only_if_missing and not (is_missing or before.is_held):
+        return SettingsChanged(command.queue, is_duplicate=True)
+    settings = merging.of_queue(command, NO_SETTINGS if before.is_held else before)
     if isinstance(settings, Refused):
         return settings
     owners = claim(
@@ -85,11 +98,21 @@ def set_queue(state: State, command: SetQueue) -> SettingsChanged | Refused:
     limit_queue(state, queue)
     state.emit_cluster_event("queue_changed", queue=queue.name)
     if settings == NO_SETTINGS:
-        queue.owners = ()  # There is nothing left to own.
+        _note_reset(state, queue)
     else:
         set_owners(state, queue, owners)
     queues.close_if_idle(queue)
     return SettingsChanged(command.queue, is_new=before == NO_SETTINGS)
+
+
+def _note_reset(state: State, queue: Queue) -> None:
+    """Remember the queue, so that the restart of an old worker neither limits nor holds it."""
+    queue.owners = ()  # There is nothing left to own.
+    if state.machine_version >= DECLARATIONS_FROM:
+        names = state.of(Declarations).reset_queues
+        names[queue.name] = None
+        if len(names) > RESET_QUEUES_MAX:
+            del names[next(iter(names))]
 
 
 @handles(
@@ -110,6 +133,8 @@ def set_limit(state: State, command: SetLimit) -> SettingsChanged | Refused:
         return _limits_unavailable(state)
     if command.only_if_missing and state.machine_version < OWNERS_FROM:
         return too_early(state.machine_version, "an owner", OWNERS_FROM)
+    if refused := fenced(state.tables.workers, command.worker_id):
+        return refused
     existing = state.flow.by_key.get(command.name)
     if existing is not None and command.only_if_missing:
         return SettingsChanged(command.name, is_duplicate=True)

@@ -33,6 +33,9 @@ class SetQueue(Command[SettingsChanged | Refused]):
     owners: tuple[str, ...] = field(default=(), metadata={"since": 4})
     # The settings that keep their stored values: see `merging.py`.
     kept: tuple[str, ...] = field(default=(), metadata={"since": 11})
+    worker_id: str | None = field(default=None, metadata={"since": 12})  # See `owners.fenced`.
+    # If true, a queue that has or has had settings stays unchanged, unless it is only held.
+    only_if_missing: bool = field(default=False, metadata={"since": 12})
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +52,7 @@ class SetLimit(Command[SettingsChanged | Refused]):
     only_if_missing: bool = field(default=False, metadata={"since": 4})
     # The settings that keep their stored values: see `merging.py`.
     kept: tuple[str, ...] = field(default=(), metadata={"since": 11})
+    worker_id: str | None = field(default=None, metadata={"since": 12})  # See `owners.fenced`.
 
 
 @dataclass(frozen=True, slots=True)

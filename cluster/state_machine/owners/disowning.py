@@ -5,23 +5,28 @@ The commands that set an item add owners: see `owners/records.py`.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import ClassVar, NamedTuple
 
 from quorate.cluster.state_machine.commands import Command, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.flow_control import changes as flow_control
-from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetQueue, unknown_limit
+from quorate.cluster.state_machine.flow_control.commands import (
+    DeleteLimit,
+    SetLimit,
+    SetQueue,
+    unknown_limit,
+)
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
-from quorate.cluster.state_machine.owners.records import Owners
+from quorate.cluster.state_machine.owners.records import Owners, fenced
 from quorate.cluster.state_machine.records.limit_registry import Limit
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import OWNERS_FROM
 from quorate.cluster.state_machine.schedules import changes as schedules
-from quorate.cluster.state_machine.schedules.commands import DeleteSchedule
+from quorate.cluster.state_machine.schedules.commands import DeleteSchedule, PutSchedule
 from quorate.cluster.state_machine.schedules.queries import GetSchedule
 from quorate.cluster.state_machine.schedules.records import Schedule, Schedules
 from quorate.cluster.state_machine.scope import AllQueues, Scope, UsesQueue, UsesRecord
@@ -58,6 +63,7 @@ class Disown(Command[Disowned | Refused]):
     name: str
     owners: tuple[str, ...]
     namespace: str = DEFAULT_NAMESPACE
+    worker_id: str | None = field(default=None, metadata={"since": 12})  # See `owners.fenced`.
 
 
 def _scope(command: Disown) -> Scope:
@@ -74,6 +80,8 @@ def disown(state: State, command: Disown) -> Disowned | Refused:
     """
     if state.machine_version < OWNERS_FROM:
         return too_early(state.machine_version, "an owner", OWNERS_FROM)
+    if refused := fenced(state.tables.workers, command.worker_id):
+        return refused
     item = find(state, command.kind, command.name)
     if item is None:
         if command.kind is Kind.QUEUE:  # Any name is a queue.
@@ -91,6 +99,14 @@ def disown(state: State, command: Disown) -> Disowned | Refused:
     else:
         flow_control.set_owners(state, item, left)
     return Disowned(left, is_deleted=not left)
+
+
+def is_of_worker(command: object) -> bool:
+    """Whether *command* changes an item, and has a field that needs `DECLARATIONS_FROM`."""
+    if isinstance(command, SetQueue) and command.only_if_missing:
+        return True
+    is_change = isinstance(command, SetQueue | SetLimit | PutSchedule | Disown)
+    return is_change and getattr(command, "worker_id", None) is not None
 
 
 def remaining(owners: Owners, leaving: Owners) -> Owners:

@@ -6,15 +6,50 @@ An item loses its owners when it is deleted. `owners/` has the rest of this feat
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Iterable, Mapping
+from typing import Final, NamedTuple
 
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
+from quorate.cluster.state_machine.model import LOST
+from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.rule_versions import OWNERS_FROM
 
 OWNERS_MAX: Final = 100  # How many owners one item may have.
 _NAMED_MAX: Final = 3  # How many owners an event names.
 
 Owners = tuple[str, ...]  # In a record, they are sorted and distinct.
+Digests = tuple[tuple[str, str], ...]  # Items, such as `limit crm`, each with its digest.
+
+
+class InForce(NamedTuple):
+    """The declarations of one owner: see `in_force.py`."""
+
+    items: Digests
+    workers: tuple[str, ...]  # Those that have them, oldest first. Some may be gone.
+    is_applied: bool
+
+
+class Declarations:
+    """What the cluster knows about the declarations in its workers' code."""
+
+    __slots__ = ("by_owner", "problems", "reset_queues")
+
+    def __init__(self) -> None:
+        self.by_owner: dict[str, InForce] = {}
+        self.problems: dict[str, str] = {}  # By worker. Some may be gone.
+        self.reset_queues: dict[str, None] = {}  # The last queues that have lost their settings.
+
+
+def live(workers: Mapping[str, Worker], ids: Iterable[str]) -> tuple[str, ...]:
+    """The *ids* of the workers whose sessions have not ended."""
+    return tuple([id_ for id_ in ids if id_ in workers and workers[id_].status is not LOST])
+
+
+def fenced(workers: Mapping[str, Worker], worker_id: str | None) -> Refused | None:
+    """Refuse the change of a worker that has gone, because another may have taken its turn."""
+    if worker_id is None or live(workers, (worker_id,)):
+        return None
+    return Refused(Refusal.WORKER_LOST, f"the session of worker {worker_id} has ended")
 
 
 def claim(

@@ -1,6 +1,6 @@
 """Finds the tasks that cannot start.
 
-It counts the scheduler's lists, and not their tasks. A pause, a delay and a limit of 0 are not
+It counts the scheduler's lists, and not their tasks. A pause and a delay are not
 reported. `progress.py` judges the waits for slots, limits and keys.
 """
 
@@ -155,7 +155,8 @@ def _tally_for(
 ) -> Tally | None:
     """The problem of the list that begins with *task*, unless a user has asked for its wait."""
     state, spec = view.state, task.spec
-    if missing := state.flow.missing_of(spec.limits):
+    of_queue = ["of its queue"] if spec.queue_record.settings.is_held else []
+    if missing := state.flow.missing_of(spec.limits) or of_queue:
         return tally_of(problems, Subject(UNKNOWN_LIMIT, spec.queue, spec.type, missing[0]), Tally)
     limiters = state.flow.limiters_of(spec) if spec.has_limiters else ()
     for limiter, units in limiters:

@@ -1,4 +1,4 @@
-"""Finds the workers that are lost or have blocked slots. Call it after all tasks were counted.
+"""Finds the workers that are lost, blocked or unapplied. Call it after all tasks were counted.
 
 Workers with the same queues are one problem. It replaces the problems that follow from it.
 """
@@ -9,6 +9,7 @@ from collections import Counter
 from typing import Final
 
 from quorate.cluster.state_machine.model import WorkerStatus
+from quorate.cluster.state_machine.owners.records import Declarations
 from quorate.cluster.state_machine.problems.census import (
     CHUNK,
     Problems,
@@ -27,6 +28,7 @@ from quorate.cluster.state_machine.tasks import leases
 
 BLOCKED_SLOTS: Final = "blocked_slots"
 LOST_WORKER: Final = "lost_worker"
+UNAPPLIED: Final = "unapplied"
 
 _STOP_HEARTBEATS: Final = 2  # A handler has this many intervals to hear of its timeout, and stop.
 
@@ -53,6 +55,8 @@ def count(view: Viewpoint, problems: Problems) -> Work:
                 if view.wall_ms - worker.last_heartbeat_ms <= LOST_MS and not worker.is_stopping:
                     lost.setdefault(worker.queues, []).append(worker)
                 continue
+            if text := view.state.of(Declarations).problems.get(worker.id):
+                tally_of(problems, Subject(UNAPPLIED, name=text), Tally).count += 1
             slots[worker.queues] += worker.slots
             tasks = [view.state.tables.tasks[task_id] for task_id in worker.leases.values()]
             late = [task for task in tasks if _ignores_timeout(view, task)]

@@ -44,6 +44,11 @@ class QueueSettings(NamedTuple):
     # Sorted by tenant. Unlisted tenants have weight 1.
     tenant_weights: tuple[tuple[str, int], ...] = ()
 
+    @property
+    def is_held(self) -> bool:
+        """Whether the queue waits for the settings that a worker declares. No user can set 0."""
+        return self.max_concurrency == 0
+
     @classmethod
     def of_plain(cls, values: tuple[Any, ...]) -> QueueSettings:
         """Build the settings from unpacked *values*."""
@@ -56,3 +61,4 @@ class QueueSettings(NamedTuple):
 
 
 NO_SETTINGS = QueueSettings()
+HELD = QueueSettings(max_concurrency=0)

@@ -10,7 +10,7 @@ from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.new_task import TaskSpec
-from quorate.cluster.state_machine.owners.records import Owners, claim, described
+from quorate.cluster.state_machine.owners.records import Owners, claim, described, fenced
 from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.tasks import is_dead_letter
@@ -79,6 +79,8 @@ def put(state: State, command: PutSchedule) -> ScheduleChanged | Refused:
             f"version {SCHEDULES_FROM}",
             ("early_schedule", state.machine_version),
         )
+    if refused := fenced(state.tables.workers, command.worker_id):
+        return refused
     by_key, key = state.of(Schedules).by_key, command.name
     old = by_key.get(key)
     if old is not None and (refused := _name_clash(state, command, old)):

@@ -37,6 +37,7 @@ class PutSchedule(Command[ScheduleChanged | Refused]):
     namespace: str = DEFAULT_NAMESPACE
     # The modules that declare this: see `owners/records.py`.
     owners: tuple[str, ...] = field(default=(), metadata={"since": 4})
+    worker_id: str | None = field(default=None, metadata={"since": 12})  # See `owners.fenced`.
 
     def described(self) -> dict[str, Any]:
         """The fields for `/cluster/log`."""
@@ -51,6 +52,7 @@ class PutSchedule(Command[ScheduleChanged | Refused]):
             "jitter_ms": definition.jitter_ms,
             "namespace": self.namespace,
             "owners": list(self.owners),
+            "worker_id": self.worker_id,
         }
 
 

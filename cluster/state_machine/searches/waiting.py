@@ -71,6 +71,8 @@ def waiting(state: State, task: Task) -> Waiting:
     if missing := state.flow.missing_of(spec.limits):
         detail = f"the limit {missing[0]} does not exist: create it with `quorate apply`"
         return Waiting(f"limit:{missing[0]}", detail)
+    if spec.queue_record.settings.is_held:
+        return Waiting("queue", "the queue lacks its declared settings: run `quorate apply`")
     groups = _sample_groups(state, spec)
     if not groups:
         return _for_worker(spec)

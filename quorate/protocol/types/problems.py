@@ -10,7 +10,7 @@ WorkProblemKind = Literal[
     "lost_worker", "backlog", "full_queue", "held_key", "small_limit", "unknown_limit",
     "failed_children", "dead_letters", "dead_letter_space", "expired_tasks", "skipped_occurrences",
     "missed_occurrences", "stalled", "long_runs", "slow_runs", "failing_worker",
-    "repeating_tasks", "unread_signals", "full_cluster",
+    "repeating_tasks", "unread_signals", "full_cluster", "unapplied",
 ]  # fmt: skip
 WorkProblemLevel = Literal["error", "warning", "notice"]
 

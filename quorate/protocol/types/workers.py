@@ -211,6 +211,15 @@ class SharedTypes(TypedDict):
     ]
 
 
+class Turn(TypedDict):
+    due: Annotated[list[str], "The owners whose declarations this worker must apply now."]
+    waiting: Annotated[list[str], "The owners for which it must ask again."]
+
+
+class Unapplied(TypedDict):
+    unapplied: Annotated[list[str], "The items that are missing, or have other settings."]
+
+
 class EncryptionRule(TypedDict):
     type: str
     parameter: Annotated[str | None, "The name of the handler's parameter, if it has only one."]

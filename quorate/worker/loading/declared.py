@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterable, Iterator, Mapping
+from hashlib import blake2b
 from itertools import chain
 from typing import Any, Literal, NamedTuple
 
 from quorate.client.declarations import Declaration, Limit
+from quorate.client.schedules import schedule_body
 from quorate.cluster.errors import ConfigurationError
+from quorate.protocol.wire.encoding import Format, encode
 from quorate.worker.handler import Handler
 from quorate.worker.loading.handlers import by_type, handlers_among, objects_of
 from quorate.worker.schedules import Stated, schedules_of
@@ -69,9 +72,42 @@ def declared_in(modules: Modules) -> dict[Key, Declared]:
     return {key: Declared(values[key], tuple(owners[key])) for key in sorted(values)}
 
 
+def body_of(key: Key, value: Declaration | Stated) -> dict[str, Any]:
+    """The request that sets an item."""
+    if isinstance(value, Declaration):
+        return {"name": key.name, **dict(sorted(value.settings.items()))}
+    return schedule_body(key.name, value.task, value.options)
+
+
+def digests_in(modules: Modules) -> dict[str, dict[str, str]]:
+    """For each module, the digest of each of its items, as the route `declare` takes them.
+
+    The names of a renamed or scheduled type count as items, so that modules can be renamed too.
+    """
+    digests: dict[str, dict[str, str]] = {name: {} for name in modules}
+    for key, (value, names) in declared_in(modules).items():
+        for name in names:
+            digests[name][" ".join(key)] = _digest(body_of(key, value))
+    for name, objects in modules.items():
+        for type_, handler in handlers_of({name: objects}).items():
+            if handler.schedules or handler.former_names:
+                digests[name][f"type {type_}"] = _digest(handler.name)
+    return digests
+
+
+def _digest(value: object) -> str:
+    return blake2b(encode(value, Format.MSGPACK), digest_size=16).hexdigest()
+
+
 def handlers_of(modules: Modules) -> dict[str, Handler[..., Any]]:
     """The handlers in the modules, by task type."""
     return by_type([handler for items in modules.values() for handler in handlers_among(items)])
+
+
+def settings_in(objects: Iterable[object]) -> list[Declaration]:
+    """The limits and the queues that `declarations_in` finds. Raises as `limits_in`."""
+    found = list(declarations_in(list(objects)))
+    return [*limits_in(found), *dict.fromkeys(i for i in found if not isinstance(i, Limit))]
 
 
 def limits_in(objects: Iterable[object]) -> list[Limit]:

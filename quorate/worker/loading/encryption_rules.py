@@ -10,6 +10,7 @@ from quorate.client.client import Client
 from quorate.client.errors import Forbidden
 from quorate.cluster.constants import CLEAR_PLACES_MAX
 from quorate.cluster.errors import ConfigurationError
+from quorate.cluster.state_machine.payloads import digest_of_rule
 from quorate.worker.handler import Handler
 
 _OR_ALLOW = " (or allow plaintext, with require_encryption=False)"
@@ -42,6 +43,12 @@ async def apply_encryption_rules(
             changed = "updated" if name in stored else "created"
             changes.append((name, changed if rule else "deleted"))
     return changes
+
+
+def rule_digests(handlers: Mapping[str, Handler[..., Any]]) -> dict[str, str]:
+    """The digest of each rule that the handlers require, as `check_declarations` takes it."""
+    rules = [_rule_of(name, h) for name, h in handlers.items() if h.require_encryption]
+    return {f"encryption {r['type']}": digest_of_rule(r["parameter"], r["clear"]) for r in rules}
 
 
 def _rule_of(type_: str, handler: Handler[..., Any]) -> dict[str, Any]:

@@ -73,6 +73,7 @@ from quorate.cluster.state_machine.operations.text_matches import FindMatches, R
 from quorate.cluster.state_machine.output.commands import Emit, KeepLogs
 from quorate.cluster.state_machine.owners.declared_types import DeclareTypes
 from quorate.cluster.state_machine.owners.disowning import Disown, Kind
+from quorate.cluster.state_machine.owners.in_force import Declare, ReportUnapplied
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.rule_versions import DATES_FROM
@@ -403,6 +404,9 @@ def archive_commands(machine: StateMachine) -> Iterator[Command[Any]]:
         yield SetEncryptionRule("rare", "customer", ("customer.name",))
     if machine.version >= 10:
         yield DeclareTypes("shop", ("rare",))
+    if machine.version >= 12:
+        yield Declare((("shop", (("limit rare", "1"),)),))
+        yield ReportUnapplied(next(iter(machine.state.tables.workers), "none"), "limit rare")
 
 
 def maintenance_draws(index: int, machine: StateMachine) -> tuple[tuple[int, Command[Any]], ...]:

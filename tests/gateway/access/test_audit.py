@@ -27,6 +27,7 @@ ORDINARY_TRAFFIC = {
     "copy_keys",
     "complete", "complete_batch", "fail", "release", "progress", "add_steps", "suspend", "restart",
     "emit", "keep_logs", "leave", "lease", "offer", "heartbeat", "announce_stop",
+    "declare", "check_declarations", "report_declarations",
     "task_chunk", "read_keys", "read_results", "find_forgotten",  # These only read.
     "log_in", "renew_login",  # These change nothing in the cluster.
 }  # fmt: skip
@@ -61,6 +62,7 @@ SETTINGS = (
     ("begin_maintenance", {"reason": "a bug"}),
     ("end_maintenance", None),
     ("declare_types", {"application": "shop", "types": ["x"]}),
+    ("hold_queue", {"queue": "held"}),
     ("set_encryption_rule", {"type": "other", "clear": []}),
     ("refuse_type", {"type": "x"}),
     ("accept_type", {"type": "x"}),

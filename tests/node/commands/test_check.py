@@ -331,6 +331,12 @@ def test_a_schedule_that_the_code_declares_anew_only_needs_apply(shop):
     assert (kept.returncode, replaced.returncode) == (1, 0)
 
 
+def test_a_schedule_that_the_deployment_will_start_is_listed(shop):
+    done = shop.run("check", "shop", edits=('@task("pack")', SCHEDULED + '@task("pack")'))
+
+    assert (done.returncode, "pack: new_schedule, 1 schedule" in done.stdout) == (0, True)
+
+
 def test_a_schedule_that_apply_renames_only_needs_apply(shop):
     old, new = (('@task("pack")', f'{SCHEDULED}@task("{name}")') for name in ("pack", "wrap"))
     shop.run("apply", "shop", "--application", "eu", edits=old, role="admin")

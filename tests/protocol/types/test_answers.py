@@ -110,6 +110,7 @@ async def use_a_worker(client):
     await client.workers()
     await client.call("worker_work", {"id": worker})
     await client.drain(worker)
+    await client.call("report_declarations", {"worker": worker, "problem": "limit crm"})
     await client.call("announce_stop", {"id": worker})
 
 
@@ -118,6 +119,9 @@ async def use_maintenance(client):
     await client.call("encryption_rules")
     await client.call("declare_types", {"application": "shop", "types": ["secret"]})
     await client.call("declare_types", {"types": ["secret"]})
+    await client.call("declare", {"modules": {"shop": {"limit crm": "1"}}})
+    await client.call("check_declarations", {"items": {"limit crm": "2"}})
+    await client.call("hold_queue", {"queue": "held"})
     await client.refuse_type("bad", "a reason")
     await client.begin_maintenance()
     operation = await client.purge_queue("purged")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 
 import pytest
 
@@ -26,15 +25,13 @@ async def joined(url, token=None):
         worker.stop()
 
 
-def test_a_limit_that_exists_is_left_as_it_is(quorate_cluster, caplog):
-    caplog.set_level(logging.INFO)
+def test_a_limit_that_exists_is_left_as_it_is(quorate_cluster):
     with BlockingClient(quorate_cluster.url) as client:
         client.set_limit("crm", concurrency=7)
 
         asyncio.run(joined(quorate_cluster.url))
 
         assert client.limit("crm")["concurrency"] == 7
-    assert "the limit crm has other settings in the cluster" in caplog.text
 
 
 @pytest.mark.parametrize(

@@ -42,7 +42,6 @@ def run(command_line, tmp_path):
         ("def run(): pass\nevery = [task(run)]", "serve shop.main.run: assign"),
         ("@task('other')\ndef order(): pass", "another handler has replaced it"),
         ("urgent = order.using(queue='urgent')", "--queues default,urgent"),
-        ("from .emails import send", "the schedule shop.emails.send; `quorate apply shop.main`"),
     ],
 )
 def test_a_declaration_without_an_effect_is_named_with_its_fix(run, source, said):

@@ -5,17 +5,16 @@ from __future__ import annotations
 import asyncio
 import os
 from argparse import ArgumentParser
-from collections.abc import Mapping
 from typing import Any
 
-from django.conf import settings
 from django.core.management.base import BaseCommand, CommandError
 
 from quorate.client.client import Client
-from quorate.cluster.errors import ConfigurationError, QuorateError
+from quorate.cluster.errors import QuorateError
 from quorate.django.backend import QuorateBackend
-from quorate.django.handlers import project_objects, project_tasks
+from quorate.django.handlers import project_objects
 from quorate.django.management.backends import add_backend_option, backend_of
+from quorate.django.management.zones import zone_check
 from quorate.node.applying import ApplyOptions
 from quorate.node.commands.apply import apply_and_print
 
@@ -54,6 +53,7 @@ class Command(BaseCommand):
             dry_run=arguments["dry_run"],
             application=arguments["application"],
             taken_over=tuple(take_over),
+            check_stored=zone_check(),
         )
         try:
             asyncio.run(_apply(task_backend, project_objects(task_backend), options))
@@ -65,23 +65,4 @@ async def _apply(
     backend: QuorateBackend, modules: dict[str, list[Any]], options: ApplyOptions
 ) -> None:
     async with Client(backend.urls, token=backend.options.get("token")) as client:
-        if unzoned := [task for task in project_tasks() if getattr(task, "_unzoned", ())]:
-            for stored in await client.schedules():
-                _check_zone(stored, unzoned)
         await apply_and_print(client, modules, options)
-
-
-def _check_zone(stored: Mapping[str, Any], unzoned: list[Any]) -> None:
-    """Refuse to move a stored schedule to `TIME_ZONE`, which would skip or repeat a run."""
-    old, new = stored.get("timezone") or "UTC", settings.TIME_ZONE or "UTC"
-    if old == new or not stored.get("cron"):
-        return
-    for task in unzoned:
-        is_of_task = stored["task"]["type"] in (task.module_path, *task.former_names)
-        is_renamed = stored.get("owners") and all(e.name != stored["name"] for e in task.schedules)
-        if stored["name"] in task._unzoned or (is_of_task and is_renamed):
-            raise ConfigurationError(
-                f"the schedule {stored['name']} runs in the time zone {old}, but TIME_ZONE is"
-                f' {new}. In the @schedule of {task.module_path}, write timezone="{old}" to keep'
-                f' its times, or timezone="{new}" to move it'
-            )

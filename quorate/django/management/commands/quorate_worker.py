@@ -21,15 +21,18 @@ from quorate.django.handlers import (
     own_connections,
     project_handlers,
     project_modules,
+    project_objects,
     project_tasks,
 )
 from quorate.django.interface import Task
 from quorate.django.log_levels import follow_log_level
 from quorate.django.management.backends import add_backend_option, backend_of
 from quorate.django.management.parameters import Parameters
+from quorate.django.management.zones import zone_check
 from quorate.django.reuse import reuse_connections
 from quorate.logs import configure_logging
 from quorate.node.commands.worker import ProcessOptions, serve, settings_of, start_processes, worker
+from quorate.node.declaring import Declarer
 from quorate.worker.handler import Handler
 from quorate.worker.loading.deferred import Home
 from quorate.worker.loading.handlers import (
@@ -123,7 +126,8 @@ def _serve(backend: QuorateBackend, settings: WorkerSettings) -> int:
         else:
             resources.append(further)
     surroundings = surroundings._replace(resources=[*surroundings.resources, *resources])
-    return serve(handlers, settings, surroundings, "manage.py quorate_apply")
+    declarer = Declarer(project_objects(backend), "manage.py quorate_apply", zone_check())
+    return serve(handlers, settings, surroundings, declarer)
 
 
 def _warn_of_unserved(types: Collection[str], queues: Collection[str] | None) -> None:

@@ -1,0 +1,1 @@
+"""Workers of several versions, which put their declarations in force."""

@@ -1,0 +1,192 @@
+"""Which declarations of each module are in force, and which worker may replace them.
+
+The state has only digests: workers and `quorate apply` set the items themselves. Two sets of
+declarations are *rivals* if they are of one module, or disagree about an item. A worker's
+declarations replace their rivals once no live worker has any of these. The first live worker that
+has them then has the *turn* to apply them, and its changes count only while it lives (`fenced`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import ClassVar, NamedTuple
+
+from quorate.cluster.state_machine.commands import Command, Noted, Refused
+from quorate.cluster.state_machine.descriptions import all_fields
+from quorate.cluster.state_machine.memory import quota
+from quorate.cluster.state_machine.owners.records import (
+    Declarations,
+    Digests,
+    InForce,
+    fenced,
+    live,
+)
+from quorate.cluster.state_machine.parts import Contents, Loading, Part, Row, Section, batches
+from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
+from quorate.cluster.state_machine.rule_versions import DECLARATIONS_FROM
+from quorate.cluster.state_machine.scope import Hides, all_queues, of_worker
+from quorate.cluster.state_machine.state import State
+
+
+class Turn(NamedTuple):
+    """The owners whose declarations a worker must apply, and those that are not in force yet."""
+
+    due: tuple[str, ...]
+    waiting: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Declare(Command[Turn | Refused]):
+    """Say what a worker declares, by owner, and for which owners it has *applied* that.
+
+    Without a worker, `quorate apply` has applied all of it.
+    """
+
+    op: ClassVar[str] = "declare"
+    modules: tuple[tuple[str, Digests], ...]
+    worker_id: str | None = None
+    applied: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class PreviewDeclare(Query[Turn | None]):
+    """The reply to a command that would change nothing, so that waiting workers write no entry."""
+
+    command: Declare
+
+
+@dataclass(frozen=True, slots=True)
+class ReportUnapplied(Command[Noted | Refused]):
+    """Say what is wrong with a worker's declarations, for the list of problems. "" is nothing."""
+
+    op: ClassVar[str] = "report_unapplied"
+    worker_id: str
+    text: str
+
+
+@handles(
+    Declare,
+    code=84,
+    since=DECLARATIONS_FROM,
+    traffic=UPKEEP,
+    scope=all_queues,
+    describe=all_fields,
+    is_signed=False,
+)
+def declare(state: State, command: Declare) -> Turn | Refused:
+    """Refused: WORKER_LOST; CLUSTER_FULL."""
+    if refused := fenced(state.tables.workers, command.worker_id):
+        return refused
+    declarations = state.of(Declarations)
+    by_owner, turn = _decide(state, command)
+    need = _bytes_of(by_owner) - _bytes_of(declarations.by_owner)
+    if refused := quota.claim_setting(state, need, what="the declarations need", cause=()):
+        return refused
+    declarations.by_owner = by_owner
+    return turn
+
+
+@answers(PreviewDeclare, scope=all_queues, hides=Hides.NOTHING)
+def _preview(state: State, query: PreviewDeclare) -> Turn | None:
+    by_owner, turn = _decide(state, query.command)
+    is_idle = by_owner == state.of(Declarations).by_owner
+    return turn if is_idle and not fenced(state.tables.workers, query.command.worker_id) else None
+
+
+def _decide(state: State, command: Declare) -> tuple[dict[str, InForce], Turn]:
+    by_owner, me = dict(state.of(Declarations).by_owner), command.worker_id
+    due: list[str] = []
+    waiting: list[str] = []
+    for owner, items in command.modules:
+        record = by_owner.get(owner)
+        if record is None or record.items != items:
+            rivals = _rivals(by_owner, owner, dict(items))
+            # The records of `quorate apply` have no workers, and only it replaces them.
+            rivals = [rival for rival in rivals if by_owner[rival].workers or not me]
+            if me and any(live(state.tables.workers, by_owner[r].workers) for r in rivals):
+                waiting.append(owner)
+                continue
+            for rival in rivals:
+                del by_owner[rival]
+            record = InForce(items, (), is_applied=me is None)
+        if me:
+            workers = live(state.tables.workers, record.workers)
+            workers += () if me in workers else (me,)
+            is_done = me == workers[0] and owner in command.applied and me in record.workers
+            record = InForce(items, workers, record.is_applied or is_done)
+            if not record.is_applied:
+                (due if me == workers[0] else waiting).append(owner)
+        by_owner[owner] = record
+    return by_owner, Turn(tuple(due), tuple(waiting))
+
+
+def _rivals(by_owner: Mapping[str, InForce], owner: str, items: Mapping[str, str]) -> list[str]:
+    return [
+        name
+        for name, other in by_owner.items()
+        if name == owner or any(items.get(item, digest) != digest for item, digest in other.items)
+    ]
+
+
+@handles(
+    ReportUnapplied,
+    code=85,
+    since=DECLARATIONS_FROM,
+    traffic=UPKEEP,
+    scope=of_worker,
+    describe=all_fields,
+    is_signed=False,
+)
+def report(state: State, command: ReportUnapplied) -> Noted | Refused:
+    """Refused: WORKER_LOST; CLUSTER_FULL."""
+    workers, declarations = state.tables.workers, state.of(Declarations)
+    if refused := fenced(workers, command.worker_id):
+        return refused
+    texts = {**declarations.problems, command.worker_id: command.text}
+    problems = {worker: texts[worker] for worker in live(workers, texts) if texts[worker]}
+    need = _bytes_of(problems) - _bytes_of(declarations.problems)
+    if refused := quota.claim_setting(state, need, what="the report needs", cause=()):
+        return refused
+    declarations.problems = problems
+    return Noted(is_news=True)
+
+
+def _bytes_of(records: Mapping[str, object]) -> int:
+    return sum(sizes.TYPE_OPTIONS_BYTES + sizes.values_bytes(row) for row in records.items())
+
+
+def _bytes_used(state: State) -> int:
+    return _bytes_of(state.of(Declarations).by_owner) + _bytes_of(state.of(Declarations).problems)
+
+
+def _dump_in_force(state: State) -> Contents:
+    rows = ((owner, *record) for owner, record in state.of(Declarations).by_owner.items())
+    return batches(rows, sizes.values_bytes)
+
+
+def _load_in_force(loading: Loading, *rows: Row) -> None:
+    loading.state.of(Declarations).by_owner.update((row[0], InForce(*row[1:])) for row in rows)
+
+
+DECLARATIONS = Part(
+    records=Declarations,
+    sections=(
+        Section("declarations", _dump_in_force, _load_in_force),
+        Section(
+            "unapplied",
+            lambda state: batches(state.of(Declarations).problems.items()),
+            lambda loading, *rows: loading.state.of(Declarations).problems.update(rows),
+        ),
+        Section(
+            "reset_queues",
+            lambda state: batches(state.of(Declarations).reset_queues.items()),
+            lambda loading, *rows: loading.state.of(Declarations).reset_queues.update(rows),
+        ),
+    ),
+    free=None,
+    check=None,
+    bytes_used=_bytes_used,
+)

@@ -1,0 +1,174 @@
+"""Keeps the declarations of a running worker in force, or reports why they are not.
+
+The cluster decides whose turn it is (`owners/in_force.py`), and `applying.py` makes the changes.
+Nothing here ever stops the worker.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import shlex
+from collections.abc import Callable
+from contextlib import suppress
+
+from quorate.client.client import Client
+from quorate.client.errors import RequestRefused
+from quorate.cluster.errors import NotCommitted, OutcomeUnknown
+from quorate.gateway.access.roles import Role, queues_with
+from quorate.node import applying
+from quorate.node.applying import ApplyOptions, StoredCheck
+from quorate.node.type_owners import WORKERS
+from quorate.worker.loading.declared import Modules, digests_in, handlers_of
+from quorate.worker.loading.encryption_rules import apply_encryption_rules, rule_digests
+from quorate.worker.loading.unserved import listed
+
+POLL_SECONDS = 1.0
+RETRY_SECONDS = 5.0  # While there is a problem.
+WAITING_POLLS_MAX = 600  # A deployment that takes longer is a problem.
+TEXT_CHARACTERS_MAX = 1_000
+_PREFIX = f"{WORKERS}:"
+
+log = logging.getLogger(__name__)
+
+
+class Declarer:
+    """Acts for the *modules* of one worker. *command* is what applies them by hand."""
+
+    def __init__(
+        self, modules: Modules, command: str, check_stored: StoredCheck | None = None
+    ) -> None:
+        self.is_busy = bool(modules)  # Until its first attempt has ended.
+        self._modules, self._command = modules, command
+        self._options = ApplyOptions(application=WORKERS, check_stored=check_stored)
+        self._own: list[str] | None = None  # The modules that this worker may apply.
+        self._digests: dict[str, dict[str, str]] = {}
+        self._waiting_polls = 0
+        self._reported = self._logged = ""
+
+    async def set_new_rules(self, client: Client) -> None:
+        """Require encryption for the types that are new. Call it before the worker registers.
+
+        An older submitter of any other type may still send plaintext.
+        """
+        try:
+            handlers = handlers_of(
+                {name: self._modules[name] for name in await self._owned(client)}
+            )
+            known = {type_ for worker in await client.workers() for type_ in worker["types"]}
+            known |= {rule["type"] for rule in (await client.call("encryption_rules"))["rules"]}
+            for type_, handler in handlers.items():
+                is_new = handler.require_encryption and type_ not in known
+                if is_new and not (await client.tasks_page(type=type_, limit=1))["tasks"]:
+                    await apply_encryption_rules(client, {type_: handler})
+        except (NotCommitted, OutcomeUnknown):
+            raise
+        except Exception as error:  # noqa: BLE001 - `follow` reports the missing rules.
+            log.debug("cannot set the rules on encryption: %s", error)
+
+    async def follow(self, client: Client, current_id: Callable[[], str | None]) -> None:
+        """Run for ever. *current_id* returns the worker's id while it is registered."""
+        is_settled = False  # Its declarations stay in force for as long as its session lasts.
+        worker_id = None
+        while True:
+            if current_id() != worker_id:
+                worker_id, self._own, self._reported, is_settled = current_id(), None, "", False
+            if worker_id and not is_settled:
+                with suppress(NotCommitted, OutcomeUnknown):
+                    is_settled = await self.attempt(client, worker_id)
+                    self.is_busy = False
+            await asyncio.sleep(RETRY_SECONDS if self._logged else POLL_SECONDS)
+
+    async def attempt(self, client: Client, worker_id: str) -> bool:
+        """Apply what is due, and report what is wrong. Returns whether nothing is left to do."""
+        try:
+            waiting = await self.take_turn(client, worker_id)
+            problem = await self._find_problems(client, waiting)
+            self._log(logging.WARNING, problem and f"declarations are not in force: {problem}")
+        except (NotCommitted, OutcomeUnknown):
+            raise
+        except Exception as error:  # noqa: BLE001 - The program's code may raise anything.
+            code = error.code if isinstance(error, RequestRefused) else None
+            if code in ("upgrade_pending", "not_found"):  # The second is a node of 0.10.0.
+                advice = (
+                    f"until `quorate cluster upgrade`, only `{self._command}` applies declarations"
+                )
+                self._log(logging.INFO if any(self._digests.values()) else logging.DEBUG, advice)
+                return False
+            if code == "worker_lost":
+                return False
+            waiting, problem = (
+                [],
+                f"they cannot be applied, and `{self._command} --dry-run` says why",
+            )
+            self._log(logging.WARNING, f"cannot apply the declarations: {error}")
+        if problem != self._reported:
+            with suppress(RequestRefused):
+                text = {"problem": problem[:TEXT_CHARACTERS_MAX]} if problem else {}
+                await client.call("report_declarations", {"worker": worker_id, **text})
+                self._reported = problem
+        return not (problem or waiting or self._reported)
+
+    def _log(self, level: int, message: str) -> None:
+        if message and message != self._logged:
+            log.log(level, "%s", message)
+        self._logged = message
+
+    async def _owned(self, client: Client) -> list[str]:
+        access = await client.call("access", {})
+        may_apply = "operate" in access["roles"] and queues_with(access, Role.OPERATE) is None
+        return await applying.left_to_workers(client, self._modules) if may_apply else []
+
+    async def take_turn(self, client: Client, worker_id: str) -> list[str]:
+        """Apply the modules whose turn it is, and return those that must wait."""
+        self._digests = self._digests or digests_in(self._modules)
+        if self._own is None:
+            self._own = await self._owned(client)
+        due, waiting = await self._declare(client, worker_id, [])
+        if due:
+            self._own = await self._owned(client)  # `quorate apply` may have run meanwhile.
+            modules = {name: self._modules[name] for name in due if name in self._own}
+            changes = await applying.apply_turn(client, modules, self._options, worker_id)
+            for change in changes:
+                if change.change not in ("unchanged", "kept", "adopted"):
+                    log.info("%s the %s %s", change.change, change.kind, change.name)
+            if not any(map(applying.is_postponed, changes)):
+                due, waiting = await self._declare(client, worker_id, [*modules])
+        if waiting and not self._waiting_polls:
+            log.info("the declarations of %s wait for older workers to stop", listed(waiting))
+        self._waiting_polls = self._waiting_polls + 1 if waiting else 0
+        return [*due, *waiting]
+
+    async def _declare(
+        self, client: Client, worker_id: str, applied: list[str]
+    ) -> tuple[list[str], list[str]]:
+        if not self._own:
+            return [], []
+        modules = {_PREFIX + name: self._digests[name] for name in self._own}
+        body = {"worker": worker_id, "applied": [_PREFIX + name for name in applied]}
+        turn = await client.call("declare", body | {"modules": modules})
+        due, waiting = ([o.removeprefix(_PREFIX) for o in turn[key]] for key in ("due", "waiting"))
+        return due, waiting
+
+    async def _find_problems(self, client: Client, waiting: list[str]) -> str:
+        problems = []
+        if self._waiting_polls > WAITING_POLLS_MAX:
+            problems.append(
+                f"other workers still have other declarations than {listed(waiting)}. Stop them,"
+                f" or run `{self._command}`"
+            )
+        items = rule_digests(handlers_of(self._modules))
+        for name in self._modules.keys() - waiting:
+            items |= self._digests[name]
+        if names := (await client.call("check_declarations", {"items": items}))["unapplied"]:
+            problems.append(f"{listed(names)}. Run `{self._command}`")
+        if self._own and not waiting:
+            owners = self._options.owners(self._own)
+            problems += [
+                f"the code no longer has the schedule {name}, but it still submits tasks. Run"
+                f" `quorate schedules delete {shlex.quote(name)}`"
+                for schedule in await client.schedules()
+                if f"schedule {(name := schedule['name'])}" not in items
+                and owners.intersection(schedule["owners"])
+            ]
+        return "; ".join(problems)
