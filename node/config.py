@@ -20,6 +20,7 @@ from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.system.sockets import ignore_closed_connections
 from quorate.cluster.system.volumes import describe_error
 from quorate.cluster.transport.auth import Security, TlsFiles
+from quorate.runtime.paths import user_path
 
 PORT_MAX = 65_535
 _PORT_DIGITS_MAX = 5
@@ -202,6 +203,7 @@ def parse_tls(certificate: str | None, key: str | None, authority: str | None) -
     Raises:
         ConfigurationError: an option is missing, or its file cannot be used.
     """
+    certificate, key, authority = (p and user_path(p) for p in (certificate, key, authority))
     paths = {"--tls-cert": certificate, "--tls-key": key, "--tls-ca": authority}
     if not any(paths.values()):
         return None

@@ -189,6 +189,8 @@ def _add_details(problem: types.WorkProblem, subject: Subject, tally: Tally, now
             wording.add_blocked(problem, tally, subject.name)
         case Skips():
             wording.add_skips(problem, tally)
+        case Unserved() if tally.similar:
+            problem["subject"] += f"; a worker serves {tally.similar}"
         case Unread():
             problem["signal"], problem["awaited_signal"] = tally.signal, tally.awaited
         case HeldKeys():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Mapping
 from typing import NamedTuple, TypeVar
 
@@ -19,6 +20,8 @@ from quorate.protocol.validation.task_options import ATTEMPTS_MAX, check_multipl
 T = TypeVar("T")
 
 _POLICY = Policy()
+
+log = logging.getLogger(__name__)
 
 
 class SubmitDefaults(NamedTuple):
@@ -62,7 +65,10 @@ def _read(environment: Mapping[str, str], variable: str, check: Check[T], defaul
     if not text:
         return default
     try:
-        return check(text)
+        value = check(text)
     except Invalid as error:
         _, message = error.errors[0]
         raise ConfigurationError(f"{variable} {message}") from None
+    if value != default:  # An application may have a variable of this name for its own use.
+        log.warning("%s=%s in the environment changes the retries of all tasks", variable, text)
+    return value

@@ -21,6 +21,7 @@ from quorate.cluster.snapshots.file import READ_BYTES
 from quorate.cluster.system.volumes import describe_error
 from quorate.node.backup_storage import age, s3
 from quorate.node.backup_storage.s3 import S3Path
+from quorate.runtime.paths import user_path
 
 Place = Path | S3Path
 
@@ -53,7 +54,7 @@ def parse(text: str) -> Place:
     """
     url = _URL.match(text)
     if url is None:
-        return Path(text)
+        return Path(user_path(text))
     if url[0].lower() != s3.SCHEME:
         raise ConfigurationError(f"{url[0]} is not supported: give a path or an s3:// URL")
     return S3Path.parse(text)

@@ -11,6 +11,7 @@ from quorate.node.applying import ApplyOptions, Change, apply_declarations, appl
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.options import client_options, option
 from quorate.node.commands.output import print_table
+from quorate.node.commands.variables import after_import
 from quorate.runtime.terminal import echo
 from quorate.worker.loading.declared import Modules, declarations_in, load_objects
 from quorate.worker.loading.unserved import load_overlooked, warn_of_overlooked
@@ -47,7 +48,7 @@ def apply(
     """
     objects = _load(modules)
     return with_client(
-        url,
+        after_import().get("url", url),
         patience,
         lambda client: apply_and_print(
             client, objects, ApplyOptions(**options), wants_json=wants_json

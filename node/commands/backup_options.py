@@ -21,6 +21,7 @@ from quorate.node.commands.options import (
     option,
     protection_option,
 )
+from quorate.runtime.paths import user_path
 
 
 class _Parsed(click.ParamType):  # type: ignore[type-arg]  # In Click 8.1, it is not generic.
@@ -60,7 +61,7 @@ identity_option = option(
     "--identity",
     "identities",
     variable="QUORATE_BACKUP_IDENTITY",
-    type=_Parsed("file", lambda text: age.read_identities(Path(text))),
+    type=_Parsed("file", lambda text: age.read_identities(Path(user_path(text)))),
     help="File with the age private key of an encrypted backup.",
 )
 

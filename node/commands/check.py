@@ -25,6 +25,7 @@ from quorate.node.checking.survey import Survey
 from quorate.node.commands.apply import application_option
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json
+from quorate.node.commands.variables import after_import
 from quorate.runtime.terminal import echo, echo_heading, echo_progress, echo_text
 from quorate.runtime.wording import format_count
 
@@ -100,7 +101,9 @@ def check_code(
 
     async def run(code: Code) -> Survey:
         async with (
-            Client(url, patience_seconds=patience, token=token) as client,
+            Client(
+                after_import().get("url", url), patience_seconds=patience, token=token
+            ) as client,
             open_program(code, with_resources=with_resources) as program,
         ):
             survey = Survey(client, program, modules=code.modules, **scope)

@@ -14,6 +14,7 @@ from quorate.node.commands.options import (
     open_port_option,
     option,
 )
+from quorate.node.commands.variables import warn_of_misspelt
 from quorate.node.config import parse_address, parse_hosts, parse_nodes
 from quorate.node.coordinator import run_gateway
 from quorate.node.http_security import is_exposed, server_tls, server_tls_credentials
@@ -55,6 +56,7 @@ def gateway(
     other request gets 504 outcome_unknown. The gateway answers /livez itself, and forwards /readyz.
     """
     configure_logging("gateway", level=log_level)
+    warn_of_misspelt()
     urls = parse_nodes(nodes)
     address = parse_address(http)
     return run(

@@ -44,6 +44,7 @@ from quorate.node.commands.options import (
     protection_option,
 )
 from quorate.node.commands.shared_options import shared_options
+from quorate.node.commands.variables import warn_of_misspelt
 from quorate.node.config import (
     Address,
     parse_address,
@@ -214,6 +215,7 @@ def node(
     share_one_heap()
     prepare_log_output()
     configure_logging(node_id, level=log_level)
+    warn_of_misspelt()
     arm_from_environment(os.environ)
     settings = _settings(node_id, members=members, **options)
     if members is None and not is_ephemeral:

@@ -16,9 +16,11 @@ from click.core import ParameterSource
 
 from quorate.client.declarations import parse_rate
 from quorate.client.local_address import DEFAULT_URL, local_url
+from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.system.shells import LOST_QUOTES_HINT
 from quorate.node import logins, sizes
 from quorate.protocol.wire.encoding import Format, Undecodable, decode
+from quorate.runtime.paths import user_path
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -88,7 +90,10 @@ class FileName(click.Path):
                 param,
                 ctx,
             )
-        return super().convert(value, param, ctx)
+        try:
+            return super().convert(user_path(str(value)), param, ctx)
+        except ConfigurationError as error:
+            self.fail(str(error), param, ctx)
 
 
 FILE = FileName(dir_okay=False, path_type=Path)

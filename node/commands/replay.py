@@ -38,6 +38,7 @@ from quorate.node.commands.calls import confirm, yes_option
 from quorate.node.commands.check import resources_option
 from quorate.node.commands.options import patience_option, url_option
 from quorate.node.commands.output import as_json
+from quorate.node.commands.variables import after_import
 from quorate.runtime.terminal import echo
 from quorate.worker.exceptions import frames_of_handler
 from quorate.worker.outcomes import CANCELLED, Completed, Failed, Suspended
@@ -86,6 +87,8 @@ def replay_code(
     adopt_cluster(parse_urls(url), {"token": token})
     configure_logging("replay", for_people=True)
     with read_only("`quorate replay` changes nothing in the cluster"):
+        code, url = load(), after_import().get("url", url)
+        adopt_cluster(parse_urls(url), {"token": token})
         if os.path.lexists(source):
             saved = read_export(source)
         else:
@@ -93,7 +96,7 @@ def replay_code(
         task = saved.task
         if from_step is not None:
             saved = saved.before(from_step)
-        session = _Session(load(), saved)
+        session = _Session(code, saved)
         steps = f", with {len(saved.steps):,} saved steps" if saved.steps else ""
         echo(f"Replaying the {task['status']} task {task['id']} of type {task['type']}{steps}.")
         status = session.run(**options)

@@ -3,20 +3,23 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 import shlex
 import sys
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import asdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager, nullcontext
+from dataclasses import asdict, replace
 from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 import click
 
 from quorate.client.client import Client
-from quorate.client.defaults import adopt_cluster
-from quorate.client.urls import parse_urls
+from quorate.client.credentials import Credentials
+from quorate.client.defaults import ClientOptions, adopt_cluster, sources
+from quorate.client.urls import parse_urls, without_password
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.system.init import is_first_command
@@ -34,6 +37,7 @@ from quorate.node.commands.options import (
     option,
     url_option_without_login,
 )
+from quorate.node.commands.variables import after_import, warn_of_misspelt
 from quorate.node.declaring import Declarer
 from quorate.protocol.validation import field_types
 from quorate.runtime import systemd
@@ -82,6 +86,10 @@ from quorate.worker.worker import Worker
 WORKERS_MAX = 256
 RUNS_MAX = 1_000_000_000
 BUILT_IN = "quorate.worker.builtin_tasks"
+# These options decide which processes there are, and so cannot wait for the import.
+_EARLY = ("commands", "workers", "liveness_file", "restart_when_blocked")
+
+log = logging.getLogger(__name__)
 
 
 class ProcessOptions(NamedTuple):
@@ -235,21 +243,27 @@ def worker(
     """
     process = ProcessOptions(*map(options.pop, ProcessOptions._fields))
     settings = settings_of(process, **options)
-    programs = programs_of(commands, options["url"])
+    programs_of(commands, options["url"])  # Otherwise each worker would report a mistake.
     configure_logging(settings.name, level=process.log_level)
     mark_all_records()
     number_single_worker()
     if not wants_check:
         if (status := start_processes(process, settings, lambda: modules)) is not None:
             return status
-        adopt_cluster(parse_urls(settings.urls), {})  # The credentials are in the environment.
+        if "url" not in after_import():  # A flag also holds for what the import submits.
+            adopt_cluster(parse_urls(settings.urls), {})
     process_exit = ProcessExit()
-    if programs:
-        handlers = _load_with_programs(programs, modules, settings.queues)
-    else:
-        handlers = _load(modules, settings.queues)
+    with _hint_at_quotes() if commands else nullcontext():
+        others = load_overlooked(modules)
+        settings = _settings_after_import(process, options)
+        handlers = _load(modules, others, settings.queues) if modules or not commands else {}
+    programs = programs_of(commands, str(settings.urls))
+    if shared := handlers.keys() & programs.keys():
+        raise ConfigurationError(f"--exec: a module has a handler for {min(shared)!r} already")
+    handlers |= programs
     surroundings = surroundings_in(modules, handlers.values(), queues=settings.queues)
     if wants_check:
+        warn_of_misspelt()
         describe(handlers, settings)
         limit_wait_for_threads(partial(exit_now, 0))
         return 0
@@ -258,9 +272,32 @@ def worker(
     return process_exit.status
 
 
-def _load(modules: Sequence[str], queues: Sequence[str] | None) -> dict[str, Handler[..., Any]]:
-    """Import the handlers to serve, and warn about other handlers that the import has defined."""
-    others = load_overlooked(modules)
+def _settings_after_import(process: ProcessOptions, options: dict[str, Any]) -> WorkerSettings:
+    """Read the variables again, and let `configure` give what neither they nor a flag have."""
+    earlier, late = click.get_current_context().params, after_import()
+    is_supervised = worker_number() is not None
+    for each in worker.params:
+        is_early = each.name in _EARLY or (is_supervised and each.name == "drain_seconds")
+        if is_early and each.name in late and late.pop(each.name) != earlier[each.name]:
+            log.warning("%s is read before the import: use %s", each.envvar, each.opts[0])
+    if late.get("log_level", process.log_level) != process.log_level:
+        logging.root.setLevel(late["log_level"].upper())
+    settings = settings_of(process, **{name: late.get(name, options[name]) for name in options})
+    urls, configured = parse_urls(settings.urls), sources.configured
+    if configured.urls and set(urls).isdisjoint(configured.urls):
+        log.warning("--url names another cluster than `configure`, to which handlers submit")
+    else:
+        own = {name: value for name, value in asdict(Credentials.given()).items() if value}
+        credentials = configured.overridden(cast("ClientOptions", own)).credentials
+        settings = replace(settings, **asdict(credentials))
+    adopt_cluster(urls, {})
+    return settings
+
+
+def _load(
+    modules: Sequence[str], others: Sequence[Handler[..., Any]], queues: Sequence[str] | None
+) -> dict[str, Handler[..., Any]]:
+    """Collect the handlers to serve, and warn about the *others* that the import has defined."""
     overlooked = [other for other in others if queues is None or queue_of(other) in queues]
     caveat = "unless other workers serve them, "
     warn_of_overlooked("this worker does not serve", overlooked, modules, caveat=caveat)
@@ -270,18 +307,13 @@ def _load(modules: Sequence[str], queues: Sequence[str] | None) -> dict[str, Han
     return handlers
 
 
-def _load_with_programs(
-    programs: Mapping[str, Handler[..., Any]], modules: Sequence[str], queues: Sequence[str] | None
-) -> dict[str, Handler[..., Any]]:
-    """The handlers of `--exec`, and those of the modules if there are any."""
+@contextmanager
+def _hint_at_quotes() -> Iterator[None]:
     try:
-        handlers = _load(modules, queues) if modules else {}
+        yield
     except ConfigurationError as error:
         hint = "If that is an argument of a command, write --exec 'TYPE=COMMAND', with the quotes"
         raise ConfigurationError(f"{str(error).rstrip('.')}. {hint}") from error.__cause__
-    if shared := handlers.keys() & programs.keys():
-        raise ConfigurationError(f"--exec: a module has a handler for {min(shared)!r} already")
-    return {**handlers, **programs}
 
 
 def start_processes(
@@ -346,6 +378,8 @@ def serve(
     declarer: Declarer | None = None,
 ) -> int:
     """Run a worker until a signal, and return the exit status."""
+    warn_of_misspelt()
+    log.info("serving %s", ", ".join(map(without_password, parse_urls(settings.urls))))
     start_tracing(WORKER, settings.name)
     collect_less_often()
     handlers = list(handlers)

@@ -19,6 +19,7 @@ from quorate.cluster.errors import ConfigurationError
 from quorate.conversion.encryption.keys import secrets_of_keys
 from quorate.conversion.scrubbing import OWN
 from quorate.protocol.wire.headers import TOKEN_BYTES_MAX
+from quorate.runtime.paths import user_path
 
 TOKEN = "QUORATE_TOKEN"  # noqa: S105 - The name of a variable.
 TOKEN_FILE = "QUORATE_TOKEN_FILE"  # noqa: S105 - The name of a variable.
@@ -77,7 +78,7 @@ class Credentials:
             _path(ca_file, CA_FILE),
             _path(client_cert, CLIENT_CERT),
             _path(client_key, CLIENT_KEY),
-            None if token_file is None else str(Path(token_file).absolute()),
+            None if token_file is None else str(Path(user_path(str(token_file))).absolute()),
         )
         _ = credentials.tls, credentials.current_token()  # Raises now if a file is unusable.
         return credentials
@@ -161,7 +162,8 @@ def _token_in(path: str) -> str:
 
 
 def _path(argument: str | Path | None, variable: str) -> str | None:
-    return str(argument) if argument is not None else (os.environ.get(variable) or None)
+    text = str(argument) if argument is not None else (os.environ.get(variable) or None)
+    return text and user_path(text)
 
 
 def _changed_at(path: str) -> int:

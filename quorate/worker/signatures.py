@@ -107,6 +107,18 @@ def check_definition(name: str, function: Callable[..., Any]) -> None:
         _check_annotations(name, function)
 
 
+def check_dependencies(name: str, function: Callable[..., Any]) -> None:
+    """Raise `TypeError` for a default such as FastAPI's `Depends(…)`, which nothing resolves."""
+    if hasattr(function, "__wrapped__"):  # Its decorator may.
+        return
+    for parameter in signature_of(function).parameters.values():
+        if (kind := type(parameter.default).__name__) in ("Depends", "Security"):
+            raise TypeError(
+                f"{name}: a worker does not resolve {parameter.name}={kind}(…). Remove the"
+                " parameter, and get the value from a @resource with context.get"
+            )
+
+
 def check_wrapping_object(function: Callable[..., Any]) -> None:
     """Raise `TypeError` for an object that hides a function, as that of `async_to_sync` does."""
     if hasattr(function, "__qualname__") or hasattr(function, "__wrapped__"):

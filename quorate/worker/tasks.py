@@ -18,6 +18,7 @@ from quorate.worker.handler import Handler, MatchSteps
 from quorate.worker.outcome_options import RetryOn
 from quorate.worker.signatures import (
     check_definition,
+    check_dependencies,
     check_wrapping_object,
     default_name,
     takes_context,
@@ -265,6 +266,7 @@ def task(
     def decorate(function: Callable[..., Any]) -> Any:
         check_wrapping_object(function)
         type_ = default_name(function) if name is None else name
+        check_dependencies(type_, function)
         if context is None:
             check_definition(type_, function)
         has_context = takes_context(signature_of(function)) if context is None else context

@@ -35,6 +35,7 @@ from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.tasks import Task, key_of, tenant_of
 from quorate.cluster.state_machine.scheduling import stepping_aside
+from quorate.cluster.state_machine.searches.similar_types import similar_type
 from quorate.cluster.state_machine.searches.waiting import is_served
 from quorate.cluster.state_machine.sorted_records import Ordered
 from quorate.cluster.state_machine.tasks import headroom, suspects
@@ -61,6 +62,7 @@ class Unserved(Tally):
     def __init__(self) -> None:
         super().__init__()
         self.served_ms = 0  # The wall time at which they last had one, if that was just now.
+        self.similar: str | None = None  # A served type that nearly matches theirs.
 
     def is_error(self, now_ms: int) -> bool:
         """Whether a worker should have started by now."""
@@ -172,6 +174,7 @@ def _tally_for(
         unserved = tally_of(problems, subject, Unserved)
         if not unserved.count and (seen_ms := judge.observations.last_served_ms(spec)) is not None:
             unserved.served_ms = view.as_wall_ms(seen_ms)
+        unserved.similar = unserved.similar or similar_type(state, spec)
         return unserved
     is_stopped = any(limiter.concurrency == 0 for limiter, _ in limiters)
     if is_stopped or (spec.notify and notification_space.holds_back(state, task)):

@@ -25,6 +25,7 @@ from quorate.cluster.state_machine.records.tasks import (
     waits_for_space,
 )
 from quorate.cluster.state_machine.scheduling import batches, isolation
+from quorate.cluster.state_machine.searches.similar_types import similar_type
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
     FIFTH_REPLAY,
@@ -75,7 +76,7 @@ def waiting(state: State, task: Task) -> Waiting:
         return Waiting("queue", "the queue lacks its declared settings: run `quorate apply`")
     groups = _sample_groups(state, spec)
     if not groups:
-        return _for_worker(spec)
+        return _for_worker(state, spec)
     if is_gathering(task):
         return Waiting("batch", "its batch is not full, and the handler's `wait` has not passed")
     return (
@@ -143,7 +144,7 @@ def _sample_groups(state: State, spec: SharedSpec) -> list[WorkerGroup]:
     return [group for group in dict.fromkeys(found) if group.serves(spec.type)]
 
 
-def _for_worker(spec: SharedSpec) -> Waiting:
+def _for_worker(state: State, spec: SharedSpec) -> Waiting:
     tags = f" with the tags {', '.join(spec.plain.requires)}" if spec.plain.requires else ""
     how = _REPLAYS.get(spec.plain.replay, "")
     needs = [f"run steps{how}"] if spec.has_steps or how else []
@@ -151,7 +152,8 @@ def _for_worker(spec: SharedSpec) -> Waiting:
         needs.append("take data over 1 MiB")
     abilities = f" that can {' and '.join(needs)}" if needs else ""
     detail = f"no worker{tags}{abilities} serves the type {spec.type} in the queue {spec.queue}"
-    return Waiting("worker", detail)
+    similar = similar_type(state, spec)
+    return Waiting("worker", f"{detail}, but one serves {similar}" if similar else detail)
 
 
 def _for_steps(state: State, task: Task) -> Waiting:

@@ -16,6 +16,7 @@ from quorate.cluster.errors import ConfigurationError
 from quorate.worker.handler import Handler
 from quorate.worker.loading.deferred import Home, deferred_resources
 from quorate.worker.loading.imports import values_in, with_imported
+from quorate.worker.loading.lazy_imports import resolve_lazy_imports
 from quorate.worker.loading.modules import FOR_DJANGO, expanded, is_pattern, load_modules
 from quorate.worker.middleware import RunMiddleware
 from quorate.worker.resources import Deferred, Resource, offers_resource
@@ -85,6 +86,7 @@ def surroundings_in(
     names = dict.fromkeys(
         (*expanded(module_names), *(handler.function.__module__ for handler in handlers))
     )
+    resolve_lazy_imports(names)
     values = values_in(with_imported(names))
     resources = dict.fromkeys(
         value.__quorate_resource__() for value in values if offers_resource(value)

@@ -89,7 +89,11 @@ def _is_of_application(name: str, packages: set[str]) -> bool:
         return False
     if name.partition(".")[0] in packages:
         return True
-    file = vars(module).get("__file__")
+    return is_application_file(vars(module).get("__file__"))
+
+
+def is_application_file(file: object) -> bool:
+    """Whether this is a path outside `site-packages` and Python's library."""
     if not isinstance(file, str):
         return False
     path = Path(file)

@@ -19,6 +19,7 @@ from quorate.client.current_run import waits
 from quorate.cluster.errors import ConfigurationError
 from quorate.logs import enable_loggers
 from quorate.worker.loading import flask_context
+from quorate.worker.loading.lazy_imports import resolve_lazy_imports
 
 _ALL = ".*"
 # Importing these would start a program, or need what production does not have.
@@ -69,6 +70,7 @@ def load_modules(name: str) -> dict[str, ModuleType]:
             raise ConfigurationError(f"cannot import {root}: {error}\n{advice}") from error
         raise
     submodules = dict(_import_all(root, module, name)) if is_pattern(name) else {}
+    resolve_lazy_imports([root, *submodules])
     return {root: module, **submodules}
 
 
