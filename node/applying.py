@@ -17,13 +17,12 @@ from typing import Any, NamedTuple
 
 from quorate.client.client import Client
 from quorate.client.declarations import Declaration
-from quorate.client.errors import InvalidRequest, RequestRefused
+from quorate.client.errors import Forbidden, InvalidRequest, RequestRefused
 from quorate.client.failover import Object
 from quorate.client.schedules import times_of
 from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.gateway.access.roles import Role, queues_with
 from quorate.node.type_owners import (
     WORKERS,
     TypeOwners,
@@ -137,7 +136,12 @@ async def apply_declarations(
 
 
 async def apply_turn(
-    client: Client, modules: Modules, options: ApplyOptions, worker_id: str
+    client: Client,
+    modules: Modules,
+    options: ApplyOptions,
+    worker_id: str,
+    *,
+    only_renames: bool = False,
 ) -> list[Change]:
     """Like `apply_declarations`, for a worker. It prunes only schedules, and changes no type."""
     existing, handlers = await _read_existing(client), handlers_of(modules)
@@ -147,6 +151,7 @@ async def apply_turn(
         if alias in handlers:  # This is a rollback, after a deployment has renamed the type.
             plan.new_names[type_] = handlers[alias].name
     steps = plan.with_safe_renames(await _steps_of(client, plan, modules, options))
+    steps = [step for step in steps if not only_renames or plan.is_rename(step)]
     for step in steps:
         await _carry_out(client, step, {"worker": worker_id})
     return [Change(*step.key, step.change, step.note) for step in steps]
@@ -158,7 +163,14 @@ def is_postponed(change: Change) -> bool:
 
 
 async def left_to_workers(client: Client, modules: Modules) -> list[str]:
-    """Those of *modules* of whose items and types `quorate apply` owns none."""
+    """Those of *modules* of whose items and types `quorate apply` owns none.
+
+    There are none if the token lacks the role `operate` for all queues.
+    """
+    try:
+        owned = (await owners_of_types(client, handlers_of(modules))).values()
+    except Forbidden:
+        return []
     existing, declared = await _read_existing(client), declared_in(modules)
     taken = set()
     for key, item in existing.items():
@@ -166,7 +178,6 @@ async def left_to_workers(client: Client, modules: Modules) -> list[str]:
             if application_of(owner) != WORKERS:
                 taken |= {name for name in modules if covers(owner, name) or covers(name, owner)}
                 taken |= {*declared[key].modules} if key in declared else set()
-    owned = (await owners_of_types(client, handlers_of(modules))).values()
     types = {type_ for of_owner in owned for type_ in of_owner}
     return [
         name
@@ -358,6 +369,10 @@ class _Plan:
                 steps = [old if step is new else step for step in steps if step is not old]
         return steps
 
+    def is_rename(self, step: _Step) -> bool:
+        """Whether *step* is about the old or the new name of a schedule."""
+        return any(step is each for pair in self._renames for each in pair)
+
     def _is_same_task(self, old: Object, new: Object) -> bool:
         is_same_type = new["type"] in (old["type"], self.new_names.get(old["type"]))
         return is_same_type and bool(old["data"] == kept(new["data"]))
@@ -483,6 +498,8 @@ async def _carry_out(client: Client, step: _Step, fence: Object) -> None:
 
 
 async def _check_token(client: Client, steps: list[_Step]) -> None:
+    from quorate.gateway.access.roles import Role, queues_with  # noqa: PLC0415 - Not for workers.
+
     changed = [step.key for step in steps if step.body or step.leaving]
     limits = [key.name for key in changed if key.kind == "limit"]
     token = await client.call("access", {}) if limits else None

@@ -15,7 +15,6 @@ from contextlib import suppress
 from quorate.client.client import Client
 from quorate.client.errors import RequestRefused
 from quorate.cluster.errors import NotCommitted, OutcomeUnknown
-from quorate.gateway.access.roles import Role, queues_with
 from quorate.node import applying
 from quorate.node.applying import ApplyOptions, StoredCheck
 from quorate.node.type_owners import WORKERS
@@ -44,6 +43,7 @@ class Declarer:
         self._own: list[str] | None = None  # The modules that this worker may apply.
         self._digests: dict[str, dict[str, str]] = {}
         self._waiting_polls = 0
+        self._postponed: list[str] | None = None  # The modules of a turn that waits for a rename.
         self._reported = self._logged = ""
 
     async def set_new_rules(self, client: Client) -> None:
@@ -52,9 +52,8 @@ class Declarer:
         An older submitter of any other type may still send plaintext.
         """
         try:
-            handlers = handlers_of(
-                {name: self._modules[name] for name in await self._owned(client)}
-            )
+            own = await applying.left_to_workers(client, self._modules)
+            handlers = handlers_of({name: self._modules[name] for name in own})
             known = {type_ for worker in await client.workers() for type_ in worker["types"]}
             known |= {rule["type"] for rule in (await client.call("encryption_rules"))["rules"]}
             for type_, handler in handlers.items():
@@ -72,12 +71,13 @@ class Declarer:
         worker_id = None
         while True:
             if current_id() != worker_id:
-                worker_id, self._own, self._reported, is_settled = current_id(), None, "", False
+                worker_id, self._reported, is_settled = current_id(), "", False
+                self._own = self._postponed = None
             if worker_id and not is_settled:
                 with suppress(NotCommitted, OutcomeUnknown):
                     is_settled = await self.attempt(client, worker_id)
                     self.is_busy = False
-            await asyncio.sleep(RETRY_SECONDS if self._logged else POLL_SECONDS)
+            await asyncio.sleep(RETRY_SECONDS if self._logged or self._postponed else POLL_SECONDS)
 
     async def attempt(self, client: Client, worker_id: str) -> bool:
         """Apply what is due, and report what is wrong. Returns whether nothing is left to do."""
@@ -97,10 +97,8 @@ class Declarer:
                 return False
             if code == "worker_lost":
                 return False
-            waiting, problem = (
-                [],
-                f"they cannot be applied, and `{self._command} --dry-run` says why",
-            )
+            waiting = []
+            problem = f"they cannot be applied, and `{self._command} --dry-run` says why"
             self._log(logging.WARNING, f"cannot apply the declarations: {error}")
         if problem != self._reported:
             with suppress(RequestRefused):
@@ -114,41 +112,45 @@ class Declarer:
             log.log(level, "%s", message)
         self._logged = message
 
-    async def _owned(self, client: Client) -> list[str]:
-        access = await client.call("access", {})
-        may_apply = "operate" in access["roles"] and queues_with(access, Role.OPERATE) is None
-        return await applying.left_to_workers(client, self._modules) if may_apply else []
-
     async def take_turn(self, client: Client, worker_id: str) -> list[str]:
         """Apply the modules whose turn it is, and return those that must wait."""
         self._digests = self._digests or digests_in(self._modules)
         if self._own is None:
-            self._own = await self._owned(client)
-        due, waiting = await self._declare(client, worker_id, [])
-        if due:
-            self._own = await self._owned(client)  # `quorate apply` may have run meanwhile.
-            modules = {name: self._modules[name] for name in due if name in self._own}
-            changes = await applying.apply_turn(client, modules, self._options, worker_id)
-            for change in changes:
-                if change.change not in ("unchanged", "kept", "adopted"):
-                    log.info("%s the %s %s", change.change, change.kind, change.name)
-            if not any(map(applying.is_postponed, changes)):
-                due, waiting = await self._declare(client, worker_id, [*modules])
-        if waiting and not self._waiting_polls:
-            log.info("the declarations of %s wait for older workers to stop", listed(waiting))
-        self._waiting_polls = self._waiting_polls + 1 if waiting else 0
-        return [*due, *waiting]
+            self._own = await applying.left_to_workers(client, self._modules)
+        turn = await self._declare(client, worker_id, [])
+        if turn["due"]:  # `quorate apply` may have run meanwhile.
+            self._own = await applying.left_to_workers(client, self._modules)
+            due = [name for name in turn["due"] if name in self._own]
+            if await self._apply(client, worker_id, due):
+                turn = await self._declare(client, worker_id, due)
+        if turn["waiting"] and not self._waiting_polls:
+            log.info(
+                "the declarations of %s wait for older workers to stop", listed(turn["waiting"])
+            )
+        self._waiting_polls = self._waiting_polls + 1 if turn["waiting"] else 0
+        return [name for names in turn.values() for name in names]
+
+    async def _apply(self, client: Client, worker_id: str, due: list[str]) -> bool:
+        """Returns False if a rename must wait. Further calls then leave the other items alone."""
+        modules, is_repeated = {name: self._modules[name] for name in due}, due == self._postponed
+        changes = await applying.apply_turn(
+            client, modules, self._options, worker_id, only_renames=is_repeated
+        )
+        self._postponed = due if any(map(applying.is_postponed, changes)) else None
+        for kind, name, change, note in () if is_repeated and self._postponed else changes:
+            if change not in ("unchanged", "adopted"):
+                log.info("%s the %s %s%s", change, kind, name, f" ({note})" if note else "")
+        return self._postponed is None
 
     async def _declare(
         self, client: Client, worker_id: str, applied: list[str]
-    ) -> tuple[list[str], list[str]]:
+    ) -> dict[str, list[str]]:
         if not self._own:
-            return [], []
+            return {"due": [], "waiting": []}
         modules = {_PREFIX + name: self._digests[name] for name in self._own}
         body = {"worker": worker_id, "applied": [_PREFIX + name for name in applied]}
         turn = await client.call("declare", body | {"modules": modules})
-        due, waiting = ([o.removeprefix(_PREFIX) for o in turn[key]] for key in ("due", "waiting"))
-        return due, waiting
+        return {key: [owner.removeprefix(_PREFIX) for owner in turn[key]] for key in turn}
 
     async def _find_problems(self, client: Client, waiting: list[str]) -> str:
         problems = []

@@ -58,8 +58,8 @@ async def declare(call: Call, body: FieldValues) -> Reply[types.Turn]:
     modules = tuple((owner, tuple(sorted(items.items()))) for owner, items in body[MODULES].items())
     command = Declare(modules, body[WORKER], body[APPLIED])
     turn = (await call.service.read(PreviewDeclare(command), FRESH)).value
-    due, waiting = turn or (await call.service.propose(command)).reply
-    return Reply({"due": list(due), "waiting": list(waiting)})
+    due, waiting, applying = turn or (await call.service.propose(command)).reply
+    return Reply({"due": list(due), "waiting": list(waiting), "applying": list(applying)})
 
 
 @_post("/check", roles=WORK, scope=OWN_QUEUES, body=fields_of(Shape("DeclaredItems", ITEMS)))

@@ -38,7 +38,7 @@ from quorate.runtime.once import forget_marks
 from quorate.testing.clock import Clock
 from quorate.testing.crashes.runs import WatchedReplay
 from quorate.testing.crashes.trial import Trial
-from quorate.testing.declared import create_schedules, require_encryption
+from quorate.testing.declared import Deployments, create_schedules, require_encryption
 from quorate.testing.history import History, SubmittedTask
 from quorate.testing.idleness import Idleness
 from quorate.testing.memory_host import MemoryHost
@@ -89,6 +89,7 @@ class MemoryCluster:
         self._workers: list[tuple[Worker, asyncio.Task[None]]] = []
         self._names: list[str] = []  # Of the running workers. `Idleness` shares this very list.
         self._unscheduled: list[Handler[..., Any]] = []  # Their schedules may not exist yet.
+        self._deployments = Deployments()
 
     def __enter__(self) -> Self:
         with ExitStack() as stack:
@@ -175,7 +176,8 @@ class MemoryCluster:
         work = self._work(handlers, settings, declared, resources=chosen, middleware=around)
         self._workers.append(self._workers_portal.run(work))
         self._names.append(settings.name)
-        self._unscheduled += handlers
+        types = by_type(handlers)
+        self._unscheduled = [*(h for h in self._unscheduled if h.name not in types), *handlers]
 
     def stop_workers(self) -> None:
         """Stop all workers. To test a deployment, `serve` the new code afterwards."""
@@ -275,6 +277,7 @@ class MemoryCluster:
         """Start a worker, and return it with its asyncio task once it has joined the cluster."""
         raised.set(self._history.raised)
         is_paced.set(False)
+        await self._deployments.replace(self.url, handlers, declared)
         if any(handler.require_encryption for handler in handlers):
             await require_encryption(self.url, handlers)
         worker = Worker(handlers, settings, limits=declared, **around)

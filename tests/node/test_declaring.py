@@ -168,6 +168,20 @@ async def test_a_renamed_module_takes_over_a_paused_schedule_and_gives_it_back(c
     assert [(only["name"], only["paused"]) for (only,) in seen] == [(name, True) for name in names]
 
 
+async def test_a_rename_waits_for_the_last_run_and_meanwhile_undoes_nothing(client, start):
+    await (await start(report(name="old"))).stop()
+    run = await client.run_schedule("old")
+    new = await start(report(name="new"), Limit("crm", concurrency=1))
+    await client.set_limit("crm", concurrency=9)
+    waiting = await new.settle(), [*await intervals(client)], await problems(client)
+
+    await client.cancel(run["id"])
+
+    assert waiting == (False, ["old"], [])
+    assert (await new.settle(), [*await intervals(client)]) == (True, ["new"])
+    assert (await client.limit("crm"))["concurrency"] == 9
+
+
 async def test_a_schedule_of_two_modules_goes_when_one_drops_it_from_the_handler(client, start):
     await (await start(report())).stop()
     await (await start(report(), module="app")).stop()
@@ -247,6 +261,23 @@ async def test_only_a_type_that_is_new_gets_its_rule_on_encryption(client, start
 
     assert [rule["type"] for rule in (await client.call("encryption_rules"))["rules"]] == ["new"]
     assert await problems(client) == ["encryption served, encryption used. Run `apply`"]
+
+
+def test_the_test_cluster_follows_a_deployment(quorate_cluster):
+    for number in (1, 2):
+        queue = Queue("mail", weight=number + 1)
+        quorate_cluster.stop_workers()
+        quorate_cluster.serve(
+            report(name=f"v{number}", queue=queue), report("b", every=number * 60)
+        )
+        quorate_cluster.advance(1)
+
+    with BlockingClient(quorate_cluster.url) as client:
+        assert {each["name"]: each["every"] for each in client.schedules()} == {
+            "b": 120,
+            "v2": 3_600,
+        }
+        assert client.queue("mail")["settings"]["weight"] == 3
 
 
 def test_a_limited_queue_holds_from_the_first_task(quorate_cluster):

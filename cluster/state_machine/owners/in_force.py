@@ -32,10 +32,11 @@ from quorate.cluster.state_machine.state import State
 
 
 class Turn(NamedTuple):
-    """The owners whose declarations a worker must apply, and those that are not in force yet."""
+    """The owners whose declarations are not in force yet, by what the worker must do."""
 
-    due: tuple[str, ...]
-    waiting: tuple[str, ...]
+    due: tuple[str, ...] = ()  # It must apply these.
+    waiting: tuple[str, ...] = ()  # Live workers have rivals of these.
+    applying: tuple[str, ...] = ()  # Another worker has the turn.
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,6 +101,7 @@ def _decide(state: State, command: Declare) -> tuple[dict[str, InForce], Turn]:
     by_owner, me = dict(state.of(Declarations).by_owner), command.worker_id
     due: list[str] = []
     waiting: list[str] = []
+    applying: list[str] = []
     for owner, items in command.modules:
         record = by_owner.get(owner)
         if record is None or record.items != items:
@@ -118,9 +120,9 @@ def _decide(state: State, command: Declare) -> tuple[dict[str, InForce], Turn]:
             is_done = me == workers[0] and owner in command.applied and me in record.workers
             record = InForce(items, workers, record.is_applied or is_done)
             if not record.is_applied:
-                (due if me == workers[0] else waiting).append(owner)
+                (due if me == workers[0] else applying).append(owner)
         by_owner[owner] = record
-    return by_owner, Turn(tuple(due), tuple(waiting))
+    return by_owner, Turn(tuple(due), tuple(waiting), tuple(applying))
 
 
 def _rivals(by_owner: Mapping[str, InForce], owner: str, items: Mapping[str, str]) -> list[str]:

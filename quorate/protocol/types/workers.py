@@ -213,7 +213,8 @@ class SharedTypes(TypedDict):
 
 class Turn(TypedDict):
     due: Annotated[list[str], "The owners whose declarations this worker must apply now."]
-    waiting: Annotated[list[str], "The owners for which it must ask again."]
+    waiting: Annotated[list[str], "Those that must wait for workers with other declarations."]
+    applying: Annotated[list[str], "Those that another worker is applying."]
 
 
 class Unapplied(TypedDict):

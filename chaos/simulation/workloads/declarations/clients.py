@@ -95,8 +95,6 @@ class Host(Client):
     async def call(self, name: str, body: Mapping[str, Any]) -> Object:
         """Answer a call as the gateway would."""
         match name:
-            case "access":
-                return {"roles": ["operate"], "queues": None}
             case "declare_types":
                 return {"shared": {}}
             case "set_type_options":  # Any schedule of this type has had a worker of version 3.

@@ -13,6 +13,7 @@ from quorate.cluster.state_machine.owners.in_force import (
     ReportUnapplied,
     Turn,
 )
+from quorate.cluster.state_machine.owners.records import Declarations
 from quorate.cluster.state_machine.owners.unapplied import FindUnapplied
 from quorate.cluster.state_machine.payloads import digest_of_rule
 from quorate.cluster.state_machine.problems.queries import CountTroubles
@@ -26,9 +27,11 @@ from quorate.cluster.state_machine.schedules.commands import PutSchedule
 from quorate.cluster.state_machine.schedules.records import Definition, Timing
 from quorate.cluster.state_machine.scheduling.commands import Leave
 from quorate.cluster.state_machine.tasks.required_encryption import SetEncryptionRule
+from tests.cluster.state_machine.conftest import Driver
 from tests.cluster.state_machine.workflows.conftest import WorkflowDriver
 
-DUE, WAITING, SETTLED = Turn(("shop",), ()), Turn((), ("shop",)), Turn((), ())
+DUE, WAITING, APPLYING = (Turn(**{field: ("shop",)}) for field in Turn._fields)
+SETTLED = Turn()
 DAILY = Definition(Timing(every_ms=86_400_000), b"", TaskSpec("t", "text/plain", schedule="daily"))
 
 
@@ -55,7 +58,7 @@ def test_the_turn_passes_on_until_a_worker_has_applied(driver):
     driver.do(Leave("a"))
     driver.reload()
 
-    assert (first, out_of_turn) == ([DUE, WAITING], WAITING)
+    assert (first, out_of_turn) == ([DUE, APPLYING], APPLYING)
     assert driver.do(declare("b", "1")) == DUE
     assert driver.do(declare("b", "1", "shop")) == driver.do(declare("c", "1")) == SETTLED
 
@@ -168,3 +171,11 @@ def test_without_a_record_only_missing_and_hidden_items_are_unapplied(driver):
 
     assert find(None) == find(lambda _: True) == ("limit crm", "queue held", "encryption t")
     assert find(lambda _: False) == ("limit crm", "schedule daily", "encryption t")
+
+
+def test_the_released_rules_remember_no_queue():
+    driver = Driver(version=11)
+
+    driver.entry(SetQueue("mail", QueueSettings(1)), SetQueue("mail", NO_SETTINGS))
+
+    assert driver.machine.state.of(Declarations).reset_queues == {}
