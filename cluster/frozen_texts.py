@@ -26,6 +26,8 @@ class Prefix(NamedTuple):
 
 # The error of a task that a dependency has cancelled.
 BY_DEPENDENCY: Final = Prefix("its dependency")
+# The error of a cancelled workflow in which a step has completed all the same.
+IN_SPITE_OF_CANCEL: Final = Prefix("in spite of the cancel", ", ")
 # The error of a workflow from a backup: until its last part has come, and afterwards.
 INCOMPLETE: Final = Prefix("resubmit_incomplete:")
 RESUBMITTED: Final = Prefix("resubmitted:")

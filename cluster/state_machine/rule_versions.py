@@ -370,3 +370,9 @@ ASYNC_SLOTS_FROM: Final = 12
 # Workers put their declarations in force (`owners/in_force.py`), and hold a queue that lacks its
 # settings (`flow_control/changes.py`).
 DECLARATIONS_FROM: Final = 12
+# A cancelled workflow says if a step has completed in spite of that (`tasks/late_steps.py`).
+LATE_STEPS_FROM: Final = 12
+# A resumed task gets the timeout of its type if that is longer (`tasks/retries.py`).
+LONGER_TIMEOUTS_FROM: Final = 12
+# `RunNow` also ends a delay (`tasks/running_now.py`).
+ENDED_DELAYS_FROM: Final = 12

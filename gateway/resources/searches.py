@@ -57,7 +57,8 @@ ORDER: Field[Order] = Field(
     "`newest` (the default) or `oldest`, by the time of submission. `last_failed` lists only dead"
     " letters, the latest failure first.",
 )
-_TASKS_QUERY = filter_query(STATUS, *WITHOUT_STATUS, CHILDREN, ORDER, *PAGING.fields)
+WORKFLOWS = Field("workflows", CHILDREN.check, "`true`: only tasks that have steps.")
+_TASKS_QUERY = filter_query(STATUS, *WITHOUT_STATUS, CHILDREN, WORKFLOWS, ORDER, *PAGING.fields)
 
 
 def _listing_of(query: Mapping[str, object]) -> tuple[ListTasks, Reading]:
@@ -65,7 +66,8 @@ def _listing_of(query: Mapping[str, object]) -> tuple[ListTasks, Reading]:
     limit, cursor, reading = PAGING.request_of(fields)
     skips = fields.get(CHILDREN, None) is False
     order = fields.get(ORDER, ListTasks().order)
-    return ListTasks(filter_of(fields), limit, cursor, skips_children=skips, order=order), reading
+    only = {"skips_children": skips, "needs_steps": fields.get(WORKFLOWS, False)}
+    return ListTasks(filter_of(fields), limit, cursor, None, order=order, **only), reading
 
 
 LISTING = QueryParser(_TASKS_QUERY.shape, _listing_of)

@@ -188,7 +188,7 @@ async def delete_task(call: Call, task_id: str) -> Reply[types.Deleted]:
     problems=["task_unknown", "task_ended"],
 )
 async def run_now(call: Call, task_id: str) -> Reply[types.MovedTask]:
-    """End the backoff of a retrying task, or of its retrying steps.
+    """End the backoff of a retrying task or of its steps, or the delay of a scheduled task.
 
     Any other unfinished task stays as it is.
     """

@@ -43,6 +43,9 @@ def abridged(text: str, option: str) -> str:
     return f"{text[:CHARACTERS_MAX]}… ({len(text):,} characters; {option} prints all)"
 
 
+HEADINGS = {"attempts": "failures"}  # The field does not count an attempt that has succeeded.
+
+
 def print_object(value: Row, *, wants_json: bool = False) -> None:
     """Print one object as a line of JSON, or as text with a line for each field that is set."""
     if wants_json:
@@ -109,7 +112,7 @@ def table_lines(
 
 
 def _align(cells: Sequence[Sequence[str]], columns: Sequence[str]) -> list[str]:
-    table = [[column.replace("_", " ") for column in columns], *cells]
+    table = [[HEADINGS.get(column, column).replace("_", " ") for column in columns], *cells]
     widths = [max(map(len, column)) for column in zip(*table, strict=True)]
     return [
         "  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip()

@@ -13,6 +13,7 @@ import click
 from quorate.client.client import Client
 from quorate.client.errors import RequestRefused
 from quorate.cluster.frozen_texts import BY_DEPENDENCY, DORMANT
+from quorate.node.commands import late_steps
 from quorate.node.commands.calls import (
     check_strict,
     cluster_name,
@@ -38,7 +39,7 @@ ActionName = Literal["cancel", "run_now", "wake", "delete"]
 _PREVIEWED_MAX = 100  # How many ids one preview request takes.
 _OWES = "a compensation or a shielded step has failed"
 _OTHER_WAITS = {
-    "scheduled": "waits for its time. If it has no callback, cancel and resume it to run it now",
+    "scheduled": "waits for its time: to end that, run `quorate cluster upgrade` first",
     "blocked": "is blocked. To see what it waits for: quorate task {id} --steps",
 }
 
@@ -77,7 +78,7 @@ async def _run_one_now(client: Client, task_id: str) -> Row:
     task = await client.run_now(task_id)
     if task["status"] in _OTHER_WAITS:
         reason = _OTHER_WAITS[task["status"]].format(id=task_id)
-        raise _Unchanged(f"run-now ends only a backoff, and task {task_id} {reason}")
+        raise _Unchanged(f"nothing was changed, because task {task_id} {reason}")
     return task
 
 
@@ -128,7 +129,8 @@ def run_now(**options: Any) -> int:
     """Start the next attempt of the retrying tasks with the given IDs, or that match the filters.
 
     Use this when you have fixed the cause of their errors. It also ends the backoff of a
-    workflow's steps. The attempt counts as usual, and still needs a worker and its limits.
+    workflow's steps, and with IDs the delay of a scheduled task. The attempt counts as usual, and
+    still needs a worker and its limits.
     """
     return _run(_RUN_NOW, yes=True, **options)
 
@@ -200,7 +202,10 @@ def _run(
         if task_ids and not dry_run:
             if not yes:
                 await confirm_children(client, action.name, task_ids)
-            return await apply_to(task_ids, partial(action.one, client), wants_json=wants_json)
+            status = await apply_to(task_ids, partial(action.one, client), wants_json=wants_json)
+            if action.name == "cancel" and waits:
+                await late_steps.report_ids(client, task_ids)
+            return status
         verdict = await _prepare(client, action, filters, asks=not (yes or dry_run))
         if verdict is not _Verdict.GO_AHEAD:
             return 1 if is_strict and verdict is _Verdict.ALL_SKIPPED else 0
@@ -215,11 +220,17 @@ def _run(
             wants_json=wants_json,
             is_strict=is_strict,
         )
-        if action.name == "cancel" and waits and filters.get("status") == "failed":
-            await _warn_of_owed_steps(client, filters)
+        if action.name == "cancel" and waits:
+            await _report_cancel(client, filters)
         return status
 
     return with_client(url, patience, work)
+
+
+async def _report_cancel(client: Client, filters: Any) -> None:
+    if filters.get("status") == "failed":
+        await _warn_of_owed_steps(client, filters)
+    await late_steps.report_matches(client, filters)
 
 
 async def _prepare(client: Client, action: _Action, filters: Any, *, asks: bool) -> _Verdict:

@@ -21,7 +21,15 @@ from quorate.node.commands.events import event_time
 from quorate.node.commands.filters import filter_options
 from quorate.node.commands.listings import limit_options, print_pages
 from quorate.node.commands.options import FILE, client_options
-from quorate.node.commands.output import Row, abridged, as_json, as_value, print_object, print_table
+from quorate.node.commands.output import (
+    HEADINGS,
+    Row,
+    abridged,
+    as_json,
+    as_value,
+    print_object,
+    print_table,
+)
 from quorate.node.commands.waiting import wait_for_end, wait_options
 from quorate.node.commands.workflows import print_steps, print_tree
 from quorate.protocol import types
@@ -158,7 +166,8 @@ def _dropped_lines(logs: types.Logs) -> str:
 
 def _print_task(task: Row) -> None:
     """Print the task's fields, its warnings, and the exceptions of its failed attempts."""
-    fields = {name: task[name] for name in task if name not in ("exceptions", "warnings")}
+    shown = [name for name in task if name not in ("exceptions", "warnings")]
+    fields = {HEADINGS.get(name, name): task[name] for name in shown}
     for name, option in _VALUES.items():
         if fields.get(name) is not None:
             fields[name] = abridged(as_value(fields[name]), option)

@@ -244,7 +244,7 @@ class Tasks(Calls):
         return await self.call("wake", {"id": task_id})
 
     async def run_now(self, task_id: str) -> types.MovedTask:
-        """End the backoff of a retrying task, or of its retrying steps.
+        """End the backoff of a retrying task or of its steps, or the delay of a scheduled task.
 
         Returns the task. Any other unfinished task stays as it is.
 

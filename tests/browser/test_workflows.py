@@ -179,3 +179,21 @@ def test_a_failed_child_is_found_and_resumed_while_its_sibling_waits(
     expect(tab.get_by_role("dialog")).to_contain_text("was cancelled")
     take_picture(tab, f"resume-refused-{width}")
     expect(tab.get_by_role("dialog").get_by_role("button")).to_have_text(["Close"])
+
+
+def test_ended_workflows_are_listed(visit, quorate_cluster):
+    @task("flow")
+    async def flow(context):
+        await context.step("one", int)
+
+    plain = task("plain")(lambda: None)
+    quorate_cluster.serve(flow, plain)
+    handles = [flow.submit(), plain.submit()]
+    quorate_cluster.run_until_idle()
+    tab = visit(quorate_cluster.url).open("workflows")
+
+    tab.get_by_role("link", name="completed").click()
+
+    expect(tab.locator(f"a[href='#/tasks/{handles[0].id}']")).to_be_visible()
+    expect(tab.locator(f"a[href='#/tasks/{handles[1].id}']")).to_have_count(0)
+    take_picture(tab, "ended-workflows")

@@ -8,7 +8,7 @@ from typing import Any
 import aiohttp
 import pytest
 
-from quorate import Client
+from quorate import Client, GiveUp
 from quorate.protocol.wire.ids import new_id
 from quorate.testing.cluster import MemoryCluster
 from quorate.worker.context import Context
@@ -149,3 +149,22 @@ async def test_a_wrong_option_is_refused_by_its_name(http: aiohttp.ClientSession
         "options.pay.max_attempts": "must be an integer from 1 to 1000, not 0",
         "options.pay.delay": "unknown field",
     }
+
+
+def test_a_resumed_task_gets_the_longer_timeout_of_its_type(quorate_cluster):
+    def deploy(timeout):
+        @task("report", timeout=timeout)
+        def report() -> None:
+            raise GiveUp("too slow")
+
+        quorate_cluster.stop_workers()
+        quorate_cluster.serve(report)
+        return report
+
+    submit = deploy(10).using(idempotency_key="may").submit
+    handle = submit()
+    for declared, expected in ((60, 60), (30, 60)):
+        handle.ended(timeout=30)
+        deploy(declared)
+        assert handle.resume()["timeout"] == expected
+    assert submit().id == handle.id

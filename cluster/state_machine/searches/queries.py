@@ -145,6 +145,7 @@ class ListTasks(Query[TaskPage]):
     sees: Sees | None = None
     skips_children: bool = False  # Except those whose parent the reader may be unable to see.
     order: Order = "newest"
+    needs_steps: bool = False  # Only workflows.
 
 
 def _of_named_queue(query: ListTasks) -> Scope:
@@ -213,6 +214,8 @@ def _lowest_number(state: State) -> int:
 
 
 def _is_skipped(state: State, query: ListTasks, task: Task) -> bool:
+    if query.needs_steps and not task.spec.has_steps:
+        return True
     if not (query.skips_children and task.spec.is_child):
         return False
     parent = state.task((task.extras or NO_EXTRAS).parent or "")

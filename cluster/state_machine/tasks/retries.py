@@ -12,7 +12,9 @@ from quorate.cluster.state_machine.archive.records import NEVER
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.debounce.records import DebounceKeys
 from quorate.cluster.state_machine.descriptions import all_fields
+from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import BLOCKED, COMPLETED, FAILED, TaskStatus
+from quorate.cluster.state_machine.new_task import replaceable_values
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.records import disk_use, keys, sizes
 from quorate.cluster.state_machine.records.steps import Step, Steps
@@ -28,6 +30,7 @@ from quorate.cluster.state_machine.rule_versions import (
     CHILD_RETRIES_FROM,
     DISCARDED_SIGNALS_FROM,
     FORWARD_RESUME_FROM,
+    LONGER_TIMEOUTS_FROM,
     RESUME_FROM,
     SAFE_RESUME_FROM,
     THIRD_REPLAY_FROM,
@@ -57,6 +60,7 @@ from quorate.cluster.state_machine.tasks import (
 )
 from quorate.cluster.state_machine.tasks.child_retries import Path, Relatives
 from quorate.cluster.state_machine.tasks.commands import Accepted, Retry
+from quorate.cluster.state_machine.type_options.records import OptionsByType
 from quorate.cluster.state_machine.workflows.records import RESUMES_DEPENDANT, KeptChildren, Release
 
 RETRYABLE: tuple[TaskStatus, ...] = (TaskStatus.FAILED, TaskStatus.CANCELLED, TaskStatus.EXPIRED)
@@ -346,8 +350,19 @@ def _open(state: State, task: Task, run: TaskRun) -> None:
     if not task.spec.has_steps:
         _forget_work(state, task, run)
     state.task_opened(task)
+    _lengthen_timeout(state, task)
     if not has_kept_children:
         transitions.keep_children_until(state, task, NEVER, is_retryable=True)
+
+
+def _lengthen_timeout(state: State, task: Task) -> None:
+    """Give *task* its type's present timeout if that is longer, because it may be the fix."""
+    spec, options = task.spec.plain, state.of(OptionsByType).get(task.spec.type)
+    own_ms, type_ms = spec.policy.timeout_ms, None if options is None else options.timeout_ms
+    if own_ms and type_ms and type_ms > own_ms and state.machine_version >= LONGER_TIMEOUTS_FROM:
+        submitted = spec.submitted or replaceable_values(spec)  # A repetition is compared with it.
+        policy = spec.policy._replace(timeout_ms=type_ms)
+        quota.change_spec(state, task, spec._replace(policy=policy, submitted=submitted))
 
 
 def _revive(state: State, task: Task, run: TaskRun) -> None:

@@ -1,6 +1,7 @@
 """Ends the backoff of a task, and of its steps, once the cause of their errors is fixed.
 
-The next attempt counts as usual. Delays, sleeps and waits for a limit are not shortened.
+The next attempt counts as usual. A delay ends only for a task that is named by its id. Sleeps and
+waits for a limit are not shortened.
 """
 
 from __future__ import annotations
@@ -8,11 +9,11 @@ from __future__ import annotations
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
-from quorate.cluster.state_machine.model import BLOCKED, RETRYING
+from quorate.cluster.state_machine.model import BLOCKED, RETRYING, SCHEDULED
 from quorate.cluster.state_machine.records.steps import Step
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import INCIDENTS_FROM
+from quorate.cluster.state_machine.rule_versions import ENDED_DELAYS_FROM, INCIDENTS_FROM
 from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, step_attempts, steps, transitions
@@ -21,7 +22,7 @@ from quorate.cluster.state_machine.tasks.commands import Accepted, RunNow
 
 @handles(RunNow, code=82, since=INCIDENTS_FROM, traffic=UPKEEP, scope=of_task, describe=all_fields)
 def run_now(state: State, command: RunNow) -> Accepted | Refused:
-    """End the task's backoff, if it waits for one. Refused: TASK_ENDED."""
+    """End the task's backoff or delay, if it waits for one. Refused: TASK_ENDED."""
     if state.machine_version < INCIDENTS_FROM:
         return too_early(state.machine_version, "running tasks now", INCIDENTS_FROM)
     task = lookups.named_task(state, command.task_id)
@@ -31,9 +32,14 @@ def run_now(state: State, command: RunNow) -> Accepted | Refused:
         return Refused(
             Refusal.TASK_ENDED, f"task {task.id} is {task.status}: it has no next attempt"
         )
-    if not backs_off(state, task):
+    if task.status is SCHEDULED and state.machine_version >= ENDED_DELAYS_FROM:
+        if (ttl_ms := task.spec.policy.ttl_ms) is not None:
+            task.expires_at_ms = state.now.wall_ms + ttl_ms
+        transitions.make_ready(state, task)
+    elif backs_off(state, task):
+        end_backoff(state, task)
+    else:
         return Accepted(task.id, task.status, is_duplicate=True)
-    end_backoff(state, task)
     return Accepted(task.id, task.status)
 
 

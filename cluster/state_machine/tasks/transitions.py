@@ -49,7 +49,7 @@ from quorate.cluster.state_machine.sorted_records import Ordered
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics import counting, lapses
 from quorate.cluster.state_machine.step_values import StepStatus
-from quorate.cluster.state_machine.tasks import forgetting, last_attempts
+from quorate.cluster.state_machine.tasks import forgetting, last_attempts, late_steps
 from quorate.cluster.state_machine.workflows.records import KEEPS_DEPENDANT, KeptChildren, Release
 
 
@@ -277,6 +277,8 @@ def finish(
     run = task.run or run_of(state, task)
     run.finished_at_ms = state.now.wall_ms
     run.retry_at_ms = None
+    if run.steps is not None and status is TaskStatus.CANCELLED:
+        error = late_steps.error_of(state, run.steps) or error
     if error is not None:
         set_error(state, run, error)
     state.bytes_used += sizes.ENDED_BYTES

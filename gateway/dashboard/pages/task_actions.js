@@ -17,8 +17,11 @@ export const canCancel = (task) => OPEN.includes(task.status) || task.status ===
 
 /** Resume is last, so that no button that cancels appears under the pointer after a click on it. */
 export const actions = (task, { mayResume, approvals, failing }) => [
-	(task.status === "retrying" || (task.status === "blocked" && failing)) &&
-		actionButton("Run now", () => runNow(task), { queue: task.queue, title: "End its backoff" }),
+	(["retrying", "scheduled"].includes(task.status) || (task.status === "blocked" && failing)) &&
+		actionButton("Run now", () => runNow(task), {
+			queue: task.queue,
+			title: "End its backoff or delay",
+		}),
 	changes(task, approvals.length > 0 ? undefined : awaited(task)),
 	canCancel(task) && cancels(task),
 	canCopy(task) &&

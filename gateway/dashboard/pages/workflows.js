@@ -1,14 +1,29 @@
-// Blocked workflows: for each type, how many wait at which step, and for how long.
+// Workflows: how many blocked ones of each type wait at which step, and the newest ended ones.
 
 import { read } from "../api.js";
 import { h } from "../dom.js";
 import { age, brief, counted, number, rough, since, sum, time } from "../format.js";
 import { mayInGroup, queuesOf, SOME } from "../grants.js";
 import { changeAll } from "../many.js";
-import { empty, link, none, p, removable, rowButton, rowLink, table, titled } from "../parts.js";
-import { withoutEmpty } from "../route.js";
+import {
+	empty,
+	link,
+	nextPage,
+	none,
+	p,
+	removable,
+	rowButton,
+	rowLink,
+	table,
+	tabs,
+	titled,
+	wordFor,
+} from "../parts.js";
+import { to, withoutEmpty } from "../route.js";
 import { sendButton } from "./task_actions.js";
+import { taskTable } from "./task_table.js";
 
+const ENDED = ["completed", "failed", "cancelled"];
 const GROUPS = 500;
 const EVERY_MS = 3_000;
 const TIMEOUT_MS = 70_000; // The node gives up a count after a minute.
@@ -34,12 +49,18 @@ export const workflows = {
 	events: () => null,
 	every: () => EVERY_MS,
 	pauseMax: 30_000, // The node examines all blocked tasks.
-	load: ({ query }) =>
-		read("tasks/waits", { queue: query.queue, type: query.type, limit: GROUPS }, TIMEOUT_MS),
+	load: ({ query: { queue, type, status, cursor } }) =>
+		ENDED.includes(status)
+			? read("tasks", { queue, type, status, cursor, workflows: true }, TIMEOUT_MS)
+			: read("tasks/waits", { queue, type, limit: GROUPS }, TIMEOUT_MS),
 
-	view({ waits, others, counted_at: countedAt }, { query }) {
+	view({ waits, others, counted_at: countedAt, ...page }, { query }) {
 		const filter = withoutEmpty({ queue: query.queue, type: query.type });
-		const filters = Object.keys(filter).length > 0 && p(removable(["workflows"], filter));
+		const filters = [
+			statusTabs(filter, ENDED.includes(query.status) ? query.status : null),
+			Object.keys(filter).length > 0 && p(removable(["workflows"], filter)),
+		];
+		if (page.tasks) return [titled("Workflows"), filters, ended(page, query)];
 		if (!waits.length)
 			return [
 				titled("Workflows"),
@@ -73,6 +94,21 @@ export const workflows = {
 		];
 	},
 };
+
+const statusTabs = (filter, chosen) =>
+	tabs(
+		"Status",
+		[null, ...ENDED].map((status) => [
+			wordFor(status ?? "blocked"),
+			to(["workflows"], { ...filter, status }),
+			status === chosen,
+		]),
+	);
+
+const ended = ({ tasks, next }, query) => [
+	tasks.length ? taskTable(tasks) : empty(`No workflow is ${wordFor(query.status)}`),
+	next && nextPage(["workflows"], { ...query, cursor: next }),
+];
 
 const tasksIn = (groups) => sum(groups, ({ count }) => count);
 const waited = (began) => rough(Math.max(1, Math.round(since(began))));

@@ -127,14 +127,13 @@ def test_retrying_tasks_run_now(client, run):
     assert sorted(work(client)) == [0, 1, 2]
 
 
-def test_run_now_says_that_it_does_not_end_other_waits(client, run):
+def test_run_now_ends_a_delay_and_says_that_it_does_not_end_other_waits(client, run):
     delayed = client.submit("hook", delay=500)
     dependant = client.submit("hook", depends_on=[delayed.id])
 
     done = run(f"run-now {delayed.id} {dependant.id}")
 
-    assert (done.returncode, done.stdout) == (1, "")
-    assert "waits for its time" in done.stderr
+    assert (done.returncode, done.stdout) == (1, f"{delayed.id}  pending\n")
     assert f"quorate task {dependant.id} --steps" in done.stderr
 
 

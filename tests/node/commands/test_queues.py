@@ -287,7 +287,7 @@ def test_dead_letters_are_listed_put_back_and_removed(quorate: Quorate) -> None:
 
     table = quorate.run("dlq", "--limit", "1")
     assert table.stdout.split("\n")[0].split() == [
-        *("id", "type", "queue", "attempts", "finished", "at", "error")
+        *("id", "type", "queue", "failures", "finished", "at", "error")
     ]
     assert table.stderr == "quorate: 1 of 2 shown; use --all or --limit\n"
 

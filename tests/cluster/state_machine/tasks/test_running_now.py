@@ -1,12 +1,14 @@
-"""`RunNow` and its operation end backoffs, and no other wait."""
+"""`RunNow` and its operation end backoffs. Only `RunNow` ends a delay too."""
 
 import pytest
 
 from quorate.cluster.state_machine.commands import Refusal
+from quorate.cluster.state_machine.new_task import Policy
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.error_filters import ErrorFilter
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.rule_versions import ENDED_DELAYS_FROM
 from quorate.cluster.state_machine.tasks.commands import Cancel, RunNow
 from tests.cluster.state_machine.conftest import Driver
 from tests.cluster.state_machine.workflows.conftest import sleep
@@ -28,7 +30,19 @@ def test_the_next_attempt_starts_at_once_and_counts(driver, command):
     assert driver.task("a").attempts == 1
 
 
-def test_a_delay_goes_on_and_an_ended_task_is_refused(driver):
+@pytest.mark.parametrize("ttl_ms", [None, 500])
+def test_a_delay_ends_only_for_a_task_that_is_named(driver, ttl_ms):
+    driver.submit("a", delay_ms=60_000, policy=Policy(ttl_ms=ttl_ms))
+    driver.do(ActOnTasks("o", OperationKind.RUN_NOW, TaskFilter()))
+    assert driver.status("a") == "scheduled"
+
+    assert driver.do(RunNow("a")) == ("a", "pending", False)
+    driver.after(500)
+    assert driver.status("a") == ("expired" if ttl_ms else "pending")
+
+
+def test_older_rules_end_no_delay_and_an_ended_task_is_refused():
+    driver = Driver(ENDED_DELAYS_FROM - 1)
     driver.submit("a", "b", delay_ms=1_000)
     driver.do(Cancel("b"))
 

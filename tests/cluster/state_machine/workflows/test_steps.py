@@ -9,6 +9,7 @@ from quorate.cluster.state_machine.new_cluster import leap
 from quorate.cluster.state_machine.registry import REGISTRY
 from quorate.cluster.state_machine.scheduling.commands import Leave
 from quorate.cluster.state_machine.scope import AddsTasks, UsesTask
+from quorate.cluster.state_machine.searches.queries import ListTasks
 from quorate.cluster.state_machine.step_values import StepCursor
 from quorate.cluster.state_machine.tasks.commands import Cancel, Submit
 from quorate.cluster.state_machine.workflows.commands import (
@@ -327,3 +328,10 @@ def test_the_newest_result_of_a_name_follows_a_position_through_restarts(driver)
     driver.start("a")
     driver.add("a", saved("x#1", b"3"))
     assert newest(2) == (b"3", 5)
+
+
+def test_a_list_can_have_only_workflows(driver):
+    driver.put("plain")
+    driver.block("a", sleep("s"))
+
+    assert [task.id for task in driver.machine.answer(ListTasks(needs_steps=True)).tasks] == ["a"]
