@@ -1,4 +1,7 @@
-"""NaN and the infinities in results. JSON has none, so they are text, as with pydantic."""
+"""NaN and the infinities in results and reports. JSON has none, so they are text.
+
+A checkpoint must come back as it was, also without a type. So it has `{"$float": text}`.
+"""
 
 from __future__ import annotations
 
@@ -7,6 +10,7 @@ from collections.abc import Iterator
 from types import UnionType
 from typing import Any, Union, get_args, get_origin
 
+_MARK = "$float"
 _TEXTS = {"nan": "NaN", "inf": "Infinity", "-inf": "-Infinity"}
 
 
@@ -17,6 +21,26 @@ def as_text(value: Any) -> Any:
     if type(value) is list:
         return list(map(as_text, value))
     return _TEXTS[str(value)] if type(value) is float and not math.isfinite(value) else value
+
+
+def marked(value: Any) -> Any:
+    """Like `as_text`, with a mark around each text."""
+    if type(value) is dict:
+        return {key: marked(item) for key, item in value.items()}
+    if type(value) is list:
+        return list(map(marked, value))
+    return value if (text := as_text(value)) is value else {_MARK: text}
+
+
+def unmarked(value: Any) -> Any:
+    """Undo `marked`."""
+    if type(value) is list:
+        return list(map(unmarked, value))
+    if type(value) is not dict:
+        return value
+    if len(value) == 1 and value.get(_MARK) in _TEXTS.values():
+        return float(value[_MARK])
+    return {key: unmarked(item) for key, item in value.items()}
 
 
 def places(value: Any, path: tuple[object, ...] = ()) -> Iterator[tuple[object, ...]]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, Literal
 
+from quorate.conversion import non_finite
 from quorate.conversion.annotations import Annotation, Misfit, resolved
 from quorate.conversion.encryption.envelopes import ARGUMENT, decrypt, encrypt, is_marked
 
@@ -82,6 +83,8 @@ class ReportTypes:
         annotation = self.annotations.get(kind)
         if kind == "checkpoint" and is_marked(value) and value[ARGUMENT] == kind:
             value = value.get(kind) if kind in self.encrypted else decrypt(value.get(kind))
+        if kind == "checkpoint":
+            value = non_finite.unmarked(value)
         if annotation is None or value is None:
             return value if kind == "checkpoint" else decrypt(value)
         return annotation.read(value if annotation.is_encrypted else decrypt(value))

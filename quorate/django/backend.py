@@ -123,11 +123,12 @@ class QuorateBackend(BaseTaskBackend):
         """
         super().validate_task(task)
         mistakes = mistakes_in(options_of(task, {}))
-        places = [name for name in ("process", "new_thread") if getattr(task, name, False)]
+        exclusive = ("process", "new_thread", "keep_thread")
+        places = [name for name in exclusive if getattr(task, name, False)]
         if places and inspect.iscoroutinefunction(task.func):
             mistakes.append(f"{places[0]}=True needs a plain function, not an async one")
         if len(places) > 1:
-            mistakes.append("new_thread cannot be combined with process")
+            mistakes.append(f"{places[1]} cannot be combined with {places[0]}")
         if mistakes:
             raise InvalidTask(f"{task.module_path}: {', '.join(mistakes)}")
         for name in getattr(task, "former_names", None) or ():

@@ -28,6 +28,7 @@ def options(
     *,
     process: bool | None = None,
     new_thread: bool | None = None,
+    keep_thread: bool | None = None,
     match_steps: MatchSteps | None = None,
     former_names: Sequence[str] | None = None,
     renamed_steps: Mapping[str, str | None] | None = None,
@@ -49,6 +50,7 @@ def options(
     definition: dict[str, Any] = {
         "process": process,
         "new_thread": new_thread,
+        "keep_thread": keep_thread,
         "match_steps": match_steps,
         "former_names": former_names,
         "renamed_steps": renamed_steps,

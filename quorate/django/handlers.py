@@ -126,6 +126,7 @@ def handler_of(task: Task[..., Any], backend: QuorateBackend) -> Handler[..., An
         options,
         in_process=in_process,
         new_thread=getattr(task, "new_thread", False),
+        keep_thread=getattr(task, "keep_thread", False),
         match_steps=getattr(task, "match_steps", None),
         former_names=getattr(task, "former_names", ()),
         renamed_steps=getattr(task, "renamed_steps", {}),

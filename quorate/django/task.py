@@ -90,6 +90,7 @@ class QuorateTask(Task):  # type: ignore[type-arg]  # Django's own class has no 
     # These belong to the task's definition, where the worker and `quorate_apply` read them.
     process: bool = False
     new_thread: bool = False
+    keep_thread: bool = False
     match_steps: Literal["inputs", "number"] | None = None
     former_names: Sequence[str] = field(default=(), hash=False)
     renamed_steps: Mapping[str, str | None] = field(default_factory=dict, hash=False)

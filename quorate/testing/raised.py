@@ -10,6 +10,7 @@ from contextvars import ContextVar
 
 from quorate.worker.context import Context
 from quorate.worker.middleware import middleware
+from quorate.worker.runs.garbage import keep_variables
 
 # For each task's id: the lease token of its last run that raised, and the exception.
 Raised = dict[str, tuple[int, Exception]]
@@ -25,4 +26,5 @@ def keep_exception(context: Context) -> Iterator[None]:
     except Exception as error:
         if (by_task := raised.get()) is not None:
             by_task[context.task_id] = (context.lease_token, error)
+            keep_variables(error)
         raise

@@ -298,6 +298,12 @@ class BatchDecorator(Protocol):
     ) -> BatchHandler[T, None, Callable[[Context, list[T]], _Async[None]]]: ...
 
 
+_OWN_OPTIONS = (
+    "size", "wait", "per_tenant", "process", "new_thread", "keep_thread", "former_names",
+    "require_encryption",
+)  # fmt: skip
+
+
 def batch_task(
     name: str | None = None,
     *,
@@ -305,6 +311,8 @@ def batch_task(
     wait: Duration = 0.1,
     per_tenant: bool = False,
     process: bool = False,
+    new_thread: bool = False,
+    keep_thread: bool = False,
     former_names: Sequence[str] = (),
     require_encryption: bool | None = None,
     **options: Unpack[TaskOptions],
@@ -322,6 +330,8 @@ def batch_task(
         wait: how many seconds an item waits for its batch to fill.
         per_tenant: whether all items of a call must have the same `tenant`.
         process: whether a synchronous function runs in a separate process.
+        new_thread: as in `task`.
+        keep_thread: as in `task`.
         former_names: earlier names of the type, whose tasks the handler also runs.
         require_encryption: as in `task`.
         **options: as in `task`. They apply to each item.
@@ -340,8 +350,7 @@ def batch_task(
     """
     if not isinstance(name, str | None):
         raise TypeError("@batch_task needs parentheses: write @batch_task(size=100)")
-    batch_options = ("size", "wait", "per_tenant", "process", "former_names", "require_encryption")
-    check_options("@batch_task", options, batch_options)
+    check_options("@batch_task", options, _OWN_OPTIONS)
     batching = _batching_of(size, in_seconds(wait), per_tenant, in_seconds(options.get("ttl")))
 
     def decorate(function: Callable[..., Any]) -> Any:
@@ -353,6 +362,8 @@ def batch_task(
             function,
             cast("SubmitOptions", options),
             in_process=process,
+            new_thread=new_thread,
+            keep_thread=keep_thread,
             has_context=has_context,
             former_names=former_names,
             require_encryption=require_encryption,

@@ -25,7 +25,7 @@ from quorate.conversion.reports import UNDECLARED, Report, ReportTypes, write_en
 from quorate.conversion.scrubbing import RunSecrets
 from quorate.worker.batch_item import BatchItem
 from quorate.worker.cancellation import Cancellation
-from quorate.worker.kept_values import kept
+from quorate.worker.kept_values import finite, kept
 from quorate.worker.resources import Resource
 from quorate.worker.steps.interpreter import compensation
 from quorate.worker.steps.step import Step
@@ -313,15 +313,16 @@ class Context:
     def _prepare_report(self, kind: Report, value: Any) -> Any:
         """What the cluster stores for *value*. A test gets the value itself, once it is checked."""
         secrets = self._secrets
-        if secrets is not None and secrets.has_values and self._reports.is_untyped(kind):
-            return secrets.reporting().run(partial(write_encrypted, kind), kept(value))
-        if kind not in self._reports.annotations:
-            return value
         if secrets is None:  # Only the context of a real run has secrets.
             self._reports.write(kind, value)
             return value
-        masking = secrets.reporting() if kind in self._reports.encrypted else secrets
-        return masking.run(partial(self._reports.write, kind), value)
+        if secrets.has_values and self._reports.is_untyped(kind):
+            value = value if kind == "output" else finite(kind, value)
+            return secrets.reporting().run(partial(write_encrypted, kind), kept(value))
+        if kind in self._reports.annotations:
+            masking = secrets.reporting() if kind in self._reports.encrypted else secrets
+            value = masking.run(partial(self._reports.write, kind), value)
+        return value if kind == "output" else finite(kind, value)
 
     # Steps. Each starts when it is first waited for: `await step`, or `step.result()`.
 

@@ -43,8 +43,8 @@ from quorate.worker.readings import ambiguities
 from quorate.worker.resources import Resource
 from quorate.worker.runs.calling import Unfinished, on_loop, on_thread, unless_stalled, with_steps
 from quorate.worker.runs.contexts import Reporter, RunListener, context_of
-from quorate.worker.runs.failed_runs import judge_start, log_failed, log_stop
-from quorate.worker.runs.garbage import GARBAGE
+from quorate.worker.runs.failed_runs import after_failure_record, judge_start, log_failed, log_stop
+from quorate.worker.runs.garbage import GARBAGE, free_variables
 from quorate.worker.runs.handler_threads import HandlerThread, HandlerThreads, Job
 from quorate.worker.runs.kept_logs import keep_logs
 from quorate.worker.runs.large_values import LargeValues
@@ -165,7 +165,9 @@ class HandlerRun:
         thread.name = f"{self._handler.name} {context.task_id}"
         future = self._loop.create_future()
         self._track(future)
-        thread.call(Job(self._variables, work, self._end_on_thread, future))
+        thread.call(
+            Job(self._variables, work, self._end_on_thread, future, self._handler.keep_thread)
+        )
 
     def _end_on_thread(self, result: Any) -> bool:
         """End a run that needs nothing of the event loop, so that its thread can start the next.
@@ -174,6 +176,8 @@ class HandlerRun:
         """
         threads, thread, output = self._threads, self._thread, self._output
         if type(result) is not Completed or result.size > PAYLOAD_BYTES_MAX:
+            return False
+        if self._handler.batching:  # Its outcome must first be split into those of the items.
             return False
         if threads is None or thread is None or self._reporter.has_reported or self._warning:
             return False
@@ -530,6 +534,7 @@ class HandlerRun:
         failed = judge_start(self._lease, variables.run(failure, error, advises=advises))
         failed = self._with_cause(failed, error)
         variables.run(log_failed, self._lease, self.context, failed, error)
+        after_failure_record(partial(free_variables, error))
         return failed
 
     def _with_cause(self, failed: Failed, error: BaseException) -> Failed:

@@ -108,6 +108,7 @@ class Handler(ManyItems[R], Generic[P, R]):
         *,
         in_process: bool = False,
         new_thread: bool = False,
+        keep_thread: bool = False,
         has_context: bool | None = True,
         match_steps: MatchSteps | None = None,
         former_names: Sequence[str] = (),
@@ -136,15 +137,11 @@ class Handler(ManyItems[R], Generic[P, R]):
         self._implicit_options: Any = self.options  # Those that `using` has not replaced.
         self.is_async = inspect.iscoroutinefunction(function)
         self.in_process = in_process
-        self.new_thread = new_thread
+        self.new_thread, self.keep_thread = new_thread, keep_thread
         self.schedules: tuple[HandlerSchedule, ...] = ()
         if in_process:
             _check_for_process(self)
-        if new_thread and (in_process or self.is_async):
-            raise TypeError(
-                f"the handler of {name!r} does not run on a thread: new_thread=True needs a plain"
-                " function without process=True"
-            )
+        _check_for_thread(self)
         self._read_signature(has_context)
         update_wrapper(self, function)
         new_handlers.get([]).append(self)
@@ -596,6 +593,17 @@ class Handler(ManyItems[R], Generic[P, R]):
             raise TypeError(f"{self.name}: {name} {error}") from error
         except (TypeError, ValueError, OverflowError) as error:
             raise TypeError(f"{self.name}: {name} cannot be sent: {error}") from error
+
+
+def _check_for_thread(handler: Handler[..., Any]) -> None:
+    chosen = [name for name in ("new_thread", "keep_thread") if getattr(handler, name)]
+    if chosen and (handler.in_process or handler.is_async):
+        raise TypeError(
+            f"the handler of {handler.name!r} does not run on a thread: {chosen[0]}=True needs a"
+            " plain function without process=True"
+        )
+    if len(chosen) > 1:
+        raise TypeError(f"the handler of {handler.name!r} has both new_thread and keep_thread")
 
 
 def _check_for_process(handler: Handler[..., Any]) -> None:

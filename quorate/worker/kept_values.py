@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
 import msgpack
 
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
+from quorate.conversion import non_finite
 from quorate.conversion.annotations import Annotation
 from quorate.conversion.encryption.envelopes import encrypt
 from quorate.conversion.refusals import UNSENDABLE, explained
@@ -42,6 +44,16 @@ def kept(value: Any) -> Any:
         TypeError, ValueError, OverflowError: the value cannot be serialized, or is too large.
     """
     return kept_with_size(value)[0]
+
+
+def finite(kind: str, form: Any) -> Any:
+    """The *form* of progress or a checkpoint, or if it has NaN or an infinity, one without them."""
+    with suppress(Exception):  # The caller explains any other fault.
+        try:
+            kept(form)
+        except Undecodable:
+            return (non_finite.marked if kind == "checkpoint" else non_finite.as_text)(plain(form))
+    return form
 
 
 def kept_checkpoint(value: Any) -> Any:

@@ -45,7 +45,8 @@ Result = TypeVar("Result", bound="Sendable")
 MYPY = False
 
 _DECORATOR_OPTIONS = (
-    "context", "process", "new_thread", "match_steps", "former_names", "renamed_steps", "output",
+    "context", "process", "new_thread", "keep_thread", "match_steps", "former_names",
+    "renamed_steps", "output",
     "progress", "checkpoint", "require_encryption", "retry_on", "ignore_result",
 )  # fmt: skip
 
@@ -154,6 +155,7 @@ def task(  # type: ignore[overload-overlap]  # The first match counts.
     context: bool | None = None,
     process: bool = False,
     new_thread: bool = False,
+    keep_thread: bool = False,
     match_steps: MatchSteps | None = None,
     former_names: Sequence[str] = (),
     renamed_steps: Mapping[str, str | None] | None = None,
@@ -172,6 +174,7 @@ def task(  # type: ignore[overload-overlap]  # The first match counts.
     context: Literal[False],
     process: bool = False,
     new_thread: bool = False,
+    keep_thread: bool = False,
     match_steps: MatchSteps | None = None,
     former_names: Sequence[str] = (),
     renamed_steps: Mapping[str, str | None] | None = None,
@@ -190,6 +193,7 @@ def task(
     context: bool | None = None,
     process: bool = False,
     new_thread: bool = False,
+    keep_thread: bool = False,
     match_steps: MatchSteps | None = None,
     former_names: Sequence[str] = (),
     renamed_steps: Mapping[str, str | None] | None = None,
@@ -207,6 +211,7 @@ def task(
     context: bool | None = None,
     process: bool = False,
     new_thread: bool = False,
+    keep_thread: bool = False,
     match_steps: MatchSteps | None = None,
     former_names: Sequence[str] = (),
     renamed_steps: Mapping[str, str | None] | None = None,
@@ -229,6 +234,8 @@ def task(
         process: run a synchronous function in a separate process.
         new_thread: give each run of a synchronous function a new thread. Use it if the function
             leaves state that the operating system or a C library keeps for each thread.
+        keep_thread: reuse a thread even if a run has left thread-local state on it, as a compiled
+            model does. Later runs of the same type and tenant then see that state.
         match_steps: by default, a replay matches the steps of one name by number, and stops if
             their inputs prove a mix-up. This makes it go by the "inputs" alone, or by the "number"
             alone.
@@ -276,6 +283,7 @@ def task(
             cast("SubmitOptions", options),
             in_process=process,
             new_thread=new_thread,
+            keep_thread=keep_thread,
             has_context=context,
             match_steps=match_steps,
             former_names=former_names,

@@ -476,7 +476,9 @@ class _Runner(SessionDriver):
         """
         if "data_bytes" in lease:
             return True
-        return not self._threads.has_idle(lease["type"], lease.get("tenant"))
+        type_ = lease["type"]
+        has_idle = self._threads.has_idle(type_, lease.get("tenant"))
+        return not has_idle or bool(self._handlers[type_].batching)
 
     def _log_end(self, run: HandlerRun, outcome: Outcome) -> None:
         seconds = self._session.leases.seconds_run(run.context.lease_token)
@@ -522,6 +524,7 @@ class _Runner(SessionDriver):
                 self._resources.values,
                 self._variables,
                 output if keeps_logs else None,
+                threads=self._threads,
             )
 
         log.log(

@@ -43,7 +43,7 @@ from quorate.worker.processes.process_pool import Place, ProcessSetup
 from quorate.worker.processes.process_resources import named_by
 from quorate.worker.resources import Resource
 from quorate.worker.runs.calling import Returned, completed, with_steps
-from quorate.worker.runs.garbage import GARBAGE
+from quorate.worker.runs.garbage import GARBAGE, free_variables
 from quorate.worker.runs.kept_logs import keep_logs
 from quorate.worker.runs.open_resources import ProcessResources
 from quorate.worker.runs.run_logs import mark_all_records
@@ -217,7 +217,9 @@ def _run(
     except asyncio.CancelledError as error:
         return CANCELLED if context.cancelled.reason == "cancelled" else failure(error)
     except BaseException as error:  # noqa: BLE001 - Any exception fails the attempt.
-        return failure(error, advises=context.parent is None)
+        failed = failure(error, advises=context.parent is None)
+        free_variables(error)
+        return failed
 
 
 def _call(

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Any
 
+from quorate.logs import may_block
 from quorate.worker.cancellation import StopReason
 from quorate.worker.context import Context
 from quorate.worker.exceptions import log_failure
@@ -14,6 +15,7 @@ from quorate.worker.handler import Handler
 from quorate.worker.outcomes import (
     Failed,
 )
+from quorate.worker.runs.run_logs import after_pending_records
 from quorate.worker.steps.core.journal import is_resumed
 
 # How many times workers try to start a task whose data the submitter did not check against the
@@ -79,6 +81,14 @@ def log_failed(
         what, is_final = _describe(lease, context, task, failed)
         raised = None if failed.exception is None else error
         log_failure(log, what, failed.error, raised, is_final=is_final)
+
+
+def after_failure_record(job: Callable[[], None]) -> None:
+    """Call *job* once the log handlers have had the record of `log_failed`: at once if possible."""
+    if may_block(log):
+        after_pending_records(job)
+    else:
+        job()
 
 
 def _describe(

@@ -1,6 +1,7 @@
 """Collects the reference cycles of ended runs, which hold their handlers' local variables.
 
-It clears no frames, so a log handler or a test that keeps an exception also keeps the variables.
+The frames of a failed run are cleared once the log handlers have seen them, because a GPU's memory
+causes no growth that could be measured. A test keeps its exceptions, and so their variables.
 
 An exception refers to its frames, and their variables often refer back to it: in handlers, in
 libraries and in steps. Python starts a collection by the number of new objects, not by their size.
@@ -12,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import gc
+import traceback
 import weakref
 
 from quorate.cluster.system.allocator import release_free_pages
@@ -22,6 +24,7 @@ from quorate.worker.runs.run_logs import after_pending_records
 GROWTH_BYTES_MAX = 32_000_000  # More growth since the last collection starts the next at once.
 DELAY_SECONDS_MIN = 1.0
 TIME_SHARE_MAX = 0.01  # How much of the time the delayed collections may take.
+_KEPT = "_quorate_keeps_variables"
 
 
 class Garbage:
@@ -58,6 +61,28 @@ class Garbage:
         release_free_pages()  # Otherwise new garbage could fill them without any growth.
         self._delay_seconds = max(DELAY_SECONDS_MIN, (monotonic_seconds() - began) / TIME_SHARE_MAX)
         self._growth.reset()
+
+
+def keep_variables(error: BaseException) -> None:
+    """Let `free_variables` pass *error* by."""
+    vars(error)[_KEPT] = True
+
+
+def free_variables(error: BaseException) -> None:
+    """Clear the ended frames of a run's *error*, and of the exceptions that have led to it."""
+    pending: list[BaseException | None] = [] if _KEPT in vars(error) else [error]
+    seen: set[int] = set()
+    while pending:
+        if (one := pending.pop()) is None or id(one) in seen:
+            continue
+        seen.add(id(one))
+        pending += (one.__cause__, one.__context__)
+        pending += one.exceptions if isinstance(one, BaseExceptionGroup) else ()
+        for frame, _line in traceback.walk_tb(one.__traceback__):
+            # CPython tracks a frame once its call has ended. To clear a suspended one would close
+            # its coroutine, which may be a library's that has only passed the exception on.
+            if gc.is_tracked(frame):
+                frame.clear()
 
 
 def _may_collect() -> bool:

@@ -2,6 +2,7 @@
 
 A thread is therefore used again, but only for the same type and tenant, and only if it is *clean*:
 the run has left no state on it (`thread_state.py`). Any other thread ends, which frees that state.
+With `keep_thread=True`, every run that returns counts as clean.
 
 A clean thread also ends its run and starts the next, without waiting for the event loop.
 """
@@ -35,6 +36,7 @@ class Job(Struct):
     # is not called, `future` gets the result or the exception.
     finish: Callable[[Any], bool]
     future: asyncio.Future[Any]
+    keeps_state: bool = False
 
 
 class HandlerThread(threading.Thread):
@@ -67,7 +69,7 @@ class HandlerThread(threading.Thread):
         settle: Callable[[Any], None]
         try:
             settle, value = job.future.set_result, job.variables.run(job.work)
-            is_clean = state is not None and state.is_unchanged()
+            is_clean = state is not None and (job.keeps_state or state.is_unchanged())
         except BaseException as error:  # noqa: BLE001 - Any exception fails the attempt.
             settle, value, is_clean = job.future.set_exception, error, False
         if os.getpid() != self._pid:  # The handler has forked. With uvloop, a return could crash.

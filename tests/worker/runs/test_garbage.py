@@ -68,6 +68,20 @@ def keeps_its_error(size_bytes):
     raise error
 
 
+@task("retries")
+def retries():
+    def forward():
+        _held = Held()
+        raise RuntimeError("out of memory")
+
+    for _ in range(2):
+        try:
+            forward()
+        except RuntimeError as error:
+            last = error
+    raise last
+
+
 @middleware
 def passes(_context):
     yield
@@ -109,9 +123,11 @@ def _just_collected(monkeypatch):
 
 
 @pytest.mark.usefixtures("_without_collections")
-@pytest.mark.parametrize("handler", [raises, raises_async, chains], ids=lambda each: each.name)
+@pytest.mark.parametrize(
+    "handler", [raises, raises_async, chains, retries], ids=lambda each: each.name
+)
 async def test_a_failure_frees_the_variables_without_a_collection(handler):
-    await Begun(handler, None, middleware=[passes]).outcome()
+    assert (await Begun(handler, None, middleware=[passes]).outcome()).started
 
     assert not alive
 
@@ -182,3 +198,25 @@ def test_a_test_gets_the_exception_with_its_variables(quorate_cluster):
         quorate_cluster.run_until_idle()
 
     assert "_held" in innermost_variables(raised.value)
+
+
+async def test_a_coroutine_that_has_passed_the_exception_on_goes_on():
+    failed, may_end = asyncio.get_running_loop().create_future(), asyncio.Event()
+
+    async def read_socket():
+        try:
+            raise ConnectionError  # noqa: TRY301 - Its traceback must have this frame.
+        except ConnectionError as error:
+            failed.set_exception(error)
+        await may_end.wait()
+        return "still reading"
+
+    @task("awaits")
+    async def awaits():
+        await failed
+
+    reader = asyncio.create_task(read_socket())
+    assert (await Begun(awaits, None).outcome()).error.startswith("ConnectionError")
+    may_end.set()
+
+    assert await reader == "still reading"
