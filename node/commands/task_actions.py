@@ -193,10 +193,8 @@ def _run(
     if bool(task_ids) == bool(filters):
         raise click.UsageError("give either IDs, or filters or --all")
     pace = pace_arguments(over, task_ids)
-    previewed_max = 0 if action in (_WAKE, _RUN_NOW) else _PREVIEWED_MAX
-    if dry_run and len(task_ids) > previewed_max:
-        most = f", or up to {previewed_max} IDs" if previewed_max else ""
-        raise click.UsageError(f"--dry-run requires filters or --all{most}")
+    if dry_run:
+        _check_previewed(action, task_ids)
 
     async def work(client: Client) -> int:
         if task_ids and not dry_run:
@@ -225,6 +223,13 @@ def _run(
         return status
 
     return with_client(url, patience, work)
+
+
+def _check_previewed(action: _Action, task_ids: tuple[str, ...]) -> None:
+    previewed_max = 0 if action in (_WAKE, _RUN_NOW) else _PREVIEWED_MAX
+    if len(task_ids) > previewed_max:
+        most = f", or up to {previewed_max} IDs" if previewed_max else ""
+        raise click.UsageError(f"--dry-run requires filters or --all{most}")
 
 
 async def _report_cancel(client: Client, filters: Any) -> None:
