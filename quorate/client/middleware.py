@@ -29,11 +29,26 @@ class Outgoing:
     headers: dict[str, str]
 
 
-class _Entered(ExitStack):
-    """An `ExitStack` that never suppresses an exception."""
+class _Entered:
+    """Scopes that are entered. Its exit leaves them once, and never suppresses an exception."""
+
+    __slots__ = ("scopes",)
+
+    def __init__(self) -> None:
+        self.scopes: list[AbstractContextManager[object]] = []
+
+    def __enter__(self) -> None:
+        pass
 
     def __exit__(self, *raised: Any) -> None:
-        super().__exit__(*raised)
+        scopes, self.scopes = self.scopes, []
+        if len(scopes) == 1:  # An `ExitStack` would take longer than most middleware.
+            scopes[0].__exit__(*raised)
+            return
+        stack = ExitStack()
+        for scope in scopes:
+            stack.push(scope)
+        stack.__exit__(*raised)
 
 
 _NOTHING = nullcontext()
@@ -46,7 +61,8 @@ def entered(middleware: Iterable[Middleware[T]], subject: T) -> AbstractContextM
         for wrap in middleware:
             if (scope := wrap(subject)) is not None:
                 stack = stack or _Entered()
-                stack.enter_context(scope)
+                scope.__enter__()
+                stack.scopes.append(scope)
     except BaseException:
         with stack or _NOTHING:  # Exit those that were entered, so that they see the exception.
             raise

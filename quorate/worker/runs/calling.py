@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Coroutine
-from contextlib import AbstractContextManager, ExitStack
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from types import CoroutineType
 from typing import Any, cast
@@ -41,7 +41,7 @@ class Unfinished:
     """
 
     work: Coroutine[Any, Any, Any]
-    middleware: ExitStack[Any]
+    middleware: AbstractContextManager[Any, None]
 
     async def finish(self, context: Context) -> Returned:
         """Run the coroutine, and exit the middleware."""
@@ -105,8 +105,8 @@ async def on_loop(enter: Enter, call: Callable[[], Awaitable[Any]], context: Con
 
 def on_thread(enter: Enter, call: Callable[[], Any], context: Context) -> Returned | Unfinished:
     """Call a plain handler on the current thread."""
-    with ExitStack() as middleware:
-        middleware.push(enter())  # `enter` has entered it already, so only its exit is pushed.
+    middleware = enter()
+    try:
         try:
             result = call()
         except SystemExit as error:
@@ -115,8 +115,13 @@ def on_thread(enter: Enter, call: Callable[[], Any], context: Context) -> Return
         except StopIteration as error:
             raise RuntimeError("handler raised StopIteration") from error
         if isinstance(result, CoroutineType):
-            return Unfinished(result, middleware.pop_all())
-        return completed(result, context)
+            return Unfinished(result, middleware)
+        outcome = completed(result, context)
+    except BaseException:
+        with middleware:
+            raise
+    with middleware:
+        return outcome
 
 
 def with_steps(call: Callable[[], Any], context: Context) -> Any:
