@@ -243,7 +243,7 @@ class HeldLeases:
                 self._start_waiting(now)
             return WAIT_SECONDS_MAX
         arrived = oldest.since if batch is None else batch.arrived
-        seconds = arrived + self._prefetch.wait_seconds_max - now
+        seconds = arrived + WAIT_SECONDS_MAX - now
         if seconds > 0:
             return seconds
         self._prefetch.forget()

@@ -10,21 +10,18 @@ from typing import Final
 
 from quorate.worker.session.slots import Slots
 
-# These bounds hold for short types.
-WORK_SECONDS: Final = 0.05  # The worker asks for as many tasks as it can start in this time.
+# The worker asks for as many tasks as it can start in this time. The results of half of them share
+# a log entry, which costs the nodes as much as dozens of tasks.
+WORK_SECONDS: Final = 0.2
 # If a prefetched task has waited this long, all prefetched tasks go back to the cluster.
-WAIT_SECONDS_MAX: Final = 0.1
-RUN_SECONDS_MAX: Final = 0.025  # The longest average run.
-# For a type with longer runs, all three bounds are this many times as high. It needs them to hold
-# several tasks for each slot, so that their results share a log entry.
-LONGER: Final = 4
+WAIT_SECONDS_MAX: Final = 0.4
+RUN_SECONDS_MAX: Final = 0.1  # The longest average run.
 # The cluster takes longer to replace a batch than a task, so the time of a batch counts less.
 BATCH_WEIGHT: Final = 0.6
 # A worker prefetches only after this many measured runs. A type that has been too slow needs as
 # many of its own. For any other type one is enough, so that hundreds of types are soon known.
 RUNS_MIN: Final = 16
 TASKS_MAX: Final = 512
-_HYSTERESIS: Final = 0.8  # A type keeps the higher bounds until clearly short, so they are stable.
 _GROWTH: Final = 4  # The worker asks for at most this many tasks for each run that it has measured.
 
 
@@ -50,8 +47,6 @@ class Prefetcher:
         self._slow: set[str] = set()  # The types whose last runs were too long to prefetch.
         self._slots = slots
         self._runs: dict[str, _RunTimes] = {}
-        self._longer: set[str] = set()  # The types in `counts` that have the higher bounds.
-        self.wait_seconds_max = WAIT_SECONDS_MAX  # Those types also delay the tasks behind them.
 
     def measure(self, type_: str, seconds: float, *, is_batch: bool = False) -> None:
         """Count a run that took *seconds*. With enough runs, compute its type's count anew."""
@@ -64,17 +59,14 @@ class Prefetcher:
         self._measured += 1
         runs.seconds += seconds * BATCH_WEIGHT if is_batch else seconds
         before = self.counts.get(type_, 0)
-        work_seconds = WORK_SECONDS * LONGER if type_ in self._longer else WORK_SECONDS
         # Enough means as many runs as are prefetched, unless they already exceed the time for all.
         slots = self._slots.count_for(type_)
-        is_slower = before > 0 and runs.seconds > work_seconds * slots
+        is_slower = before > 0 and runs.seconds > WORK_SECONDS * slots
         needed = max(before, RUNS_MIN) if before or type_ in self._slow else 1
         if not is_slower and (runs.count < needed or self._measured < RUNS_MIN):
             return
         del self._runs[type_]
-        short_seconds = RUN_SECONDS_MAX * (_HYSTERESIS if type_ in self._longer else 1)
-        factor = LONGER if runs.seconds > runs.count * short_seconds else 1
-        tasks = self._tasks_for(runs, before, factor, slots)
+        tasks = self._tasks_for(runs, before, slots)
         if not tasks:
             self.counts.pop(type_, None)
             self._slow.add(type_)
@@ -82,11 +74,6 @@ class Prefetcher:
             self.counts[type_] = tasks
             self._slow.discard(type_)
         self.has_changed |= self.counts.get(type_, 0) != before
-        if factor == LONGER and type_ in self.counts:
-            self._longer.add(type_)
-        else:
-            self._longer.discard(type_)
-        self.wait_seconds_max = WAIT_SECONDS_MAX * LONGER if self._longer else WAIT_SECONDS_MAX
 
     def forget(self) -> None:
         """Keep only which types are slow, and stop prefetching until new runs are measured."""
@@ -94,14 +81,12 @@ class Prefetcher:
         self.counts.clear()
         self._runs.clear()
         self._measured = 0
-        self._longer.clear()
-        self.wait_seconds_max = WAIT_SECONDS_MAX
 
-    def _tasks_for(self, runs: _RunTimes, before: int, factor: int, slots: int) -> int:
+    def _tasks_for(self, runs: _RunTimes, before: int, slots: int) -> int:
         mean_seconds = max(runs.seconds / runs.count, 1e-6)  # Never 0, which it divides by.
-        if mean_seconds > RUN_SECONDS_MAX * factor:
+        if mean_seconds > RUN_SECONDS_MAX:
             return 0
-        fitting = int(WORK_SECONDS * factor * slots / mean_seconds)
+        fitting = int(WORK_SECONDS * slots / mean_seconds)
         # `fitting` is how many tasks the worker can start in that time. Each change of the
         # prefetch count must be sent to the cluster. To keep changes rare although run times vary,
         # ask for fewer than `fitting` tasks, and keep the old count if it is close enough.

@@ -10,7 +10,6 @@ from quorate.worker.session.prefetch import (
     RUNS_MIN,
     TASKS_MAX,
     WAIT_SECONDS_MAX,
-    WORK_SECONDS,
     Prefetcher,
 )
 from quorate.worker.session.slots import Slots
@@ -23,32 +22,11 @@ def measured(ahead: Prefetcher, seconds: float, runs: int = 2_000) -> int:
     return ahead.counts.get("t", 0)
 
 
-@pytest.mark.parametrize("seconds", [0.0005, 0.002, 0.02])
-def test_a_worker_asks_for_up_to_50_ms_of_work(seconds: float) -> None:
+@pytest.mark.parametrize("seconds", [0.002, 0.02, 0.06, 0.099])
+def test_a_worker_asks_for_up_to_200_ms_of_work(seconds):
     tasks = measured(Prefetcher(Slots(4)), seconds)
 
-    assert WORK_SECONDS * 0.45 <= tasks * seconds / 4 <= WORK_SECONDS
-
-
-@pytest.mark.parametrize("seconds", [0.026, 0.06, 0.099])
-def test_a_worker_asks_for_up_to_200_ms_of_longer_tasks(seconds):
-    ahead = Prefetcher(Slots(4))
-
-    tasks = measured(ahead, seconds)
-
     assert 0.09 <= tasks * seconds / 4 <= 0.2
-    assert ahead.wait_seconds_max == 0.4
-
-
-def test_the_bounds_are_those_of_short_types_once_no_longer_type_is_prefetched():
-    for seconds in (0.002, 0.3):
-        ahead = Prefetcher(Slots(4))
-        measured(ahead, 0.06)
-
-        tasks = measured(ahead, seconds)
-
-        assert tasks * seconds / 4 <= WORK_SECONDS
-        assert ahead.wait_seconds_max == WAIT_SECONDS_MAX
 
 
 def test_a_worker_asks_for_no_long_or_hardly_known_tasks() -> None:
