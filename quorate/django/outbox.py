@@ -202,6 +202,11 @@ def _rows_of(backend: str, database: str) -> Any:
     return OutboxRow.objects.using(database).filter(backend__in=(backend, backend + _OF_SIGNALS))
 
 
+def _held_after() -> str:
+    """Only a row with a greater id can still be held."""
+    return uuid7(wall_ms() - HOLD_MS, 0)
+
+
 @contextmanager
 def _naming_migrate() -> Iterator[None]:
     """Add the remedy to an error about the table. Databases have no common code for it."""
@@ -226,19 +231,32 @@ class _ModelStore:
         self.has_one_writer = connection.vendor == "sqlite"
         self.holds: dict[str, Hold] = {}  # Of this process's rows, until they are settled.
         self._database = database
+        self._backends = backend, backend + _OF_SIGNALS
         self._is_mysql = connection.vendor == "mysql"
         self._waiting = _rows_of(backend, database).filter(refusal=None)
 
     def waiting(self, *, after: str, limit: int, containing: Sequence[str] = ()) -> list[str]:
         has_text = reduce(or_, (Q(submission__contains=text) for text in containing), Q())
         with _naming_migrate():
-            rows = self._free_rows().filter(has_text, id__gt=after).order_by("id")
+            self._settle_holds()
+            free = self._rows().exclude(last_error=HELD, id__gt=_held_after())
+            rows = free.filter(has_text, id__gt=after).order_by("id")
             return list(rows.values_list("id", flat=True)[:limit])
 
     def read(self, ids: Sequence[str]) -> list[Row]:
         with _naming_migrate():
-            rows = self._free_rows().filter(id__in=ids)
-            return [Row(*row) for row in rows.values_list(*Row._fields)]
+            self._settle_holds()
+            # Each commit waits for this query, and Django takes longer to build it than to run it.
+            table = connections[self._database].ops.quote_name(TABLE)
+            marks = ", ".join(["%s"] * len(ids))
+            query = f"SELECT * FROM {table} WHERE id IN ({marks}) AND refusal IS NULL"  # noqa: S608
+            rows = list(self._rows().raw(query, ids)) if ids else []
+        held_after = _held_after()
+        return [
+            Row(row.id, row.submission, row.trace)
+            for row in rows
+            if row.backend in self._backends and (row.last_error != HELD or row.id <= held_after)
+        ]
 
     def delete(self, ids: Sequence[str]) -> None:
         # `delete` would load the rows first, if the project listens to the deletion of any model.
@@ -253,8 +271,8 @@ class _ModelStore:
     def release(self) -> None:
         connections[self._database].close()
 
-    def _free_rows(self) -> Any:
-        """The waiting rows that are not held, after those of ended transactions are settled."""
+    def _settle_holds(self) -> None:
+        """Free or delete the held rows whose transactions have ended."""
         # The newest come first, so that a commit in this moment frees no row before an older one.
         ended = {id_: hold for id_, hold in reversed(self.holds.copy().items()) if not hold.is_open}
         for batch in batches(sorted(ended)):
@@ -264,7 +282,6 @@ class _ModelStore:
                 self.delete(rolled_back)
             for id_ in batch:
                 self.holds.pop(id_, None)
-        return self._rows().exclude(last_error=HELD, id__gt=uuid7(wall_ms() - HOLD_MS, 0))
 
     def _rows(self) -> Any:
         """The waiting rows. A new connection gets the relay's modes instead of the project's."""
