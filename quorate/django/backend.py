@@ -6,9 +6,9 @@ Django creates a backend for each thread. All of them share one client.
 from __future__ import annotations
 
 import inspect
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from functools import cache
+from functools import cache, lru_cache
 from typing import TYPE_CHECKING, Any
 
 from django.apps import apps
@@ -286,12 +286,15 @@ def check_arguments(task: Task[..., Any], args: Iterable[Any], kwargs: Mapping[s
     Raises:
         TypeError: the function does not accept them.
     """
-    signature = signature_of(task.func)
-    context = (None,) if task.takes_context else ()
     try:
-        signature.bind(*context, *args, **kwargs)
+        _check_call(task.func, task.takes_context + len([*args]), *{**kwargs})
     except TypeError as error:
         raise TypeError(f"{task.module_path}: {error}") from None
+
+
+@lru_cache(maxsize=4_096)
+def _check_call(function: Callable[..., Any], positional: int, /, *names: str) -> None:
+    signature_of(function).bind(*range(positional), **dict.fromkeys(names))
 
 
 def _cluster_of_tests() -> ClientSettings | None:

@@ -24,7 +24,7 @@ from quorate.django.results import as_call
 from quorate.django.runs import DjangoTaskRun
 from quorate.django.task import options_of
 from quorate.django.tenants import keep_tenant_in_context
-from quorate.django.threads import check_asgiref, moved_here
+from quorate.django.threads import MovedHere, check_asgiref
 from quorate.worker.context import Context
 from quorate.worker.handler import Handler
 from quorate.worker.loading.handlers import handlers_in
@@ -34,6 +34,7 @@ from quorate.worker.steps import adapters
 from quorate.worker.webhooks import is_webhook
 
 PROCESSES = "quorate.django.processes"  # A subprocess imports its handler from this module.
+_FIELDS = {"args", "kwargs"}  # Of a task's data.
 
 
 class _TaskHandler(Handler[..., Any]):
@@ -43,14 +44,21 @@ class _TaskHandler(Handler[..., Any]):
     task_function: Callable[..., Any]  # The project's own, which `function` calls.
 
     def bind(self, payload: Any, argument: str | None = None) -> dict[str, Any]:
+        is_for_all = argument in (ALL_ARGUMENTS, None)
+        if is_for_all and type(payload) is dict and payload.keys() <= _FIELDS:
+            return dict(payload)  # As `enqueue` sends it, unless it encrypts the arguments.
         # Data that is not an object must not become `args`.
         return super().bind(as_call(payload), argument or ALL_ARGUMENTS)
+
+    def read(self, arguments: dict[str, Any]) -> dict[str, Any]:
+        # Annotations convert nothing in a Django task.
+        return super().read(arguments) if self.takes_encrypted else dict(arguments)
 
 
 @middleware  # A cluster in a test finds it here, in the module of the handlers' functions.
 def own_connections(_context: Context) -> Iterator[None]:
     """Give each run its own connections, and close them at its end, as for a request."""
-    with moved_here():
+    with MovedHere():
         yield
 
 

@@ -11,6 +11,13 @@ from quorate.conversion.shapes.losses import check_repeated_keys
 from quorate.django.interface import normalize_json
 
 _SCALARS = (str, int, float, NoneType, bytes)
+_UNCHANGED = frozenset({str, int, float, bool, NoneType})
+
+
+def normalized_arguments(args: Any, kwargs: Any) -> tuple[Any, Any]:
+    """Return stored arguments as a `TaskResult` has them. Another program may have sent bytes."""
+    is_plain = type(args) is list and _UNCHANGED.issuperset(map(type, args))
+    return args if is_plain else normalize_json(args), normalize_json(kwargs) if kwargs else {}
 
 
 def as_json(value: Any) -> Any:
@@ -20,6 +27,8 @@ def as_json(value: Any) -> Any:
         Loss: a part such as a `QueryDict` has several values for a key, and Django keeps only one.
         TypeError, ValueError: a part has no form in JSON.
     """
+    if type(value) in _UNCHANGED:
+        return value
     normalized = normalize_json(value)
     if type(normalized) in (dict, list) and not tolerates_changes.get():
         _check_mappings(value)

@@ -86,7 +86,8 @@ def _end_request(database: Any) -> bool:
     elif transaction_status(database.connection) != _NO_TRANSACTION:
         return False
     # Nor does it know of `SET autocommit=0`, after which the next run would commit nothing.
-    database._set_autocommit(database.autocommit)
+    if database.vendor != "postgresql" or database.connection.autocommit != database.autocommit:
+        database._set_autocommit(database.autocommit)
     return True
 
 

@@ -22,7 +22,7 @@ from quorate.cluster.errors import QuorateError
 from quorate.conversion.shapes.losses import Loss
 from quorate.django import results, reuse
 from quorate.django.backend import QuorateBackend, check_arguments
-from quorate.django.failure_logs import as_warning
+from quorate.django.failure_logs import as_warning, is_heard
 from quorate.django.interface import (
     Task,
     TaskContext,
@@ -32,7 +32,7 @@ from quorate.django.interface import (
     task_finished,
     task_started,
 )
-from quorate.django.json_values import as_json
+from quorate.django.json_values import as_json, normalized_arguments
 from quorate.django.open_transactions import check_committed
 from quorate.django.threads import DatabaseThread
 from quorate.runtime import once
@@ -79,15 +79,16 @@ class DjangoTaskRun:
         self._context = context
         self._args = args
         self._kwargs = kwargs
+        self._known_result: TaskResult[Any] | None = None
         self._thread = DatabaseThread()
         context._around_step = self._thread.around_step
 
     def call(self) -> Any:
         """Run a plain task, and return its result as JSON."""
-        with self._thread.around_task():
+        with self._thread:
             self._begin()
             try:
-                return self._complete(self._task.func(*self._positional(), **self._result.kwargs))
+                return self._complete(self._call())
             except BaseException as error:
                 self._fail(error)
                 raise
@@ -105,7 +106,7 @@ class DjangoTaskRun:
     async def _call_async(self) -> Any:
         await sync_to_async(self._begin_async_task)()
         try:
-            value = await self._task.func(*self._positional(), **self._result.kwargs)
+            value = await self._call()
             return await sync_to_async(self._complete_async_task)(value)
         except (Exception, SystemExit, asyncio.CancelledError) as error:
             await sync_to_async(self._fail)(error)
@@ -116,12 +117,22 @@ class DjangoTaskRun:
         self._begin()
 
     def _begin(self) -> None:
-        """Set `_result`, which the methods below need, and send `task_started`."""
+        """Read the task and send `task_started`, unless nobody would notice either."""
+        task, context = self._task, self._context
+        is_plain = context._first_attempt is not None and context.queue == task.queue_name
+        if is_plain and not (task.takes_context or is_heard(task_started)):
+            return
         try:
-            self._result = self._read()
+            self._known_result = self._read()
         except QuorateError as error:  # With `NotStarted`, the task does not use up an attempt.
             raise NotStarted(str(error)) from None
         self._send(task_started)
+
+    @property
+    def _result(self) -> TaskResult[Any]:
+        if self._known_result is None:  # The lease has all of it.
+            self._known_result = self._read()
+        return self._known_result
 
     def _send(self, signal: Any) -> None:
         if read_only.is_on():  # The receivers must not record a run of `quorate_check`.
@@ -143,9 +154,12 @@ class DjangoTaskRun:
         runs = results.only_run(stored) or results.runs_from((), stored)
         return results.result_of(stored, task, runs)
 
-    def _positional(self) -> list[Any]:
-        context = [TaskContext(task_result=self._result)] if self._task.takes_context else []
-        return [*context, *self._result.args]
+    def _call(self) -> Any:
+        if (result := self._known_result) is None:
+            args, kwargs = normalized_arguments(self._args, self._kwargs)
+            return self._task.func(*args, **kwargs)
+        context = [TaskContext(task_result=result)] if self._task.takes_context else []
+        return self._task.func(*context, *result.args, **result.kwargs)
 
     def _complete_async_task(self, value: Any) -> Any:
         check_committed()  # No middleware sees the connections of this thread.
@@ -160,7 +174,7 @@ class DjangoTaskRun:
             raise ResultNotJson(error) from error
         if self._has_lost_task:
             self._fail(None)
-        else:
+        elif self._known_result is not None or is_heard(task_finished):
             self._finish(TaskResultStatus.SUCCESSFUL, _return_value=normalized)
         return normalized
 

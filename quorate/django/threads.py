@@ -48,20 +48,20 @@ class DatabaseThread:
         self._lock = threading.Lock()
         self._users = 0
 
-    @contextmanager
-    def around_task(self) -> Iterator[None]:
-        """Wrap a plain task."""
-        self._enter()
-        try:
-            yield
-        finally:
-            if (closing := self._leave()) is not None:
-                closing.result()
+    def __enter__(self) -> None:
+        """Begin one use of the thread. A plain task runs inside this context manager."""
+        SyncToAsync.thread_sensitive_context.set(self._key)
+        with self._lock:
+            self._users += 1
+
+    def __exit__(self, *_raised: object) -> None:
+        if (closing := self._leave()) is not None:
+            closing.result()
 
     @asynccontextmanager
     async def around_async_task(self, context: Context) -> AsyncIterator[None]:
         """Wrap an async task."""
-        self._enter()
+        self.__enter__()
         is_sound = False
         try:
             yield
@@ -82,18 +82,13 @@ class DatabaseThread:
             finally:
                 close_broken()
             return
-        self._enter()
+        self.__enter__()
         try:
-            with moved_here(is_step=True):
+            with MovedHere(is_step=True):
                 AsyncToSync.executors.current = None  # That thread may be waiting for this step.
                 yield
         finally:
             self._leave()
-
-    def _enter(self) -> None:
-        SyncToAsync.thread_sensitive_context.set(self._key)
-        with self._lock:
-            self._users += 1
 
     def _leave(self, *, is_sound: bool = False) -> Future[None] | None:
         """End one use of the thread. After the last one, close its connections and stop it.
@@ -115,26 +110,37 @@ class DatabaseThread:
         return closing
 
 
-@contextmanager
-def moved_here(*, is_step: bool = False) -> Iterator[None]:
-    """Make the run's context values visible on this thread or task, but not its connections."""
-    asgiref.sync._restore_context(contextvars.copy_context())
-    for alias in caches:
-        # Deleting alone would miss another thread's cache, which `sync_to_async` brings back.
-        caches[alias] = None
-        del caches[alias]
-    has_connections = asyncio._get_running_loop() is None  # Async code has them on another thread.
-    if has_connections:
-        reuse.begin(is_step=is_step)
-    is_sound = False
-    try:
-        yield
-        if has_connections:
-            check_committed()
-        is_sound = (context := Context.current()) is not None and context.cancelled.reason is None
-    finally:
-        close_caches()
-        if has_connections:
+class MovedHere:
+    """Makes the run's context values visible on this thread or task, but not its connections."""
+
+    __slots__ = ("_has_connections", "_is_step")
+
+    def __init__(self, *, is_step: bool = False) -> None:
+        self._is_step = is_step
+        # Async code has them on another thread.
+        self._has_connections = asyncio._get_running_loop() is None
+
+    def __enter__(self) -> None:
+        asgiref.sync._restore_context(contextvars.copy_context())
+        for alias in caches:
+            # Deleting alone would miss another thread's cache, which `sync_to_async` brings back.
+            caches[alias] = None
+            del caches[alias]
+        if self._has_connections:
+            reuse.begin(is_step=self._is_step)
+
+    def __exit__(self, kind: object, *_raised: object) -> None:
+        if not self._has_connections:
+            close_caches()
+            return
+        is_sound = False
+        try:
+            if kind is None:
+                check_committed()
+                context = Context.current()
+                is_sound = context is not None and context.cancelled.reason is None
+        finally:
+            close_caches()
             _close_all(is_sound=is_sound)
 
 

@@ -59,6 +59,20 @@ def finished():
     task_finished.disconnect(on_finished)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("signal", [task_started, task_finished], ids=["started", "finished"])
+def test_a_receiver_in_place_of_djangos_own_gets_its_signal(signal, work, monkeypatch):
+    heard = queue.Queue()
+    monkeypatch.setattr(signal, "receivers", [])
+    signal.connect(lambda task_result, **_: heard.put(task_result), weak=False)
+    work()
+
+    sent = tasks.repeat.enqueue("tea")
+
+    result = heard.get(timeout=60)
+    assert (result.id, result.args, result.attempts) == (sent.id, ["tea"], 1)
+
+
 def outcome_of(result):
     return result.status, [error.exception_class.__name__ for error in result.errors]
 

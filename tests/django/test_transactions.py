@@ -145,9 +145,9 @@ settings.configure(INSTALLED_APPS=["quorate.django"], TASKS={"default": backend}
 django.setup()
 
 from quorate.django.interface import task_backends
-from quorate.django.threads import moved_here
+from quorate.django.threads import MovedHere
 
-with moved_here():
+with MovedHere():
     assert task_backends["default"].outbox is None  # As `enqueue` asks it.
 """
 
