@@ -56,6 +56,7 @@ TARGETS = {
     ("sqlalchemy", "dramatiq"): 1.0,
     ("http", "dramatiq"): 1.0,
 }
+OURS = {"quorate", "released"}
 WARM_UP_SECONDS_MAX = 1.0
 MEASURED_SECONDS_MAX = 2.0
 POLL_SECONDS = 0.05
@@ -101,7 +102,7 @@ class Receivers:
         ).fetchone()
         is_fair = (
             connections == rows
-            if workload == "django_default" and system != "quorate"
+            if workload == "django_default" and system not in OURS
             else connections <= REUSED_CONNECTIONS_MAX
         )
         if not is_fair:
@@ -139,13 +140,15 @@ def drain(system: str, workload: str, receivers: Receivers, scale: float) -> dic
 
 
 def ratios(rounds: Rounds) -> Iterator[dict[str, Any]]:
-    """Quorate's rate divided by that of each other system in the same round."""
+    """Quorate's rate, and its worker's time, divided by those of each other system in the round."""
     for workload, ours in rounds.get("quorate", {}).items():
         for other in (each for each in rounds if each != "quorate"):
-            pairs = zip(ours, rounds[other][workload], strict=True)
+            pairs = list(zip(ours, rounds[other][workload], strict=True))
             found = [a["value"] / max(b["value"], 1) for a, b in pairs]
             picks = {"median": median(found), "lowest": min(found), "highest": max(found)}
             shown = {name: round(value, 2) for name, value in picks.items()}
+            times = (a["cpu_us_worker"] / max(b["cpu_us_worker"], 1) for a, b in pairs)
+            shown["worker's CPU"] = round(median(times), 2)
             target = TARGETS.get((workload, other))
             yield {"workload": workload, "ratio to": other, **shown, "target": target}
 
@@ -179,7 +182,8 @@ def main() -> None:
     options = parser.parse_args()
     if options.rounds < 1:
         parser.error(f"--rounds must be at least 1, not {options.rounds}")
-    if not options.quick and not find_spec("hiredis"):  # redis-py would use a slower parser.
+    uses_redis = not {*OURS, "loop"}.issuperset(options.systems)
+    if uses_redis and not (options.quick or find_spec("hiredis")):  # Or redis-py would be slower.
         parser.exit(2, "Install hiredis (`pip install -e '.[peers]'`).\n")
     if options.released:
         python = str(options.released.absolute() / "bin" / "python")
