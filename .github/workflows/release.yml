@@ -119,7 +119,7 @@ jobs:
     steps:
       - uses: actions/download-artifact@v7
         with: {pattern: package-*, path: dist, merge-multiple: true}
-      - run: gh release create "$GITHUB_REF_NAME" dist/* --draft --verify-tag --notes 'See CHANGELOG.md.'
+      - run: gh release create "$GITHUB_REF_NAME" dist/* --draft --verify-tag --notes 'See CHANGELOG.md and UPGRADING.md.'
         env:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}

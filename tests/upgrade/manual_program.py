@@ -1,7 +1,7 @@
 """A program that follows the manual of the last release: `manual_program URL`.
 
 It runs with the packages of that release or with the current ones, and prints what it saw as JSON.
-Change it only for a break that the changelog announces, or to add what a release has brought.
+Change it only for a break that UPGRADING.md announces, or to add what a release has brought.
 """
 
 import asyncio

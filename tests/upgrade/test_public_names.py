@@ -1,4 +1,4 @@
-"""What the manual of the last release shows can still be used, or the changelog says otherwise."""
+"""What the manual of the last release shows can still be used, or an upgrade step names it."""
 
 import json
 import re
@@ -28,13 +28,13 @@ def unannounced(broken, changes):
     ]
 
 
-def test_the_changelog_names_all_that_was_removed_since_the_last_release():
+def test_the_upgrade_steps_name_all_that_was_removed_since_the_last_release():
     command = [sys.executable, "-m", public_names.__name__]
     printed = subprocess.check_output(command, input="\n".join(RECORDED), cwd=REPOSITORY, text=True)
-    changelog = (REPOSITORY / "CHANGELOG.md").read_text()
-    unreleased = changelog.partition(f"## [{LAST}]")[0]  # A trial release has no heading.
+    page = (REPOSITORY / "UPGRADING.md").read_text()
+    steps = page.partition(f"\n## Upgrading from {LAST}\n")[2].partition("\n## ")[0]
 
-    missing = unannounced(dict(breaks(RECORDED, json.loads(printed))), unreleased)
+    missing = unannounced(dict(breaks(RECORDED, json.loads(printed))), steps)
 
     assert not missing, "restore these, or give the upgrade step:\n" + "\n".join(missing)
 
