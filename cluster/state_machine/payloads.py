@@ -105,6 +105,11 @@ def size_of(payload: Payload | None) -> int:
     return sum([size_of(part) for part in payload.parts])
 
 
+def begins_with(payload: Payload | None, prefixes: tuple[bytes, ...]) -> bool:
+    """Whether *payload* is small enough to be inline, and has one of these *prefixes*."""
+    return isinstance(payload, bytes) and payload.startswith(prefixes)
+
+
 def of_chunks(chunks: Iterable[Body]) -> Joined:
     """A *large* payload, which is only read chunk by chunk. An empty first part marks it."""
     return Joined((b"", *chunks))

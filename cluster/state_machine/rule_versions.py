@@ -356,6 +356,8 @@ ADVANCING_FROM: Final = 12
 # One worker alone makes no dead letter (`tasks/last_attempts.py`), and an error that is final by
 # the handler's choice does not count against its worker (`tasks/outcomes.py`).
 LAST_ATTEMPTS_FROM: Final = 12
+# A resume can give a step its result, go past a compensation, or accept inputs (`settling.py`).
+SETTLING_FROM: Final = 12
 # A full cluster accepts what lets workflows end, and the run of a schedule (`tasks/headroom.py`).
 HEADROOM_FROM: Final = 12
 # With `CatchUp.ALL`, an occurrence joins the backlog instead of being skipped

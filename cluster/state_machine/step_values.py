@@ -25,6 +25,7 @@ ANCESTORS_MAX: Final = 32
 BATCH_STEPS_MAX: Final = 1_000  # In one command, and on one page.
 DEPENDENCIES_MAX: Final = 10_000
 SIGNAL_IDS_MAX: Final = 1_000  # A task remembers the ids of this many signals.
+SETTLED_MAX: Final = 50  # The steps that one resume can settle in each way.
 ANEW_MAX: Final = 1_000  # The children that the retries of a workflow can name to start anew.
 NAME_CHARACTERS_MAX: Final = 200  # Of a step without its number, a signal or a patch.
 WARNINGS_MAX: Final = 10  # For each task.
@@ -62,6 +63,9 @@ REJECTION_PREFIX: Final = "invalid:"  # Of the step which saves that a signal's 
 # The key in `StepPage.discarded` for the resumes that have gone back. Its value is a part of each
 # `step_key`. Followed by the name of a step, it has the earlier value that this step keeps.
 RETRIES_FROM: Final = "from:"
+GIVEN: Final = "(given)"  # The `code_version` of a step to which a person has given its result.
+ACCEPTED: Final = "?"  # Ends the `inputs` of a step whose changed inputs a person has accepted.
+KEY_SEPARATOR: Final = "~"  # Follows the id of the key in a keyed digest of inputs.
 
 
 class StepKind(StrEnum):

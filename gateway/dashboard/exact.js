@@ -19,6 +19,9 @@ export const rounded = (value) => (JSON.isRawJSON?.(value) ? Number(value.rawJSO
 export const indented = (text) =>
 	JSON.rawJSON ? JSON.stringify(JSON.parse(text, keeping), null, 2) : text;
 
+/** Parse a user's value. */
+export const parseExactly = (text) => JSON.parse(text, keeping);
+
 /** Parse a response of the node. Numbers stay exact only in the fields that match `VALUES`. */
 export const parsed = (text) =>
 	MAY_CHANGE.test(text) ? withOwnNumbers(JSON.parse(text, keeping)) : JSON.parse(text);

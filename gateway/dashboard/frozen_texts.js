@@ -3,6 +3,9 @@
 /** Whether the refusal of a child's resume allows it to run alone. `Obstacle` writes that. */
 export const mayRunAlone = (refusal) => refusal.endsWith(" --alone");
 
+/** Whether an `error` says that a step has other inputs. `matching/matching.py` writes that. */
+export const hasChangedInputs = (error) => /`quorate resume ID --accept /.test(error ?? "");
+
 /** A task's `waiting_detail` without its subject. `searches/waiting.py` writes it. */
 export const withoutSubject = (detail) => detail.replace("the task ", "");
 

@@ -17,12 +17,21 @@ const OUTCOMES = {
 	stay: "stays",
 };
 
-export const previewOf = (id, options) => get(`tasks/${part(id)}/resume-preview`, options);
+/** A preview takes only the names of the steps that are settled, as lists in JSON. */
+export function previewOf(id, { results, past, accept, ...options } = {}) {
+	const listed = (names) => (names ? JSON.stringify(names) : null);
+	return get(`tasks/${part(id)}/resume-preview`, {
+		...options,
+		results: listed(results && Object.keys(results)),
+		past: listed(past),
+		accept: listed(accept),
+	});
+}
 
-/** Confirm and resume one task. The dialog begins with `about`. */
-export async function resume({ id }, about) {
+/** Confirm and resume one task. The dialog begins with `about`, and with the options `chosen`. */
+export async function resume({ id }, about, chosen = {}) {
 	const preview = (options) => previewOf(id, options).catch((problem) => refused(id, problem));
-	const options = await confirmResume(preview, { about }).catch(notifyFailure);
+	const options = await confirmResume(preview, { about }, chosen).catch(notifyFailure);
 	if (options)
 		await act(() => change("POST", `tasks/${part(id)}/resume`, options), "The task was resumed.");
 }
@@ -30,7 +39,9 @@ export async function resume({ id }, about) {
 /** A plan that resumes nothing. If the workflow was cancelled, its group has the other ways. */
 async function refused(id, problem) {
 	if (problem.code !== "not_retryable") throw problem;
-	const plan = await previewOf(id, { from: "cancel", keep_keys: false }).catch(() => null);
+	const plan = await previewOf(id)
+		.catch(() => previewOf(id, { from: "cancel", keep_keys: false }))
+		.catch(() => null);
 	const groups = (plan?.groups ?? []).map((group) => ({
 		...group,
 		resumed: false,
@@ -63,12 +74,13 @@ export async function confirmResume(preview, scope, options = {}) {
 	const what = scope.isMany ? counted(plan.matching, "task") : "the task";
 	const action = `${options.keep_keys === false ? "Start over" : "Resume"} ${what}`;
 	const where = [scope.queue && ` in ${scope.queue}`, options.from && ` from ${options.from}`];
+	const kind = Object.keys(options).length > 0 ? "This" : "A plain";
 	const values = await confirmDialog({
-		question: plan.matching ? [action, where, "?"] : "A plain resume is not possible",
+		question: plan.matching ? [action, where, "?"] : `${kind} resume is not possible`,
 		detail: [scope.about, describe(plan, options, scope.isMany, offer)],
 		fields: scope.isPaced && plan.matching > 1 ? [PACE] : [],
 		verb: plan.matching ? action : null,
-		isDangerous: Boolean(options.from || options.alone),
+		isDangerous: Boolean(options.from || options.alone || options.past || options.results),
 	});
 	if (!chosen) return values && { ...options, ...paceIn(values) };
 	const more = await chosen();
@@ -80,7 +92,7 @@ const describe = (plan, options, isMany, offer) => [
 	plan.warning && paragraph(plan.warning),
 	plan.groups.map((group) => [
 		listsOf(group, isMany),
-		!options.from && otherWays(group, isMany, offer),
+		(!(options.from || options.past) || plan.refusal) && otherWays(group, isMany, offer, options),
 	]),
 	plan.other_groups > 0 && paragraph(`and ${counted(plan.other_groups, "more group")}`),
 	!isMany && line("Children", plan.children?.map(describeChild), LISTED_MAX),
@@ -100,10 +112,12 @@ const describe = (plan, options, isMany, offer) => [
 ];
 
 /** With filters, `from` takes only workflows that have begun to compensate, and never a cancel. */
-function otherWays(entry, isMany, offer) {
+function otherWays(entry, isMany, offer, { results, accept }) {
 	const { group, forward_from: step, unfinished_compensations: unfinished } = entry;
 	if (isMany && !group) return null;
 	const selection = isMany && { group };
+	const mayFinish = entry.past_to_finish?.length > 0;
+	const mustFinish = unfinished.length > 0 && !mayFinish;
 	const goBack = async () => {
 		const from = await chooseStep(entry);
 		return from && { from, keep_keys: false, ...selection };
@@ -115,7 +129,19 @@ function otherWays(entry, isMany, offer) {
 				keep_keys: true,
 				...selection,
 			})),
-		group && !unfinished.length && offer("Start over with new keys…", goBack),
+		!isMany &&
+			mayFinish &&
+			offer(`Finish the compensation, past ${brief(entry.past_to_finish.join(", "), 60)}…`, () => ({
+				from: null,
+				past: entry.past_to_finish,
+			})),
+		!isMany &&
+			entry.past_from &&
+			offer(`Go forward past ${brief(entry.compensations.join(", "), 60)}…`, () => ({
+				from: entry.past_from,
+				past: entry.compensations,
+			})),
+		group && !(mustFinish || results || accept) && offer("Start over with new keys…", goBack),
 	];
 }
 
@@ -173,6 +199,9 @@ const listsOf = (group, isMany) =>
 		line("Cause", group.causes),
 		group.resumed
 			? [
+					line("Get their results", group.given),
+					line("Go past", group.passed),
+					line("Accept other inputs", group.accepted),
 					line("Run again", group.again),
 					line("With new keys", group.new_keys),
 					line("Stay", group.stay),

@@ -68,7 +68,7 @@ async def list_dead_letters(
 
 @resumes.route_by_id(resource, "/failed-tasks/{id}/retry")
 async def retry_dead_letter(
-    call: Call, task_id: str, body: FieldValues
+    call: Call, task_id: str, body: resumes.Options
 ) -> Reply[types.RetriedTask]:
     """Another name of `POST /tasks/{id}/resume`."""
     return await resumes.resume_one(call, task_id, body)

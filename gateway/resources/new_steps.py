@@ -15,6 +15,7 @@ from quorate.cluster.state_machine.step_values import (
     CANCEL,
     CLEANUP,
     DEPENDENCY_PREFIX,
+    FIFTH_REPLAY,
     FIRST_REPLAY,
     NEWEST_REPLAY,
     SIGNAL_PREFIX,
@@ -229,13 +230,24 @@ MORE = Field(
     "them again after the others.",
     default=False,
 )
+ACCEPTED = Field(
+    "accepted",
+    field_types.object_of(
+        NAME.check, field_types.text(characters_max=48), entries_max=BATCH_STEPS_MAX
+    ),
+    "The new digests of the steps whose `inputs` end with `?`, because a resume has accepted "
+    "other inputs for them. It needs `replay` 5.",
+)
 _NEW_STEPS = Shape(
-    "NewSteps", LEASE_TOKEN, KNOWN_CURSOR, STEPS, CONTINUES, REPLAY, WARNINGS, UNTIMED, MORE
+    "NewSteps",
+    *(LEASE_TOKEN, KNOWN_CURSOR, STEPS, CONTINUES, REPLAY, WARNINGS, UNTIMED, MORE, ACCEPTED),
 )
 
 
 def _adding_of(body: Body) -> AddStepsFactory:
     fields = problems.parse(_NEW_STEPS, body.value)
+    if fields.has(ACCEPTED) and fields[REPLAY] < FIFTH_REPLAY:
+        raise problems.invalid([problems.FieldError(ACCEPTED.name, f"needs replay {FIFTH_REPLAY}")])
     steps: list[NewStep] = []
     children: list[tuple[int, _Child]] = []
     proposed_ids: list[str] = []  # One for each child; "" if the worker proposes none.
@@ -266,6 +278,7 @@ def _adding_of(body: Body) -> AddStepsFactory:
         untimed_ms=fields.get(UNTIMED, 0),
         has_more=fields[MORE],
         proposed_ids=tuple(proposed_ids) if any(proposed_ids) else (),
+        accepted=tuple(fields[ACCEPTED].items()) if fields.has(ACCEPTED) else (),
     )
 
 

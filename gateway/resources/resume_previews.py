@@ -21,6 +21,7 @@ from quorate.cluster.state_machine.searches.resume_preview import (
     Relative,
 )
 from quorate.cluster.state_machine.tasks.commands import Retry
+from quorate.gateway.resources import settling
 from quorate.gateway.resources.search_steps import end_of_search, next_step
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.outcomes import or_404
@@ -60,7 +61,9 @@ _OF_CHILDREN = (
     "A child that has compensated does not go forward, and may stop its parent. If its work is"
     " still wanted, preview its own resume."
 )
-_ALONE = "A child has completed alone, but its parent still gets its failure."
+_ALONE = (
+    "A child has completed alone, but its parent still gets its failure. Give its step a result."
+)
 _OF_BACKUP = (
     "A workflow from a backup repeats all that was done after the backup. It keeps its deadlines,"
     " so AN OVERDUE TIMEOUT FIRES AT ONCE. If it has missed a signal, run `quorate maintenance on`,"
@@ -68,7 +71,7 @@ _OF_BACKUP = (
 )
 _AGE = (
     "The work that runs again was first tried up to {} ago, so A PROVIDER MAY HAVE FORGOTTEN ITS"
-    " KEY. Check that it had no effect then."
+    " KEY. Check that it had no effect then. If a step had its effect, give it its result."
 )
 _DISCARDED_SIGNALS = (
     "The workflow WAITS AGAIN for each discarded signal, and times out if none comes. If these"
@@ -82,6 +85,7 @@ _LEFT_OUT = {
         "has not compensated in that way, and is",
         "have not compensated in that way, and are",
     ),
+    "unfinished": ("has not completed that step, and is", "have not completed that step, and are"),
     "overlapping": (
         "would overlap with another run of its schedule, and is",
         "would overlap with other runs of their schedules, and are",
@@ -119,6 +123,11 @@ class _Group:
             "cancelled": first.cancel is not None,
             "causes": _truncate(first.causes),
             "forward_from": first.forward_from,
+            "past_from": first.settled.past_from,
+            "past_to_finish": list(first.settled.past_to_finish),
+            "given": list(first.settled.given),
+            "passed": list(first.settled.passed),
+            "accepted": list(first.settled.accepted),
             "again": _truncate(steps.again),
             "new_keys": _truncate(steps.new_keys),
             "stay": _truncate(steps.stay),
@@ -135,6 +144,7 @@ class Survey:
 
     def __init__(self, retry: Retry, *, is_of_cancelled: bool = False) -> None:
         self.excluded: dict[str, int] = {}  # Task id -> number: see `exclude`.
+        self.is_encrypted = False  # See `Settled`.
         self.arrival = 0  # For `ActOnTasks.ended_by`.
         self._retry, self._is_of_cancelled = retry, is_of_cancelled
         self._parents: set[str] = set()  # The ids of resumed tasks that have children.
@@ -162,7 +172,7 @@ class Survey:
         if task.left_out in (None, "compensated"):
             key = task.type, task.left_out, task.cancel, task.group or frozenset(task.causes)
             is_held = task.cancel and not self._retry.task_id  # No filter overrides a cancel.
-            example = task._replace(group=None, forward_from=None) if is_held else task
+            example = _without_other_ways(task) if is_held else task
             self._groups.setdefault(key, _Group(example)).add(task)
         elif task.left_out == "skipped" and task.refused is not None:
             self._reason = self._reason or task.refused.detail
@@ -171,6 +181,8 @@ class Survey:
             self._children += [one for one in relatives if one.step is not None]
             self._dependants |= {one.id: None for one in relatives if one.step is None}
             self._warnings |= dict.fromkeys(self._warnings_of(task, relatives))
+            self._warnings |= dict.fromkeys(settling.warnings_of(task.settled))
+            self.is_encrypted |= task.settled.is_encrypted
             self._age_ms = max(self._age_ms, task.age_ms)
 
     def exclude(self, task: Candidate, problem: Problem) -> None:
@@ -222,7 +234,7 @@ class Survey:
             _OF_BACKUP: task.is_from_backup,
             _NEW_KEYS: not (is_plain or goes_forward),
             _FORWARD: goes_forward and task.steps.unfinished,
-            _FINISHES: is_plain and task.group and not task.cancel,
+            _FINISHES: is_plain and task.group and not (task.cancel or self._retry.past),
             _OF_CHILDREN: any(one.has_compensated and one.action == "resume" for one in relatives),
             _ALONE: any((one.status, one.action) == ("completed", "stay") for one in relatives),
         }
@@ -304,6 +316,11 @@ async def _relatives(
             what = f"the resume of {task.id} would reach the child of the step {child.step!r}"
             raise Problem("forbidden", f"{what}, which is in a queue that the token may not use")
     return found
+
+
+def _without_other_ways(task: Candidate) -> Candidate:
+    settled = task.settled._replace(past_from=None)
+    return task._replace(group=None, forward_from=None, settled=settled)
 
 
 def _serialize_child(child: Relative) -> types.PreviewedChild:

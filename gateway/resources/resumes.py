@@ -11,6 +11,7 @@ from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.rule_versions import SETTLING_FROM
 from quorate.cluster.state_machine.searches.queries import GetStatus
 from quorate.cluster.state_machine.tasks.commands import Retry
 from quorate.cluster.state_machine.tasks.compensations import GROUP_CHARACTERS
@@ -18,7 +19,7 @@ from quorate.cluster.state_machine.tasks.retries import RETRYABLE
 from quorate.cluster.state_machine.workflows.queries import GetLaterSignals
 from quorate.gateway.access.permits import acting_as, caller_queues, renewed_caller
 from quorate.gateway.access.roles import OPERATE, READ
-from quorate.gateway.resources import bulk_actions, resume_previews
+from quorate.gateway.resources import bulk_actions, resume_previews, settling
 from quorate.gateway.resources.bulk_actions import DRY_RUN, OPERATION_ID
 from quorate.gateway.resources.operations import OVER, start_operation
 from quorate.gateway.resources.tasks import FORCE, TASK_ID, move_task
@@ -30,16 +31,16 @@ from quorate.gateway.routing.resource import (
     Resource,
     Route,
     RouteHandler,
-    fields_of,
 )
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.outcomes import or_404, read_headers
-from quorate.gateway.schema.problems import FieldError, Problem, invalid, of_refusal
+from quorate.gateway.schema.problems import FieldError, Problem, invalid, of_refusal, parse
 from quorate.gateway.schema.responses import Reply
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import Schema
 from quorate.protocol.validation.fields import Field, FieldValues, Shape
+from quorate.protocol.wire.encoding import Format
 from quorate.protocol.wire.ids import new_id
 from quorate.protocol.wire.retry_safety import RetrySafety
 
@@ -49,7 +50,8 @@ FROM_STEP = Field(
     "from",
     check_step_name,
     "Go forward from this step: drop the failures, the unfinished compensations and a cancel. "
-    "Completed steps and signals stay. It is refused once a compensation has completed.",
+    "Completed steps and signals stay. It is refused once a compensation has completed, unless "
+    "`past` names that.",
 )
 KEEP_KEYS = Field(
     "keep_keys",
@@ -90,17 +92,19 @@ DISCARD_RULE: Schema = {
         }
     }
 }
-_BODY = fields_of(Shape("Resume", *OPTIONS, rule=DISCARD_RULE))
+_RESUME = Shape("Resume", *OPTIONS, *settling.OPTIONS, rule=DISCARD_RULE)
+Options = tuple[FieldValues, Format]  # Those of a resume by id, and the format of its results.
+_BODY = BodyParser(_RESUME, lambda body: (parse(_RESUME, body.value), body.format))
 _BULK_RESUME = bulk_actions.action_shape(
     "TaskResume",
     *RETRYABLE,
-    options=(*OPTIONS, ONLY_CHILDREN, GROUP, OVER),
+    options=(*OPTIONS, settling.ACCEPT, ONLY_CHILDREN, GROUP, OVER),
     only_with={"group": "from"},
     rule=DISCARD_RULE,
 )
 
 
-def route_by_id(of: Resource, path: str) -> Callable[[RouteHandler[FieldValues]], Route]:
+def route_by_id(of: Resource, path: str) -> Callable[[RouteHandler[Options]], Route]:
     """Declare a route that calls `resume_one`."""
     return of.route(
         "POST",
@@ -111,12 +115,12 @@ def route_by_id(of: Resource, path: str) -> Callable[[RouteHandler[FieldValues]]
         is_audited=True,
         body=_BODY,
         statuses=[202],
-        problems=["task_unknown", "not_retryable"],
+        problems=["task_unknown", "not_retryable", "not_encrypted"],
     )
 
 
 @route_by_id(resource, "/{id}/resume")
-async def resume(call: Call, task_id: str, body: FieldValues) -> Reply[types.RetriedTask]:
+async def resume(call: Call, task_id: str, body: Options) -> Reply[types.RetriedTask]:
     """Continue a failed, cancelled or expired task. Steps keep their keys, and children their ids.
 
     No completed step runs again. A workflow that somebody has cancelled needs `from`.
@@ -125,16 +129,18 @@ async def resume(call: Call, task_id: str, body: FieldValues) -> Reply[types.Ret
 
 
 @route_by_id(resource, "/{id}/retry")
-async def retry(call: Call, task_id: str, body: FieldValues) -> Reply[types.RetriedTask]:
+async def retry(call: Call, task_id: str, body: Options) -> Reply[types.RetriedTask]:
     """Another name of `POST /tasks/{id}/resume`."""
     return await resume_one(call, task_id, body)
 
 
-async def resume_one(call: Call, task_id: str, body: FieldValues) -> Reply[types.RetriedTask]:
+async def resume_one(call: Call, task_id: str, body: Options) -> Reply[types.RetriedTask]:
     """Resume a task. With `from`, the reply names the later signals."""
-    command, service = _retry_of(task_id, body), call.service
-    if command.visible:  # Otherwise the command checks all.
-        await resume_previews.survey_task(service, command, is_preview=False)
+    command, service = await _retry_of(call, task_id, *body), call.service
+    if command.visible or command.results:  # Otherwise the command checks all.
+        survey = await resume_previews.survey_task(service, command, is_preview=False)
+        if survey.is_encrypted:
+            settling.check_encrypted(command)
     if command.from_step is None:
         return cast("Reply[types.RetriedTask]", await move_task(call, command))
     later = (await service.read(GetLaterSignals(task_id, command.from_step), queries.FRESH)).value
@@ -148,7 +154,7 @@ async def resume_one(call: Call, task_id: str, body: FieldValues) -> Reply[types
     "/{id}/resume-preview",
     roles=READ + OPERATE,
     scope=OWN_QUEUES,
-    query=queries.fields_query(FROM_STEP, SIGNALS, *_QUERIED_FLAGS),
+    query=queries.fields_query(FROM_STEP, SIGNALS, *_QUERIED_FLAGS, *settling.QUERIED),
     problems=["task_unknown", "not_retryable"],
 )
 async def get_resume_preview(
@@ -156,7 +162,7 @@ async def get_resume_preview(
 ) -> Reply[types.ResumePreview]:
     """List the steps that a resume runs again, those that stay, and the compensations."""
     with await _as_operator(call, task_id):
-        command = _retry_of(task_id, query)
+        command = await _retry_of(call, task_id, query)
         survey = await resume_previews.survey_task(call.service, command, is_preview=True)
         return Reply(survey.serialize())
 
@@ -203,9 +209,15 @@ def _choices_of(fields: FieldValues) -> dict[str, bool]:
     }
 
 
-def _retry_of(task_id: str, fields: FieldValues) -> Retry:
+async def _retry_of(
+    call: Call, task_id: str, fields: FieldValues, body_format: Format | None = None
+) -> Retry:
     start = fields.get(FROM_STEP, None)
-    return Retry.resuming(task_id, start, caller_queues(), **_choices_of(fields))
+    command = Retry.resuming(task_id, start, caller_queues(), **_choices_of(fields))
+    command = settling.with_options(command, fields, body_format)
+    if command.settled:
+        await call.service.check_rules(SETTLING_FROM, "settling a step")
+    return command
 
 
 def command_of(fields: FieldValues, selection: TaskFilter) -> ActOnTasks:
@@ -223,6 +235,7 @@ def command_of(fields: FieldValues, selection: TaskFilter) -> ActOnTasks:
         keeps_keys=choices["keeps_keys"],
         keeps_signals=choices["keeps_signals"],
         may_be_alone=choices["may_be_alone"],
+        accepted=fields.get(settling.ACCEPT, ()),
     )
 
 
@@ -288,6 +301,8 @@ async def resume_matches(call: Call, command: ActOnTasks) -> Reply[types.Started
 
 
 async def _survey(call: Call, command: ActOnTasks, *, is_preview: bool) -> resume_previews.Survey:
+    if command.accepted:
+        await call.service.check_rules(SETTLING_FROM, "settling a step")
     command = replace(command, visible=caller_queues())
     return await resume_previews.survey_matches(call.service, command, is_preview=is_preview)
 

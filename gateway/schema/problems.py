@@ -91,7 +91,7 @@ PROBLEM_TYPES: Mapping[str, ProblemType] = {
     "unsupported_media_type": ProblemType(415, "The format of the body is not supported"),
     "expectation_failed": ProblemType(417, "The Expect header is not supported"),
     "invalid": ProblemType(422, "Invalid fields in the request"),
-    "not_encrypted": ProblemType(422, "The task's type requires encrypted data"),
+    "not_encrypted": ProblemType(422, "A value must be encrypted"),
     "tenant_erasing": ProblemType(409, "The task's tenant is being erased"),
     # An outbox would give up a row after a 409, and a client would retry a 503.
     "type_refused": ProblemType(423, "An operator has refused tasks of this type"),

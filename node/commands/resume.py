@@ -12,6 +12,7 @@ from typing import Any
 import click
 
 from quorate.client.client import Client
+from quorate.node.commands import settling
 from quorate.node.commands.calls import (
     cluster_name,
     confirm,
@@ -35,7 +36,7 @@ from quorate.node.commands.task_actions import (
 from quorate.protocol import types
 from quorate.runtime.terminal import echo
 
-_OPTIONS = ("from_step", "signals", "group", "alone", "children")
+_OPTIONS = ("from_step", "signals", "group", "alone", "children", "results", "past", "accept")
 _OTHER_VERBS = {"retrying": "run-now", "completed": "copy"}
 _CHILD_COLUMNS = ("id", "type", "status", "action", "step")
 _CHILDREN_MAX = 20
@@ -48,8 +49,10 @@ _CHILDREN_MAX = 20
     "from_step",
     metavar="STEP",
     help="Go forward from this step: drop the failures, the unfinished compensations and a cancel. "
-    "Completed steps and signals stay. It is refused once a compensation has completed.",
+    "Completed steps and signals stay. It is refused once a compensation has completed, unless "
+    "--past names that.",
 )
+@settling.options
 @click.option(
     "--keep-keys/--new-keys",
     default=True,
@@ -105,6 +108,7 @@ def resume(*, task_ids: tuple[str, ...], url: str, patience: float, **options: A
         raise click.UsageError("--children requires filters or --all")
     if options["alone"] and not (task_ids or options["children"] or "parent" in filters):
         raise click.UsageError("--alone requires IDs, --parent or --children")
+    settling.check_usage(task_ids, options)
     request = _Resume(pace_arguments(options.pop("over"), task_ids), **options)
     work = partial(request.by_ids, task_ids) if task_ids else request.by_filters
     return with_client(url, patience, work)
@@ -129,6 +133,8 @@ class _Resume:
         self._options: Any = {key: options[key] for key in _OPTIONS if options[key]}
         self._options["keep_keys"] = options["keep_keys"]
         self._flags = [f"--{flag}" for flag in ("children", "alone") if options[flag]]
+        self._flags += settling.as_arguments(options)
+        self._flags_by_id = [flag for flag in self._flags if flag != "--children"]
         self._pace = pace
         self._is_dry = options["dry_run"]
         self._wants_json = options["wants_json"]
@@ -216,14 +222,18 @@ class _Resume:
         if self._pace:
             words.append(f"--over={self._pace['over']:g}s")
         start = self._options.get("from_step")
-        if start and not is_refused:
+        if (start or "past" in self._options) and not is_refused:
             return
         is_forward = bool(start and self._options["keep_keys"])
         step = start if is_forward else group["forward_from"]
         if step and (group["group"] or not self._selection):  # Filters need a group.
             command = advised_resume(*words, "--from", step)
             yield f"  {to} go forward instead, if nothing was undone: {command}"
-        if group["group"] and not (is_forward or group["unfinished_compensations"]):
+        if not is_refused:
+            yield from settling.ways_past(group, self._flags_by_id, to)
+        must_finish = group["unfinished_compensations"] and not group.get("past_to_finish")
+        is_settling = "results" in self._options or "accept" in self._options
+        if group["group"] and not (is_forward or is_settling or must_finish):
             if self._options.get("signals") == "keep":
                 words += ["--signals", "keep"]
             command = advised_resume(*words, "--from", "STEP", "--new-keys")
@@ -252,6 +262,9 @@ def _rows(group: types.ResumeGroup) -> dict[str, list[str]]:
     begun = [f"{name} (unfinished)" for name in group["unfinished_compensations"]]
     rows = {
         "cause": group["causes"],
+        "get their results": group.get("given", []),
+        "go past": group.get("passed", []),
+        "accept other inputs": group.get("accepted", []),
         "run again": group["again"],
         "with new keys": group.get("new_keys", []),
         "stay" if group["resumed"] else "steps": group["stay"],

@@ -179,6 +179,13 @@ def _print_task(task: Row) -> None:
         attributes = raised["attributes"].items()
         print_object({name: abridged(as_value(value), "--json") for name, value in attributes})
         echo_text((raised["traceback"] or "").rstrip())
+    if task["status"] == "failed" and task.get("replay"):
+        command = f"quorate resume {task['id']}"
+        echo(
+            f"quorate: to see how it can go on: {command} --dry-run",
+            f"quorate: if a failed step has had its effect: {command} --result STEP JSON",
+            err=True,
+        )
 
 
 @click.command("tasks")

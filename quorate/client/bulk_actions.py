@@ -15,6 +15,7 @@ from quorate.client.filters import (
     ResumeFilters,
     ResumeOptions,
     as_fields,
+    preview_fields,
     resume_fields,
 )
 from quorate.client.tasks import Tasks
@@ -62,10 +63,11 @@ class BulkActions(Tasks):
             RequestRefused: a resume of this task would be refused.
             TaskUnknown: there is no task with this id, or it is no longer kept.
         """
-        name, body = "resume_tasks", {"dry_run": True, "id": new_id()}
-        if task_id is not None:
-            name, body = "resume_preview", {"id": task_id}
-        return await self.call(name, resume_fields(filters) | body, answer_seconds=SEARCH_SECONDS)
+        if task_id is None:
+            name, body = "resume_tasks", resume_fields(filters) | {"dry_run": True, "id": new_id()}
+        else:
+            name, body = "resume_preview", preview_fields(filters) | {"id": task_id}
+        return await self.call(name, body, answer_seconds=SEARCH_SECONDS)
 
     async def retry_tasks(self, **filters: Unpack[ResumeFilters]) -> str:
         """Another name of `resume_tasks`.

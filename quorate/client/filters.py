@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import json
+from collections.abc import Mapping, Sequence
 from datetime import timedelta
-from typing import Any, Literal, TypedDict
+from typing import Any, Literal, TypedDict, cast
 
 from quorate.client.submissions import without_none
+from quorate.conversion.encryption.envelopes import encrypt, has_envelope
+from quorate.conversion.encryption.keys import has_keys
 from quorate.conversion.values import plain
 from quorate.protocol import types
 from quorate.protocol.types.values import StatusAlias
@@ -86,6 +89,9 @@ class ResumeOptions(TypedDict, total=False):
     keep_keys: bool  # False gives that step and all later ones new keys.
     signals: SignalChoice | None  # With new keys: "keep" reuses the later signals.
     alone: bool  # Run a child even if its parent cannot wait for it again.
+    results: Mapping[str, Any]  # By id: give these steps their results.
+    past: Sequence[str]  # By id: the completed compensations that undid nothing.
+    accept: Sequence[str]  # The steps whose changed inputs are accepted.
 
 
 class ResumeFilters(PacedFilters, ResumeOptions, total=False):
@@ -127,12 +133,30 @@ def as_fields(filters: Mapping[str, Any]) -> dict[str, object]:
 def resume_fields(options: Mapping[str, Any]) -> dict[str, object]:
     """Return the options and filters of a resume as fields of a request body."""
     fields = as_fields(without_none({**options, "alone": options.get("alone") or None}))
+    for name in ("past", "accept"):
+        names: Any = fields.pop(name, ())
+        fields |= {name: [names] if isinstance(names, str) else list(names)} if names else {}
+    if results := cast("Mapping[str, Any]", fields.pop("results", None)):
+        fields["results"] = {step: _as_result(value) for step, value in results.items()}
     keeps_keys = fields.pop("keep_keys", True)
     if "from" in fields:
         return {**fields, "keep_keys": keeps_keys}
     if not keeps_keys:
         raise ValueError("keep_keys=False needs from_step, the first step that gets a new key")
     return fields
+
+
+def preview_fields(options: Mapping[str, Any]) -> dict[str, object]:
+    """Return the options of a resume by id as the query of its preview, which has no results."""
+    fields: dict[str, Any] = resume_fields(options)
+    settled = fields.keys() & {"results", "past", "accept"}
+    return fields | {name: json.dumps(list(fields[name])) for name in settled}
+
+
+def _as_result(value: Any) -> object:
+    """A client cannot know whether the step's result is secret, so it encrypts it if it can."""
+    form = plain(value)
+    return encrypt(form) if has_keys() and form is not None and not has_envelope(form) else form
 
 
 def _as_time(moment: Any) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, Unpack, overload
 
 from quorate.client.calls import SEARCH_SECONDS, Calls, page_body
@@ -182,6 +182,9 @@ class Tasks(Calls):
         keep_keys: bool = True,
         signals: SignalChoice | None = None,
         alone: bool = False,
+        results: Mapping[str, Any] | None = None,
+        past: Sequence[str] = (),
+        accept: Sequence[str] = (),
     ) -> types.RetriedTask:
         """Continue a failed, cancelled or expired task. Returns the task.
 
@@ -191,11 +194,15 @@ class Tasks(Calls):
         Args:
             task_id: the task's id.
             from_step: go forward from this step: drop the failures, the unfinished compensations
-                and a cancel. This is refused once a compensation has completed.
+                and a cancel. It is refused once a compensation has completed that is not in *past*.
             keep_keys: if false, go back to *from_step* instead. It and all later steps run again
                 with new keys, so they repeat each effect that was not undone.
             signals: with new keys, "keep" reuses the signals that arrived after that step.
             alone: run a child even if its parent cannot wait for it again, and never learns of it.
+            results: give these steps their results, so that they do not run again. A process with
+                an encryption key encrypts them.
+            past: go on past these completed compensations, which have undone nothing.
+            accept: let the replay give these steps other inputs than they were saved with.
 
         Raises:
             RequestRefused: the task cannot be resumed in this way (`not_retryable`).
@@ -204,7 +211,8 @@ class Tasks(Calls):
             ValueError: *keep_keys* is false without *from_step*.
         """
         options = {"from_step": from_step, "keep_keys": keep_keys, "signals": signals}
-        fields = resume_fields({**options, "alone": alone})
+        settled = {"results": results, "past": past, "accept": accept}
+        fields = resume_fields({**options, **settled, "alone": alone})
         return await self.call("resume", {"id": task_id, **fields})
 
     async def retry(self, task_id: str, **options: Unpack[ResumeOptions]) -> types.RetriedTask:

@@ -387,6 +387,9 @@ WRITTEN = {
     DeleteTask("a"): "933ca161a764656661756c74",
     Retry("a", from_step="s#1"): "940ba161a764656661756c74a3732331",
     Retry("a", from_step="s#1", discards_signals=True): "950ba161a764656661756c74a3732331c3",
+    Retry("a", accepted=("r",), past=("f",), results=(("c", b"1"),), content_type="json"): (
+        "9e0ba161a764656661756c74c0c290c2c2c0c291a17291a1669192a163c40131a46a736f6e"
+    ),
     Fail("a", 1, "", is_cancelled=True): "9c07a16101a0c3a764656661756c74c3c0c0c3c0c3",
     Register("w", "me", (), (), (), 1, "n1", runs_steps=True): (
         "9c02a177a26d6590909001a26e31a764656661756c74c0c2c3"

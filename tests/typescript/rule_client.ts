@@ -23,6 +23,13 @@ const CALLS: Record<string, (typeOrQueue: string, id: string) => Promise<unknown
 	signal: (type, id) => client.handle(type, id).signal("answer", 1),
 	cancel: (type, id) => client.handle(type, id).cancel(),
 	resume: (type, id) => client.handle(type, id).resume(),
+	settle: (type, id) =>
+		client.handle(type, id).resume({
+			from: "charge",
+			results: { charge: { id: "ch_1" } },
+			past: ["flag"],
+			accept: ["charge"],
+		}),
 	retry: (type, id) => client.handle(type, id).retry(),
 };
 

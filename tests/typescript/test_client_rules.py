@@ -7,7 +7,7 @@ from uuid import uuid4
 
 import pytest
 
-from quorate import BlockingClient, QuorateError, Submission
+from quorate import BlockingClient, QuorateError, Submission, decrypt
 from quorate.client.known_cluster import KnownCluster, OtherCluster
 from quorate.testing import MemoryCluster
 from tests.typescript import handlers, rule_handlers
@@ -34,6 +34,9 @@ CALLS = {
     "signal": lambda client, _, task_id: client.handle(task_id).signal("answer", 1) and None,
     "cancel": lambda client, _, task_id: client.handle(task_id).cancel()["status"],
     "resume": lambda client, _, task_id: client.handle(task_id).resume()["status"],
+    "settle": lambda client, _, task_id: client.handle(task_id).resume(
+        from_step="charge", results={"charge": {"id": "ch_1"}}, past=["flag"], accept=["charge"]
+    ),
     "retry": lambda client, _, task_id: client.handle(task_id).retry()["status"],
 }
 
@@ -128,6 +131,16 @@ def test_a_retry_is_repeated_only_if_it_was_not_executed(connect, client, proxy,
             outcome = call(verb, "parked", cancelled(client)), len(proxy.requests("resume"))
 
             assert outcome == (("OutcomeUnknown", 1) if fault.is_executed else ("pending", 2))
+
+
+@everywhere
+def test_a_resume_sends_the_steps_that_it_settles(connect, client, proxy):
+    assert connect()("settle", "parked", cancelled(client)) == "invalid"  # It has no such steps.
+
+    (request,) = proxy.requests("resume")
+    results, past, accept = [request.parameters[name] for name in ("results", "past", "accept")]
+    assert (decrypt(results), past, accept) == ({"charge": {"id": "ch_1"}}, ["flag"], ["charge"])
+    assert list(results["charge"]) == ["$encrypted"]  # These clients have a key.
 
 
 @everywhere

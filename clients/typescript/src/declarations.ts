@@ -196,6 +196,16 @@ export class TaskType {
 		return this.#read(value as Plain, this.#declaration?.[kind] ?? ANYTHING, kind);
 	}
 
+	/** A client cannot know whether the result of a step is secret, so it encrypts it if it can. */
+	async givenResults(results: Plain): Promise<Plain> {
+		if (this.#keys.isEmpty || !isMembers(results)) return results;
+		const sealed = Object.entries(results).map(async ([step, value]) => [
+			step,
+			await this.#keys.encrypt(value, value !== null && !hasEncrypted(value)),
+		]);
+		return Object.fromEntries(await Promise.all(sealed));
+	}
+
 	async signal(name: string, data: unknown): Promise<Plain> {
 		const signals = this.#declaration?.signals ?? { [name]: ANYTHING };
 		const declared = Object.hasOwn(signals, name) ? signals[name] : undefined;

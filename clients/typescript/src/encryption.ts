@@ -42,6 +42,10 @@ export class Keys {
 		}
 	}
 
+	get isEmpty(): boolean {
+		return this.#secrets.size === 0;
+	}
+
 	/** The id of the key that encrypts. It throws if there is none. */
 	first(): string {
 		for (const id of this.#secrets.keys()) return id;

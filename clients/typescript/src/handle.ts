@@ -40,7 +40,8 @@ export interface CancelOptions extends Abortable {
 export interface ResumeOptions extends Abortable {
 	/**
 	 * Go forward from this step, such as `reserve#1`: drop the failures, the unfinished
-	 * compensations and a cancel. This is refused once a compensation has completed.
+	 * compensations and a cancel. This is refused once a compensation has completed that is not
+	 * in `past`.
 	 */
 	from?: string;
 	/**
@@ -52,6 +53,15 @@ export interface ResumeOptions extends Abortable {
 	signals?: "keep" | "discard";
 	/** Run a child even if its parent cannot wait for it again, and so never learns of it. */
 	alone?: boolean;
+	/**
+	 * Give these steps their results, so that they do not run again. A client with an encryption key
+	 * encrypts them.
+	 */
+	results?: Record<string, unknown>;
+	/** Go on past these completed compensations, which have undone nothing. */
+	past?: string[];
+	/** Let the replay give these steps other inputs than they were saved with. */
+	accept?: string[];
 }
 
 export interface StepOptions extends Abortable {
@@ -77,6 +87,10 @@ interface OutputPage {
 
 // A node that has lost the leader is noticed only by the next poll.
 const WAIT_SECONDS = 5;
+const RESUME_OPTIONS = [
+	...(["from", "keep_keys", "signals", "alone"] as const),
+	...(["results", "past", "accept", "signal"] as const),
+];
 const NO_RESULTS: Partial<Record<Status, typeof TaskFailed>> = {
 	failed: TaskFailed,
 	cancelled: TaskCancelled,
@@ -217,8 +231,9 @@ export class Handle<T extends TaskTypes = AnyTask> {
 	 * and children their ids. A workflow that somebody has cancelled needs `from`.
 	 */
 	async resume(options: ResumeOptions = {}): Promise<Status> {
-		const { signal, ...given } = only(options, "from", "keep_keys", "signals", "alone", "signal");
-		const { from, keep_keys, signals, alone } = plain(given, "options") as Members;
+		const { signal, ...given } = only(options, ...RESUME_OPTIONS);
+		const members = plain(given, "options") as Members;
+		const { from, keep_keys, signals, alone, results, past, accept } = members;
 		if (keep_keys === false && from == null) {
 			throw new TypeError("`keep_keys: false` needs `from`, the first step that gets a new key");
 		}
@@ -226,6 +241,9 @@ export class Handle<T extends TaskTypes = AnyTask> {
 		if (from != null) Object.assign(body, { from, keep_keys: keep_keys ?? true });
 		if (signals != null) body.signals = signals;
 		if (alone) body.alone = alone;
+		if (results != null) body.results = await this.#type.givenResults(results);
+		if (past != null) body.past = past;
+		if (accept != null) body.accept = accept;
 		await this.#confirmType(signal);
 		return (await this.#call<Task>("resume", body, { signal })).status;
 	}

@@ -209,7 +209,7 @@ def _resume(state: State, operation: Operation, relatives: Relatives, task: Task
             operation.skipped += 1
         return True
     if isinstance(path, str):  # A `resumes.LeftOut`: the reason for leaving the task out.
-        if path in ("skipped", "cancelled"):
+        if path in ("skipped", "cancelled", "unfinished"):
             operation.skipped += 1
         return True
     if run := resumes.exclusive_run(state, task, path):

@@ -54,6 +54,7 @@ from quorate.cluster.state_machine.rule_versions import (
     INCIDENTS_FROM,
     MAINTENANCE_FROM,
     RESUME_FROM,
+    SETTLING_FROM,
     TREES_FROM,
     WAKING_FROM,
 )
@@ -154,6 +155,8 @@ def act_on_tasks(state: State, command: ActOnTasks) -> Started | Refused:
         what, since = "this filter", command.filter.since
     if command.needs_forward_resume and since < FORWARD_RESUME_FROM:
         what, since = "this option", FORWARD_RESUME_FROM
+    if command.accepted:
+        what, since = "settling a step", SETTLING_FROM
     if state.machine_version < since:
         return too_early(state.machine_version, what, since)
     filter_ = command.filter
@@ -180,6 +183,7 @@ def act_on_tasks(state: State, command: ActOnTasks) -> Started | Refused:
             from_step=command.from_step,
             group=command.group,
             excluded=command.excluded,
+            accepted=command.accepted,
             keeps_signals=command.keeps_signals,
         ),
     )
@@ -253,7 +257,8 @@ def start(state: State, operation: Operation) -> Started | Refused:
 def _request_of(operation: Operation) -> tuple[object, ...]:
     """What must be equal if a request repeats the one that has started *operation*."""
     options = operation.keeps_keys, operation.keeps_signals, operation.over_ms, operation.from_step
-    return operation.kind, operation.queue, operation.type, _digest(operation), options
+    selection = operation.queue, operation.type, _digest(operation)
+    return operation.kind, selection, options, operation.accepted
 
 
 def _digest(operation: Operation) -> bytes | None:

@@ -88,6 +88,7 @@ class ActOnTasks(Command[Started | Refused]):
     keeps_signals: bool = field(default=False, metadata={"since": 10})  # As in `Retry.resuming`.
     # For a resume: the numbers of the tasks that it skips with their descendants, in order.
     excluded: tuple[int, ...] = field(default=(), metadata={"since": 10})
+    accepted: tuple[str, ...] = field(default=(), metadata={"since": 12})  # As in `Retry`.
 
     @property
     def needs_forward_resume(self) -> bool:

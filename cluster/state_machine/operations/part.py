@@ -33,6 +33,7 @@ _OPERATIONS = Layout(
         7: "visible",
         8: "keeps_keys",
         9: "compensated",
+        11: "excluded",
     },
     namespace_at=1,
 )

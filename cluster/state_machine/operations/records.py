@@ -90,6 +90,7 @@ class Operation:
     # For a resume: the schedules without overlap whose oldest failed run it has reached already.
     schedules: dict[str, None] = field(default_factory=dict)
     excluded: tuple[int, ...] = ()  # As in `ActOnTasks`.
+    accepted: tuple[str, ...] = ()  # As in `Retry`.
 
     def count(self, task: Task) -> None:
         """Count a task that the operation has changed."""

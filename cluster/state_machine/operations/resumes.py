@@ -7,6 +7,7 @@ rules. A resume is *plain* if it names no step to start from.
 from __future__ import annotations
 
 from bisect import bisect_right
+from dataclasses import replace
 from typing import Literal, NamedTuple
 
 from quorate.cluster.state_machine.model import FAILED
@@ -24,6 +25,7 @@ from quorate.cluster.state_machine.tasks import (
     child_retries,
     compensations,
     retries,
+    settling,
     step_losses,
 )
 from quorate.cluster.state_machine.tasks.child_retries import Obstacle, Path, Relatives
@@ -35,6 +37,7 @@ LeftOut = Literal[
     "cancelled",  # A person has cancelled it, so only a resume by its id from a step does its work.
     "skipped",  # A resume by its id would be refused, for example for a child.
     "unselected",  # It is not among those that `from_step` and the group select.
+    "unfinished",  # It has not completed a step whose inputs the resume accepts.
     "reached",  # The resume of an ancestor takes care of it.
 ]
 
@@ -49,7 +52,7 @@ class ExclusiveRun(NamedTuple):
 
 def retry_of(resume: Operation | ActOnTasks, task_id: str) -> Retry:
     """The command that has the effect of this *resume* on one task."""
-    return Retry.resuming(
+    retry = Retry.resuming(
         task_id,
         resume.from_step,
         resume.visible,
@@ -57,6 +60,7 @@ def retry_of(resume: Operation | ActOnTasks, task_id: str) -> Retry:
         keeps_signals=resume.keeps_signals,
         may_be_alone=resume.may_be_alone,
     )
+    return replace(retry, accepted=resume.accepted) if resume.accepted else retry
 
 
 def plan(
@@ -84,6 +88,8 @@ def plan(
     is_selected = is_plain or _is_selected(state, task, retry, group)
     if not is_selected:
         return "unselected"
+    if retry.accepted and not settling.has_completed_all(task, retry.accepted):
+        return "unfinished"
     path = retries.check(state, relatives, task, retry, rules)
     if isinstance(path, Path):
         return path

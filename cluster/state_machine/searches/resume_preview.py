@@ -29,6 +29,7 @@ from quorate.cluster.state_machine.scope import Hides, UsesQueue, no_queue
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
     CANCEL,
+    KEY_SEPARATOR,
     THIRD_REPLAY,
     TIMEOUT_PREFIX,
     TIMER_PREFIX,
@@ -40,6 +41,7 @@ from quorate.cluster.state_machine.tasks import (
     dependencies,
     later_signals,
     retries,
+    settling,
     step_losses,
 )
 from quorate.cluster.state_machine.tasks.child_retries import Path, Relatives
@@ -60,6 +62,18 @@ class StepLists(NamedTuple):
     compensations: tuple[str, ...]
     unfinished: tuple[str, ...]  # The compensations that have begun, and have not completed.
     signals: tuple[str, ...]  # Those that have arrived after the first step that runs again.
+
+
+class Settled(NamedTuple):
+    """The names of the steps that a resume settles, and what a person must know about that."""
+
+    given: tuple[str, ...]
+    passed: tuple[str, ...]
+    accepted: tuple[str, ...]
+    may_repeat: bool  # Whether an accepted step runs again, with its new inputs.
+    is_encrypted: bool  # Whether a given result must be encrypted.
+    past_from: str | None  # See `compensations.past_step`.
+    past_to_finish: tuple[str, ...]  # As in `compensations`.
 
 
 class Relative(NamedTuple):
@@ -95,6 +109,7 @@ class Candidate(NamedTuple):
     run: resumes.ExclusiveRun | None  # Set if it belongs to a schedule that allows no overlap.
     number: int  # See `Task.number`.
     age_ms: int  # How long ago the keys that it uses again may have been used first.
+    settled: Settled
 
 
 @dataclass(frozen=True, slots=True)
@@ -205,7 +220,8 @@ def _candidate(
     state: State, relatives: Relatives, task: Task, retry: Retry, left_out: resumes.LeftOut | None
 ) -> Candidate:
     steps, start = steps_of(task) or Steps(0), retries.start_of(task, retry)
-    lost = step_losses.resumed_steps(task, start, goes_forward=retry.goes_forward)
+    settlement = settling.plan(task, retry)
+    lost = [step for step in retries.lost_steps(task, retry) if step not in settlement.given]
     kept = step_losses.kept_keys(steps, start) if start and not retry.goes_forward else None
     renewed = [step for step in lost if kept is not None and step.name not in kept]
     checked = retries.check(state, relatives, task, retry, SAFE_RESUME_FROM) if left_out else None
@@ -217,6 +233,7 @@ def _candidate(
     has_run = task.run is not None and task.run.deliveries > 0
     used = [step.created_ms for step in lost if step_losses.is_work(step) and step not in renewed]
     first_ms = min(used, default=state.now.wall_ms) if task.spec.has_steps else task.created.wall_ms
+    settled = [*settlement.given, *settlement.passed]
     return Candidate(
         id=task.id,
         queue=task.spec.queue,
@@ -230,13 +247,26 @@ def _candidate(
         relatives=() if left_out else tuple(_relatives(task, lost, renewed)),
         is_from_backup=steps.dormant_at is not None,
         cancel=("kept" if keeps_cancel or start is None else "overridden") if has_cancel else None,
-        steps=_lists(steps, start, [] if left_out else lost, renewed),
+        steps=_lists(steps, start, [] if left_out else lost, renewed, settled),
         causes=tuple(compensations.causes_of(task)[: NAMES_MAX + 1]),
         forward_from=forward.name if forward else None,
         run=None,
         number=task.number,
         age_ms=state.now.wall_ms - first_ms if has_run else 0,
+        settled=_settled(task, settlement),
     )
+
+
+def _settled(task: Task, settlement: settling.Settlement) -> Settled:
+    given, passed, accepted = [tuple(map(settling.name_of, named)) for named in settlement]
+    rerun = [step for step in settlement.accepted if step not in settlement.given]
+    known = (steps_of(task) or Steps(0)).by_name.values() if given else ()
+    is_encrypted = any(KEY_SEPARATOR in (step.inputs or "") for step in known)
+    start = compensations.past_step(task)
+    later = tuple([step.name for step in compensations.past_to_finish(task)])
+    may_repeat = not all(map(settling.has_completed, rerun))
+    past_from = start.name if start else None
+    return Settled(given, passed, accepted, may_repeat, is_encrypted, past_from, later)
 
 
 def _needed_upgrade(
@@ -258,12 +288,15 @@ def _needed_upgrade(
     return None
 
 
-def _lists(steps: Steps, start: Step | None, lost: list[Step], renewed: list[Step]) -> StepLists:
+def _lists(
+    steps: Steps, start: Step | None, lost: list[Step], renewed: list[Step], settled: list[Step]
+) -> StepLists:
     """Sort the steps by what a resume from *start* does, which discards the *lost* ones."""
     begun = dict(compensations.list_begun(steps))  # Whether each has completed, by name.
     # A workflow that goes on from a step does not come to its compensations again.
     skipped = begun if start is not None and start.compensates is None else {}
-    gone, own = dict.fromkeys(lost), list(filter(_is_of_handler, steps.by_name.values()))
+    gone = dict.fromkeys(lost)
+    own = [step for step in steps.by_name.values() if _is_of_handler(step) and step not in settled]
     lists = {
         "again": [step.name for step in own if step in gone and step.name not in skipped],
         "stay": [step.name for step in own if step not in gone and step.name not in begun],

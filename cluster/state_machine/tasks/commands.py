@@ -221,6 +221,11 @@ class Retry(Command[Accepted | Refused]):
     visible: tuple[str, ...] | None = field(default=None, metadata={"since": 7})
     # Whether it is a resume. Only old logs have other retries.
     is_resume: bool = field(default=False, metadata={"since": 9})
+    # The steps that a person settles: see `settling.py`. `content_type` is that of the results.
+    accepted: tuple[str, ...] = field(default=(), metadata={"since": 12})
+    past: tuple[str, ...] = field(default=(), metadata={"since": 12})
+    results: tuple[tuple[str, bytes], ...] = field(default=(), metadata={"since": 12})
+    content_type: str | None = field(default=None, metadata={"since": 12})
 
     @classmethod
     def resuming(
@@ -248,6 +253,12 @@ class Retry(Command[Accepted | Refused]):
     def goes_forward(self) -> bool:
         """Whether it resumes from a step with the old keys, and so keeps all completed steps."""
         return self.is_resume and self.keeps_keys and self.from_step is not None
+
+    @property
+    def settled(self) -> dict[str, str]:
+        """The names of the steps that it settles, each with its field in the request."""
+        fields = {name: "results" for name, _ in self.results}
+        return fields | dict.fromkeys(self.past, "past") | dict.fromkeys(self.accepted, "accept")
 
 
 class Removed(NamedTuple):

@@ -2,7 +2,8 @@
 
 A *compensation* is a step that undoes earlier work. A *trigger* is a step whose end may have made
 the handler compensate: a failure, a timeout or a cancellation. A resume *goes forward* if it gives
-up the compensations, and tries the failed step again.
+up the compensations, and tries the failed step again. It goes *past* a completed compensation only
+if a person names that.
 
 Only the user knows which step a compensation has undone, so nothing here relates the two.
 """
@@ -10,7 +11,7 @@ Only the user knows which step a compensation has undone, so nothing here relate
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import filterfalse
 from typing import Final
 
@@ -25,6 +26,7 @@ from quorate.cluster.state_machine.step_values import (
     BEGUN_PREFIX,
     CANCEL,
     OPEN,
+    SETTLED_MAX,
     THIRD_REPLAY,
     TIMEOUT_PREFIX,
     TIMER_PREFIX,
@@ -38,6 +40,7 @@ GROUP_CHARACTERS: Final = 8
 _TIMEOUTS: Final = (TIMER_PREFIX, TIMEOUT_PREFIX)
 # The name of a class, with which an error begins.
 _EXCEPTION: Final = re.compile(r"(?:[\w.]{1,200}\.)?[A-Z]\w{0,99}(?=:|\n|$)", re.ASCII)
+_WORD: Final = re.compile(r"\w[-\w#:./]*", re.ASCII)  # A shell leaves such a text as it is.
 _OF_TRIGGERS: Final = ("StepFailed", "SignalTimeout")  # The trigger itself says more than these.
 
 
@@ -88,7 +91,9 @@ def is_spared(task: Task, step: Step) -> bool:
     return step.compensates is not None or (cancel is not None and cancel.added < step.added)
 
 
-def resume_obstacle(task: Task, start: Step | None, *, goes_forward: bool) -> str | None:
+def resume_obstacle(
+    task: Task, start: Step | None, *, goes_forward: bool, past: Sequence[Step] = ()
+) -> str | None:
     """Why a resume of *task* is refused, and what to do instead; None if it is not."""
     steps, command = steps_of(task) or Steps(0), f"quorate resume {task.id}"
     start_over = (
@@ -100,6 +105,7 @@ def resume_obstacle(task: Task, start: Step | None, *, goes_forward: bool) -> st
             return None
         step = forward_step(task)
         advice = f"To go on after all: {command} --from {step.name}" if step else start_over
+        advice = _past_advice(task, past_step(task)) + advice
         return f"task {task.id} was cancelled, which only a resume from a step overrides. {advice}"
     if not goes_forward:
         if undoes(start) or not has_begun(task) or has_compensated(task):
@@ -108,7 +114,7 @@ def resume_obstacle(task: Task, start: Step | None, *, goes_forward: bool) -> st
             f"task {task.id} cannot go back, because a compensation is unfinished. "
             f"{_inventory(steps)} Finish that first: {command}"
         )
-    if (reason := _forward_obstacle(task, start)) is None:
+    if (reason := _forward_obstacle(task, start, past)) is None:
         return None
     lost = step_losses.resumed_steps(task, start, goes_forward=False)
     work = [step for step in lost if step_losses.is_work(step) and not undoes(step)]
@@ -119,7 +125,7 @@ def resume_obstacle(task: Task, start: Step | None, *, goes_forward: bool) -> st
         f"task {task.id} cannot go forward from {start.name!r}, because {reason}. "
         f"{_inventory(steps)} From there, --new-keys would repeat "
         f"{step_losses.format_names(done) or 'no completed step'}, and no earlier step, even if"
-        f" that was undone. {start_over}"
+        f" that was undone. {_past_advice(task, start)}{start_over}"
     )
 
 
@@ -133,16 +139,53 @@ def former_forward_obstacle(task: Task, start: Step) -> str | None:
     return _undone(task) or _compensates_again(start, lost, failed)
 
 
-def forward_step(task: Task) -> Step | None:
+def forward_step(task: Task, past: Sequence[Step] = ()) -> Step | None:
     """The step from which a resume can go forward, if a plain one would not."""
     steps = steps_of(task) or Steps(0)
     candidates = [step for step in _triggers(steps) if not step.name.startswith(TIMER_PREFIX)]
     if not step_losses.is_called_off(task):
         has_timed_out = bool(candidates) and candidates[-1].name.startswith(TIMEOUT_PREFIX)
-        candidates = candidates if has_begun(task) else candidates[-1:] * has_timed_out
+        candidates = candidates if past or has_begun(task) else candidates[-1:] * has_timed_out
     elif not candidates:  # Earlier rules have saved no step for a cancel by force.
         candidates = list(steps.by_name.values())[-1:]
-    return candidates[0] if candidates and _forward_obstacle(task, candidates[0]) is None else None
+    first = next(iter([*candidates, *past]), None)  # The handler's own exception has no trigger.
+    return first if first and _forward_obstacle(task, first, past) is None else None
+
+
+def past_step(task: Task) -> Step | None:
+    """The step from which a resume can go forward, if it names all completed compensations."""
+    past = _completed(task)
+    # Other branches may have added steps after a compensation, so that it looks like a fallback.
+    is_stuck = past and (has_begun(task) or not _resumes_work(task))
+    return forward_step(task, past) if is_stuck else None
+
+
+def forward_command(task: Task, start: Step) -> str:
+    """The command that goes forward from *start*, and past all completed compensations."""
+    return passing_command(task, _completed(task), f" --from {as_word(start.name)}")
+
+
+def past_to_finish(task: Task) -> list[Step]:
+    """The last steps, if they are completed compensations that have followed a failed one."""
+    later: list[Step] = []
+    for step in reversed(step_losses.made_steps(steps_of(task) or Steps(0))):
+        if not undoes(step) or len(later) > SETTLED_MAX:
+            break
+        if step.status is not StepStatus.COMPLETED:
+            return later[::-1]
+        later.append(step)
+    return []
+
+
+def passing_command(task: Task, past: list[Step], options: str = "") -> str:
+    """The command that goes past these compensations."""
+    names = "".join([f" --past {as_word(step.name)}" for step in past])
+    return f"quorate resume {task.id}{options}{names}"
+
+
+def as_word(name: str) -> str:
+    """The name of a step as one word of a shell's command."""
+    return name if _WORD.fullmatch(name) else "'" + name.replace("'", "'\\''") + "'"
 
 
 def causes_of(task: Task) -> list[str]:
@@ -195,25 +238,45 @@ def ends_with_compensation(steps: Steps) -> bool:
     return False
 
 
-def _forward_obstacle(task: Task, start: Step) -> str | None:
+def _resumes_work(task: Task) -> bool:
+    return any(map(step_losses.is_work, step_losses.resumed_steps(task, None, goes_forward=False)))
+
+
+def _completed(task: Task) -> list[Step]:
+    """As many completed compensations as one resume can name."""
+    steps = steps_of(task) or Steps(0)
+    return [steps.by_name[name] for name, is_done in list_begun(steps) if is_done][:SETTLED_MAX]
+
+
+def _past_advice(task: Task, start: Step | None) -> str:
+    if later := past_to_finish(task):
+        command = passing_command(task, later)
+        return f"To try the failed compensation again, if the later ones undid nothing: {command}. "
+    past = _completed(task)
+    if start is None or not past or _forward_obstacle(task, start, past):
+        return ""
+    return f"If no compensation has undone anything: {forward_command(task, start)}. "
+
+
+def _forward_obstacle(task: Task, start: Step, past: Sequence[Step]) -> str | None:
     cancel = (steps_of(task) or Steps(0)).by_name.get(CANCEL)
     has_met_cancel = start.position >= cancel.position if cancel else task.status is not FAILED
-    is_done = start.status is StepStatus.COMPLETED and not has_met_cancel
+    is_done = start.status is StepStatus.COMPLETED and not (has_met_cancel or start in past)
     if is_done and not start.name.startswith((TIMEOUT_PREFIX, BEGUN_PREFIX)):
-        return _undone(task) or "that step has completed"
+        return _undone(task, past) or "that step has completed"
     lost = step_losses.resumed_steps(task, start, goes_forward=True)
     failed = [step for step in lost if step.kind is not StepKind.SLEEP or step is start]
     failed = [step for step in failed if not undoes(step)]
-    return _undone(task) or _compensates_again(start, lost, failed)
+    return _undone(task, past) or _compensates_again(start, lost, failed)
 
 
-def _undone(task: Task) -> str | None:
-    """Why some work of *task* may have been undone."""
+def _undone(task: Task, past: Sequence[Step] = ()) -> str | None:
+    """Why some work of *task* may have been undone, if the compensations in *past* did nothing."""
     steps = steps_of(task) or Steps(0)
     if task.spec.plain.replay < THIRD_REPLAY:
         return "it was begun by Quorate 0.4 or earlier"
     for name, is_completed in list_begun(steps):
-        if is_completed or _has_child_run(steps, name):
+        if steps.by_name.get(name) not in past and (is_completed or _has_child_run(steps, name)):
             what = "has completed" if is_completed else "is a child that has run"
             return f"its compensation {name!r} {what}"
     return None

@@ -33,6 +33,7 @@ from quorate.cluster.state_machine.rule_versions import (
     LONGER_TIMEOUTS_FROM,
     RESUME_FROM,
     SAFE_RESUME_FROM,
+    SETTLING_FROM,
     THIRD_REPLAY_FROM,
 )
 from quorate.cluster.state_machine.scope import of_task
@@ -51,6 +52,7 @@ from quorate.cluster.state_machine.tasks import (
     outcomes,
     reopening,
     restoring,
+    settling,
     step_losses,
     step_retries,
     steps,
@@ -81,6 +83,8 @@ def retry(state: State, command: Retry) -> Accepted | Refused:
         return too_early(state.machine_version, "resuming", RESUME_FROM)
     if command.goes_forward and state.machine_version < FORWARD_RESUME_FROM:
         return too_early(state.machine_version, "this option of a resume", FORWARD_RESUME_FROM)
+    if command.settled and state.machine_version < SETTLING_FROM:
+        return too_early(state.machine_version, "settling a step", SETTLING_FROM)
     task = lookups.named_task(state, command.task_id)
     if task is None:
         return leases.unknown(command.task_id)
@@ -99,6 +103,8 @@ def check(
 
     A preview asks for newer *rules* than the state has.
     """
+    if settling.is_in_place(task, command):
+        return _refuse_settling(task, command) or Path([])
     if task.status not in RETRYABLE:
         task_steps = steps_of(task)
         detail = (
@@ -107,7 +113,8 @@ def check(
         if task_steps is not None and task_steps.failed and task_steps.children:
             detail += f". To resume its failed children: quorate resume --parent {task.id}"
         return Refused(Refusal.NOT_RETRYABLE, detail, ("not_retryable", task.id, task.status))
-    if objection := dormancy.objection(state, task, command.from_step):
+    named_step = next(iter(command.settled), command.from_step)
+    if objection := dormancy.objection(state, task, named_step):
         return Refused(Refusal.NOT_RETRYABLE, objection)
     if task.spec.is_child and state.machine_version < CHILD_RETRIES_FROM:
         return Refused(Refusal.NOT_RETRYABLE, f"task {task.id} is a child: retry its parent")
@@ -120,6 +127,8 @@ def check(
     start = start_of(task, command)
     if command.from_step is not None and start is None:
         return unknown_step(task, command.from_step)
+    if command.settled and (refused := _refuse_settling(task, command)):
+        return refused
     is_safe = command.is_resume and (rules or state.machine_version) >= SAFE_RESUME_FROM
     if is_safe:
         obstacle = _obstacle(relatives, task, start, command)
@@ -131,6 +140,23 @@ def check(
     may_be_alone = command.may_be_alone or (is_safe and keeps_cancel(relatives, task, command))
     path = child_retries.plan(state, relatives, task, command.visible, may_be_alone=may_be_alone)
     return path if isinstance(path, Path) else Refused(Refusal.NOT_RETRYABLE, path.message(task.id))
+
+
+def lost_steps(task: Task, command: Retry) -> list[Step]:
+    """The steps that the resume *command* discards."""
+    if settling.is_in_place(task, command):
+        return []
+    start = start_of(task, command)
+    lost = step_losses.resumed_steps(task, start, goes_forward=command.goes_forward)
+    return lost + settling.lost_in_passing(task, command)
+
+
+def _refuse_settling(task: Task, command: Retry) -> Refused | None:
+    for name, field in command.settled.items():
+        if (steps_of(task) or Steps(0)).named(name) is None:
+            return unknown_step(task, name, field)
+    obstacle = settling.obstacle(task, command, lost_steps(task, command))
+    return None if obstacle is None else Refused(Refusal.NOT_RETRYABLE, obstacle)
 
 
 def keeps_cancel(relatives: Relatives, task: Task, command: Retry) -> bool:
@@ -151,7 +177,8 @@ def _obstacle(relatives: Relatives, task: Task, start: Step | None, command: Ret
             f"task {task.id} is a child, and its ancestor {ancestor.id} was cancelled. To see how"
             f" that can go on: quorate resume {ancestor.id} --dry-run"
         )
-    return compensations.resume_obstacle(task, start, goes_forward=command.goes_forward)
+    past = settling.plan(task, command).passed
+    return compensations.resume_obstacle(task, start, goes_forward=command.goes_forward, past=past)
 
 
 def _former_obstacle(task: Task, start: Step | None, command: Retry) -> str | None:
@@ -178,6 +205,22 @@ def carry_out(
     is_by_id: bool = False,
 ) -> Refused | None:
     """Retry a task that has passed `check`, unless the cluster has no space for it."""
+    if not command.settled:
+        return _start_again(state, relatives, task, path, command, is_by_id=is_by_id)
+    settlement = settling.plan(task, command)
+    if refused := settling.refuse_results(state, command):
+        return refused
+    if settling.is_in_place(task, command):
+        settling.deliver_again(state, task)
+    elif refused := _start_again(state, relatives, task, path, command, is_by_id=is_by_id):
+        return refused
+    settling.carry_out(state, task, settlement, command.content_type or payloads.JSON)
+    return None
+
+
+def _start_again(
+    state: State, relatives: Relatives, task: Task, path: Path, command: Retry, *, is_by_id: bool
+) -> Refused | None:
     chain = [*path.ancestors[::-1], task]  # Each parent comes before its child.
     for relative in chain:
         if refused := restoring.refuse_retry(state, relative):
@@ -196,6 +239,8 @@ def carry_out(
         task_steps.resumed_at, task_steps.is_withdrawn = None, is_withdrawn
         task_steps.reruns_gone = is_safe and is_by_id
         step_retries.note_anew(state, task, task_steps, command.anew)
+    if command.past and command.from_step is None:
+        settling.take_back(state, task, settling.plan(task, command).passed)
     begin_anew(
         state,
         task,
@@ -210,10 +255,10 @@ def carry_out(
     return None
 
 
-def unknown_step(task: Task, name: str) -> Refused:
-    """The refusal of a `from` that names no step."""
+def unknown_step(task: Task, name: str, field: str = "from") -> Refused:
+    """The refusal of a *field* that names no step."""
     message = f"task {task.id} has no step {name!r}{_suggestion(task, name)}"
-    return Refused(Refusal.STEP_UNKNOWN, FieldDetail("from", message).to_text())
+    return Refused(Refusal.STEP_UNKNOWN, FieldDetail(field, message).to_text())
 
 
 def _suggestion(task: Task, name: str) -> str:

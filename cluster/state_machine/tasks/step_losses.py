@@ -43,6 +43,7 @@ from quorate.cluster.state_machine.step_values import (
 _NAMED_MAX: Final = 10  # The most steps that one message names.
 # The prefixes of the steps that Quorate adds for its own bookkeeping.
 _NOTES: Final = (BEGUN_PREFIX, DEPENDENCY_PREFIX, NOTE_PREFIX, PATCH_PREFIX, "skipped:")
+_SLEEP: Final = StepKind.SLEEP
 WORK: Final = (StepKind.FUNCTION, StepKind.TASK)
 
 
@@ -72,6 +73,25 @@ def resumed_steps(task: Task, start: Step | None, *, goes_forward: bool) -> list
         lost |= dict.fromkeys(filter(_may_run_again, cut_off))
     lost = {step: None for step in lost if drops_cancel or step is not cancel}
     return [step for step in task_steps.by_name.values() if step in lost]
+
+
+def horizon_without(task_steps: Steps, past: list[Step]) -> int:
+    """At least the `Steps.horizon` from before the handler added its last steps, *past*."""
+    others = [step for step in made_steps(task_steps) if step not in past]
+    newest = max([0, *[step.added for step in others]])
+    earlier = [step.position for step in task_steps.by_name.values() if step.changed < newest]
+    return min(task_steps.horizon, max([0, *earlier]))
+
+
+def made_steps(task_steps: Steps) -> list[Step]:
+    """The steps that the handler has added, each of which may be a reaction to a failure."""
+    return [step for step in task_steps.by_name.values() if is_work(step) or step.kind is _SLEEP]
+
+
+def failures_after(task_steps: Steps, horizon: int) -> list[Step]:
+    """The failures that a plain resume loses with this *horizon*."""
+    later = [step for step in made_steps(task_steps) if step.position > horizon]
+    return list(filter(_may_run_again, later))
 
 
 def kept_keys(task_steps: Steps, start: Step) -> dict[str, None]:
@@ -112,15 +132,18 @@ def lost_steps(task_steps: Steps, start: Step | None, *, is_resume: bool = False
 
 
 def unfinished_steps(task_steps: Steps, start: Step) -> list[Step]:
-    """The steps that a resume loses if it goes forward from *start*. No compensation has completed.
+    """The steps that a resume loses if it goes forward from *start*.
 
-    These are the compensations, the failures from *start* on, and what a plain resume loses.
+    These are the compensations, the failures from *start* on, and what a plain resume loses. But
+    if a compensation has completed before *start*, the replay comes to it again, so those stay.
     """
     horizon = _horizon_of(task_steps, start)
+    earlier = [step for step in task_steps.by_name.values() if step.added < start.added]
+    given_up_from = start.added if completed_work(filter(undoes, earlier)) else 0
     lost = []
     for step in task_steps.by_name.values():
         kept_until = horizon if step.added < start.added else 0
-        compensates = step.compensates not in (None, CLEANUP)
+        compensates = step.compensates not in (None, CLEANUP) and step.added >= given_up_from
         if compensates or (step.fate != WITHDRAWN and _is_lost(step, kept_until, None)):
             lost.append(step)
     return lost

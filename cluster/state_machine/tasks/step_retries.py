@@ -92,7 +92,7 @@ def discard(state: State, task: Task, task_steps: Steps, start: Step | None) -> 
         if task_steps.is_resume and start is None and state.machine_version >= KEPT_CANCEL_FROM:
             lost = step_losses.spare_cancel(lost)
     if start is not None and goes_forward:
-        lost = _give_up_compensations(state, task, task_steps, lost)
+        lost = give_up_compensations(state, task, task_steps, lost)
         start = None  # The rest is done as in a plain retry.
     kept: dict[str, None] = {}
     if start is not None and is_safe:
@@ -139,8 +139,7 @@ def cancel_failures(state: State, task: Task, *, awaits_children: bool) -> bool:
     steps.spend(state, len(task_steps.by_name))
     known, until = list(task_steps.by_name.values()), task_steps.by_name[CANCEL].position
     # No step counts as a reaction to a timeout, so the horizon says nothing about it.
-    made = [step for step in known if step_losses.is_work(step) or step.kind is StepKind.SLEEP]
-    newest = max([0, *[step.added for step in made]])
+    newest = max([0, *[step.added for step in step_losses.made_steps(task_steps)]])
     failures = [
         step
         for step in known
@@ -270,6 +269,14 @@ def warn_of_kept_key(state: State, task: Task, task_steps: Steps, step: Step) ->
         warning_texts.keep(state, task, (text[:WARNING_CHARACTERS_MAX],))
 
 
+def renew_keys_of(state: State, task: Task, task_steps: Steps, names: list[str]) -> None:
+    """Give only these steps new keys, with a count as in `_renew_keys`."""
+    before = task_steps.discarded or {}
+    counts = before | {name: max(before.get(name, 0) + 1, state.now.index) for name in names}
+    task_steps.discarded = counts or None
+    steps.grow(state, task, task_steps, sizes.names_bytes(counts) - sizes.names_bytes(before))
+
+
 def _renew_keys(
     state: State, task: Task, task_steps: Steps, lost: list[Step], kept: dict[str, None]
 ) -> None:
@@ -292,7 +299,7 @@ def _renew_keys(
     steps.grow(state, task, task_steps, sizes.names_bytes(counts) - sizes.names_bytes(before))
 
 
-def _give_up_compensations(
+def give_up_compensations(
     state: State, task: Task, task_steps: Steps, lost: list[Step]
 ) -> list[Step]:
     """Discard the compensations among the *lost* steps without a trace. Return the others."""

@@ -138,6 +138,17 @@ def change(
     state.of(Workflows).watch(task, step)
 
 
+def amend(
+    state: State, task: Task, step: Step, inputs: str | None, outcome: StepOutcome | None
+) -> None:
+    """Replace the inputs and the outcome of a step, which keeps its status and its position."""
+    steps = of(state, task)
+    _count(state, task, steps, step, -1)
+    steps.list_again(step)
+    step.inputs, step.outcome = inputs, outcome
+    _count(state, task, steps, step, 1)
+
+
 def compact(state: State, task: Task) -> None:
     """Shorten `Steps.changes`, which grows with each attempt. Call this only between two runs."""
     steps = of(state, task)

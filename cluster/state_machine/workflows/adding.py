@@ -57,6 +57,7 @@ from quorate.cluster.state_machine.tasks import (
     headroom,
     leases,
     outcomes,
+    settling,
     step_attempts,
     step_limits,
     step_retries,
@@ -112,6 +113,8 @@ def add_steps(state: State, command: AddSteps) -> Accepted | Refused:
         return leases.lost(task, command.lease_token)
 
     run = transitions.run_of(state, task)
+    if command.accepted:
+        settling.save_digests(state, task, command.accepted)
     new_steps = _new_steps(state, run.steps, command)
     plan = resuming.NO_PLAN
     if command.tasks and run.steps is not None and run.steps.resumable:

@@ -102,6 +102,8 @@ class AddSteps(Command[Accepted | Refused]):
     has_more: bool = field(default=False, metadata={"since": 7})
     # For each of `tasks`, the id that it gets unless that is taken. An empty text proposes none.
     proposed_ids: tuple[str, ...] = field(default=(), metadata={"since": 10})
+    # The names and new digests of the steps whose changed inputs a person has accepted.
+    accepted: tuple[tuple[str, str], ...] = field(default=(), metadata={"since": 12})
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,8 +20,8 @@ const TYPES = { Type: "lead", Reason: "grow", Since: "tight", By: "tight", "": "
 const OPERATIONS = { Operation: "grow lead", Changed: "n", By: "tight", "": "actions" };
 const VERBS = {
 	purge: "Purge waiting tasks",
-	retry_dead: "Retry dead letters",
-	retry: "Retry tasks",
+	retry_dead: "Resume dead letters",
+	retry: "Resume tasks",
 	resume: "Resume tasks",
 	retry_children: "Resume children",
 	erase: "Erase a tenant",

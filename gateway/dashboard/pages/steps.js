@@ -6,6 +6,7 @@ import { ago, brief, bytes, counted, duration, number, time } from "../format.js
 import { icon } from "../icons.js";
 import { button, card, exception, fact, link, none, status, table } from "../parts.js";
 import { multiples, roundSeconds, share } from "../scales.js";
+import { givenTag, settleButtons } from "./settling.js";
 import { download } from "./values.js";
 
 const ROWS = 25; // For each list, until the user asks for more.
@@ -276,7 +277,10 @@ function stepRows(step, layout) {
 	const first = row(
 		key,
 		layout,
-		[toggle(key, name, layout), h("span.detail", outcome(step), whyOpen([step], layout))],
+		[
+			toggle(key, name, layout),
+			h("span.detail", givenTag(step), outcome(step), whyOpen([step], layout)),
+		],
 		...cells,
 	);
 	if (!layout.tree.opened.has(key)) return first;
@@ -419,5 +423,6 @@ function details(step, subtree, { tree }) {
 			!tree.task.content_hidden &&
 			download(tree.task.id, "result", step.result_bytes, name),
 		step.exception && exception(step.exception),
+		settleButtons(tree, step),
 	];
 }

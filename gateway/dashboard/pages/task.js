@@ -106,7 +106,7 @@ export const taskPage = {
 					h("b", "Resume"),
 					task.cancel_requested
 						? " finishes its cancellation."
-						: " keeps all completed steps and all step keys. It first shows what would run.",
+						: " keeps all completed steps and all step keys. It first shows what would run. If a step has had its effect, open it to give its result.",
 				),
 			approvals.map((entry) => approvalPart(task, entry)),
 			task.warnings.map((text) => callout("warn", [h("b", "Warning: "), text])),

@@ -197,6 +197,15 @@ class ResumeGroup(TypedDict):
     forward_from: Annotated[
         str | None, "If nothing is known to be undone: the step to go forward `from`."
     ]
+    past_from: Annotated[
+        str | None, "The step to go forward `from`, if `past` names all `compensations`."
+    ]
+    past_to_finish: Annotated[
+        list[str], "What `past` must name, so that a failed compensation runs again."
+    ]
+    given: Annotated[list[str], "The steps that get their results."]
+    passed: Annotated[list[str], "The completed compensations that the resume goes past."]
+    accepted: Annotated[list[str], "The steps whose changed inputs are accepted."]
     again: Annotated[list[str], "The steps that run again."]
     new_keys: Annotated[list[str], "Those of `again` that get new step keys."]
     stay: Annotated[list[str], "The steps that keep their outcomes, without compensations."]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator, Mapping
 from typing import Any
 
@@ -19,6 +20,20 @@ class SavedError(QuorateError):
     def advise(self, start: str) -> None:
         """Note that only a retry from the step that *start* describes discards this error."""
         self._advice = StepFailure.advice(start)
+
+    def advise_after_reaction(self, step: str = "", *, undoes: bool = False) -> None:
+        """Note that the handler may have compensated for this error of *step*."""
+        if undoes:
+            self.advise(
+                "the first step that was undone. To try this compensation again first, use"
+                " `quorate resume ID`, with `--past STEP` for each later one that has completed"
+            )
+            return
+        self.advise(
+            "the first step that was undone. If nothing was undone, that could repeat a payment,"
+            f" so go forward instead: `quorate resume ID --from {shlex.quote(step or 'STEP')}`,"
+            " with `--past STEP` for each compensation that has completed"
+        )
 
 
 class StepFailed(SavedError):

@@ -7,6 +7,7 @@ replay decides the same. This module does no I/O.
 from __future__ import annotations
 
 import itertools
+import shlex
 from abc import abstractmethod
 from collections.abc import Callable, Generator, Iterator, Sequence, Set
 from operator import itemgetter
@@ -42,6 +43,11 @@ class StepsChanged(NotStarted):
 
     def __init__(self, name: str, how: str) -> None:
         super().__init__(f"steps_changed: step {name!r} {how}")
+
+
+def command_to_give(name: str) -> str:
+    """The command that gives the step *name* its result."""
+    return f"`quorate resume ID --result {shlex.quote(name)} JSON`"
 
 
 class Wait:
@@ -215,7 +221,10 @@ class Single(Part):
             except Lost as lost:
                 self.value = self.workflow.placeholder(self.name, lost)
             except Misfit as error:
-                raise StepsChanged(self.name, f"has a saved result that {error}") from None
+                how = f"has a saved result that {error}"
+                if saved.is_given:
+                    how += f". Give it another one: {command_to_give(self.name)}"
+                raise StepsChanged(self.name, how) from None
         else:
             self.error = saved.failure(self.name)
             replay.show_failure(self.error)
@@ -283,9 +292,7 @@ class Signal(Part):
             message = f"no signal {self.signal!r} arrived before step {self._timeout.name!r} ended"
             self.error = SignalTimeout(message)
             replay.record.failures += 1
-            self.error.advise(
-                f"the first step that was undone, or {self._timeout.name!r} if none was"
-            )
+            self.error.advise_after_reaction(self._timeout.name)
             return
         self._read(replay)  # First, because a signal that cannot be decrypted stays unread.
         self.is_settled = True

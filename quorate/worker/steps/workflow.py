@@ -49,7 +49,7 @@ from quorate.worker.steps import conditions, effects, secret_names, submitting
 from quorate.worker.steps.core.replay import Replay
 from quorate.worker.steps.errors import is_saved
 from quorate.worker.steps.interpreter import compensation
-from quorate.worker.steps.kinds import All, First, Part, Patch, Signal, Single
+from quorate.worker.steps.kinds import All, First, Part, Patch, Signal, Single, command_to_give
 from quorate.worker.steps.matching import inputs
 from quorate.worker.steps.matching.branches import Branches
 from quorate.worker.steps.matching.record import OPTIONAL
@@ -163,12 +163,14 @@ class Workflow:
         """What the handler gets from the completed step *name*, whose result is *lost*."""
 
         def stop() -> NoReturn:
+            give = f"give the step that data with {command_to_give(name)}. Or "
+            give *= self.replay.rules.keeps_classes
             mistake = GiveUp(
                 f"the handler uses the result of step {name!r}, which has completed, but its result"
                 f" cannot be restored: {lost.args[1]}. Let the step return only the data that you"
-                " need, such as an id, with a true annotation. To go on, deploy code that does not"
-                " use this result, and resume the workflow. Only if the step's effect may repeat,"
-                f" run it again with `quorate resume ID --from {name!r} --new-keys`"
+                f" need, such as an id, with a true annotation. To go on, {give}deploy code that"
+                " does not use this result, and resume the workflow. Only if the step's effect may"
+                f" repeat, run it again with `quorate resume ID --from {name!r} --new-keys`"
             )
             # Unlike `reject`, this still saves the steps of other branches that have returned.
             with self.lock:

@@ -161,3 +161,21 @@ async def test_a_child_does_not_get_the_id_of_a_hidden_task(teams, guarded):
 
     assert (status, json.loads(text)["steps"][0]["status"]) == (200, "open")
     assert hidden["id"] not in text
+
+
+@pytest.mark.parametrize(("queue", "status"), [("docs", 202), ("billing", 403)])
+async def test_only_its_own_team_settles_a_step_and_the_trail_keeps_no_result(teams, queue, status):
+    queue = f"{queue}.{new_id()}"
+    await teams.do("POST", "/tasks", **TASK | {"queue": queue})
+    worker = await teams.do("POST", "/workers", queues=[queue], slots=1, steps=True)
+    (task,) = (await teams.do("POST", f"/workers/{worker['worker_id']}/lease", steps=True))["tasks"]
+    path, lease = f"/tasks/{task['id']}", {"lease_token": task["lease_token"]}
+    steps = [{"name": "charge#1", "error": "500"}]
+    await teams.do("POST", f"{path}/steps", steps=steps, replay=5, **lease)
+    await teams.do("POST", f"{path}/fail", error="no", retry=False, **lease)
+
+    answer = await teams.ask(teams.docs, "POST", f"{path}/resume", {"results": {"charge": "ch_1"}})
+
+    trail = json.dumps(await teams.do("GET", f"/audit?target={task['id']}"))
+    assert (answer[0], '"results": "(not kept)"' in trail) == (status, status == 202)
+    assert "ch_1" not in trail

@@ -88,7 +88,7 @@ def test_the_advice_of_errors_resumes_with_the_old_keys_and_names_the_rest(shop,
     assert shop.statuses(handles) == ["completed", "failed", "failed"]
     assert len({key for name, key in shop.calls if name == "ship"}) == len(handles)
 
-    (start_over,) = commands_in(done.stderr)
+    _go_past, start_over = commands_in(done.stderr)
     assert run(start_over.replace("STEP", "reserve")).stdout == "2 tasks resumed\n"
     assert shop.statuses(handles) == ["completed", "blocked", "blocked"]
 
@@ -125,7 +125,10 @@ def test_an_id_that_has_compensated_needs_a_step_and_stops_no_other(shop, run):
     done = run(f"quorate resume {undone.id} {other.id}")
 
     assert "finishes that, and does not go forward" in done.stderr
-    assert commands_in(done.stderr) == [f"quorate resume {undone.id} --from STEP --new-keys"]
+    assert commands_in(done.stderr) == [
+        f"quorate resume {undone.id} --from 'ship#1' --past 'refund#1'",
+        f"quorate resume {undone.id} --from STEP --new-keys",
+    ]
     assert shop.statuses(handles) == ["failed", "completed"]
     assert [name for name, _key in shop.calls].count("refund") == 1
 
@@ -267,7 +270,7 @@ def test_each_failed_step_has_its_own_row_group_and_command(shop, run):
     assert ("step pay: street" in rows, "step ship: street" in rows) == (True, True)
     assert [task["id"] for task in BlockingClient().tasks(**wanted)] == [unpaid.id]
     assert re.findall("cause: +(.*)", preview) == ["pay has failed", "ship has failed"]
-    run(commands_in(preview)[1].replace("STEP", "pay"))
+    run(commands_in(preview)[3].replace("STEP", "pay"))
     assert shop.statuses([unpaid, unshipped]) == ["failed", "blocked"]
 
 

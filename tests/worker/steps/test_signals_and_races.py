@@ -110,7 +110,7 @@ def test_an_uncaught_timeout_is_a_dead_letter_that_can_wait_again(quorate_cluste
     handle = started(quorate_cluster, flow)
     quorate_cluster.advance(11)
     assert (handle.status(), handle.task()["attempts"]) == ("failed", 1)
-    assert "or 'timeout:approved#1' if none was" in handle.task()["error"]
+    assert "resume ID --from 'timeout:approved#1'`" in handle.task()["error"]
 
     handle.retry(from_step="timeout:approved#1")
     handle.signal("approved", True)

@@ -12,9 +12,12 @@ from typing import Any
 import msgpack
 
 from quorate.cluster.state_machine.step_values import (
+    ACCEPTED,
     BEGUN_PREFIX,
     CANCEL,
     CLEANUP,
+    GIVEN,
+    KEY_SEPARATOR,
     PATCH_PREFIX,
     SIGNAL_PREFIX,
     TIMER_PREFIX,
@@ -25,7 +28,6 @@ from quorate.worker.steps.errors import INVALID_PREFIX, StepFailed
 
 CACHE_BYTES_MAX = 64 << 20
 _STEP_BYTES = 400  # A step without its outcome.
-KEY_SEPARATOR = "~"  # Follows the id of the key in a keyed digest.
 SUFFIX_SEPARATOR = " "  # Between the digest of a step's inputs and its `Single.suffix`.
 SKIPPED_PREFIX = "skipped:"  # Such a step says that no run needs to wait for the earlier ones.
 
@@ -53,8 +55,8 @@ class Saved:
 
     __slots__ = (
         "_is_packed", "_outcome", "added", "compensates", "failed_attempts", "inputs",
-        "is_backing_off", "kind", "position", "size", "starts_in", "status", "suffix",
-        "unreadable", "unset", "until",
+        "is_accepted", "is_backing_off", "is_given", "kind", "position", "size", "starts_in",
+        "status", "suffix", "unreadable", "unset", "until",
     )  # fmt: skip
 
     def __init__(self, step: Object) -> None:
@@ -63,7 +65,9 @@ class Saved:
         self.added: int = step["added"]
         self.position: int | None = step["position"]
         digest, _, suffix = (step.get("inputs") or "").partition(SUFFIX_SEPARATOR)
-        self.suffix: str = suffix
+        self.suffix: str = suffix.removesuffix(ACCEPTED)
+        self.is_accepted = self.suffix != suffix  # Whether it may get other inputs, once.
+        self.is_given: bool = step.get("code_version") == GIVEN
         self.inputs: str | None = digest or None
         self.compensates: str | None = step.get("compensates")
         self.failed_attempts: int = step.get("failed_attempts", 0)

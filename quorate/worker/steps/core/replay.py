@@ -21,7 +21,7 @@ from quorate.worker.steps.core import saved_results
 from quorate.worker.steps.core.journal import Journal
 from quorate.worker.steps.core.phases import Event, Phases
 from quorate.worker.steps.core.unsaved import Backlog, Unsaved
-from quorate.worker.steps.errors import SavedError
+from quorate.worker.steps.errors import SavedError, StepFailed
 from quorate.worker.steps.kinds import (
     Group,
     Loading,
@@ -220,6 +220,9 @@ class Replay:
         """Start the steps of a wait that `find_end` has left open, if they may start."""
         if not self._may_start or self.matching.conflict():
             return
+        if self.matching.accepted:  # Until now, the old digests could have proved a mix-up.
+            self.backlog.accepted |= self.matching.accepted
+            self.matching.accepted.clear()
         if self.effect is not None:
             self.fail(self.effect)
             return
@@ -382,7 +385,10 @@ class Replay:
     def keep_failures(self) -> None:
         """Note that the handler adds a step, so a plain retry keeps the failures so far."""
         while self.unhandled:
-            self.unhandled.pop().advise("the first step that was undone, or this one if none was")
+            error = self.unhandled.pop()
+            name = error.step if isinstance(error, StepFailed) else ""
+            step = self.matching.made_steps.get(name)
+            error.advise_after_reaction(name, undoes=step is not None and step.undoes)
 
     def refuse(self, step: Part, error: EncryptionError) -> None:
         """Leave the task to another worker. A handler that saw *error* might compensate for it."""

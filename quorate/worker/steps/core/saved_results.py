@@ -27,7 +27,7 @@ from quorate.worker.steps.versions import Rules
 
 Kept = tuple[Any, int]  # A value as the cluster stores it, and its size.
 
-_REASON_CHARACTERS_MAX = 300
+_REASON_BYTES_MAX = 300  # So that a placeholder stays inline, where the cluster can recognise it.
 
 
 def to_save(result: Any, returns: ResultType, owner: Callable[[], str], *, is_secret: bool) -> Kept:
@@ -43,7 +43,8 @@ def to_save(result: Any, returns: ResultType, owner: Callable[[], str], *, is_se
     except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
         is_discreet = isinstance(error, Unsavable | Oversized | Misfit | EncryptionError)
         may_quote = is_discreet or not (is_secret or returns.annotation.is_encrypted)
-        reason = message_of(error)[:_REASON_CHARACTERS_MAX] if may_quote else ""
+        text = message_of(error).encode(errors="replace") if may_quote else b""
+        reason = text[:_REASON_BYTES_MAX].decode(errors="ignore")
         return kept_with_size(step_results.placeholder(result, reason or type(error).__name__))
 
 

@@ -41,6 +41,7 @@ class Backlog:
         self.steps: dict[str, Unsaved] = {}
         self.needless: list[Single] = []  # Sleeps to cancel with the next request.
         self.warnings: list[str] = []
+        self.accepted: dict[str, str] = {}  # See `Matching.accepted`.
         self._journal = journal
 
     def add(self, step: Single, fields: Object, size: int = 0, wait: Wait | None = None) -> None:

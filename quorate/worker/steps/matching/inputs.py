@@ -27,6 +27,7 @@ from typing import Any
 from uuid import UUID
 
 from quorate.client.submissions import Submission
+from quorate.cluster.state_machine.step_values import KEY_SEPARATOR
 from quorate.conversion.annotations import signature_of
 from quorate.conversion.encryption.envelopes import decrypt, is_marked, unmarked
 from quorate.conversion.encryption.keys import Key, first_key
@@ -34,7 +35,6 @@ from quorate.conversion.results import encrypted_parameters
 from quorate.conversion.scrubbing import RunSecrets, remember
 from quorate.worker.context import Context
 from quorate.worker.handler import Handler
-from quorate.worker.steps.core.journal import KEY_SEPARATOR
 from quorate.worker.steps.kinds import Call, Single
 from quorate.worker.steps.plain_data import fields_of, is_unchangeable
 

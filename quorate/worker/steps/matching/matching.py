@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import re
+import shlex
 from collections import defaultdict
 from collections.abc import Callable, Mapping
 from copy import copy
@@ -49,6 +50,7 @@ _OF_CHANGED = (
     ' result is right for any inputs, give the task match_steps="number": in a loop whose items'
     " have changed, that would skip some"
 )
+_ADVISED_MAX = 10  # The steps that the advice to accept inputs names.
 _DIGITS = re.compile(r"\d+")
 _OF_OTHER_INPUTS = (
     "That is harmless if new code has changed its arguments or their fields. If it is in a loop,"
@@ -84,6 +86,8 @@ class Matching:
         # From former names to today's, or to None for a step that is gone.
         self.renamed: Mapping[str, str | None] = lease.get("renamed_steps") or {}
         self.record = Record(journal, self.made_steps, phases)
+        self.accepted: dict[str, str] = {}  # The digests to save for steps that a person accepted.
+        self._changed_steps: list[Single] = []
         self._journal = journal
         self._follows_record = rules.follows_record
         self._checks_inputs = rules.follows_record and self.mode != "number"
@@ -182,8 +186,8 @@ class Matching:
             f"an earlier run began to compensate with the step {first!r}, and this run would go on"
             f" as if it had not. Check that the compensation is whole: its last step, {last!r}, has"
             f" {how}. Then use `quorate resume ID --from STEP --new-keys` with the first step that"
-            f" was undone. If nothing was undone, name {first!r} there, and make that step inside"
-            " `with context.compensating(False):`"
+            " was undone. If nothing was undone, go forward instead, as `quorate resume ID"
+            " --dry-run` shows, and make that step inside `with context.compensating(False):`"
         )
 
     @property
@@ -253,6 +257,7 @@ class Matching:
         """Forget the steps of the run, which has ended."""
         self.made_steps.clear()
         self._mismatches.clear()
+        self._changed_steps.clear()
 
     def _match(self, step: Single) -> None:
         """Give *step* the digest and the name under which it is saved, and note any mismatch."""
@@ -279,21 +284,28 @@ class Matching:
 
     def _compare(self, step: Single, *, has_former_fields: bool) -> None:
         """Note whether *step* has the inputs with which it was saved, or had begun."""
-        saved = self._saved.get(step.name)
+        name = step.name
+        saved = self._saved.get(name)
         if saved is None:
             self._mismatches.append((step, False))
             # The cluster itself decides what becomes of a child that a resume finds changed.
             if step.kind == "function" and self._follows_record:
-                saved = self._saved.get(BEGUN_PREFIX + step.name)
+                saved = self._saved.get(name := BEGUN_PREFIX + name)
+        if saved is not None and saved.is_accepted:
+            self.accepted[name] = step.inputs or ""
         if saved is None or saved.inputs in (None, step.inputs):
             return
-        if step.name in self._saved:
+        if step.name in self._saved or saved.is_accepted:
             self._mismatches.append((step, True))
             self._has_differences = True
+        if saved.is_accepted:
+            return
         # The text of an exception that is not saved may differ, and so may that of a retry.
         has_error = step.is_alert or step.compensates == AFTER_EXCEPTION
         if self._checks_inputs and not (has_error or has_former_fields or step.follows_agent):
-            self.changed = self.changed or self._error_of_changed(step)
+            if len(self._changed_steps) < _ADVISED_MAX:
+                self._changed_steps.append(step)
+                self.changed = self._error_of_changed()
         elif not self.changed:
             self._warn(
                 f"a replay gave the step {base_of(step.name)!r} other inputs than it was saved"
@@ -301,14 +313,21 @@ class Matching:
                 ' the like differs, the option match_steps="number" ends the check'
             )
 
-    def _error_of_changed(self, step: Single) -> StepsChanged:
+    def _error_of_changed(self) -> StepsChanged:
+        step = self._changed_steps[0]
         call, is_secret = step.given or step.call, step.key_id is not None
         listed = given.listed(call, step.resource_ids(), is_secret=is_secret)
-        how = f"has other inputs than it was saved with; they are now ({listed}). {_OF_CHANGED}"
+        options = "".join(f" --accept {shlex.quote(one.name)}" for one in self._changed_steps)
+        how = (
+            f"has other inputs than it was saved with; they are now ({listed}). If it is still the"
+            " same work, such as for the same customer with a new address, accept them:"
+            f" `quorate resume ID{options}`. {_OF_CHANGED}"
+        )
         if step.name not in self._saved:
             how += (
-                ". Its earlier attempts may have had their effect. If you know that they had none,"
-                f" use `quorate resume ID --from {base_of(step.name)!r} --new-keys`"
+                ". Its earlier attempts may have had their effect. If they had, add"
+                f" `--result {shlex.quote(step.name)} JSON` to that command. If you know that they"
+                f" had none, use `quorate resume ID --from {base_of(step.name)!r} --new-keys`"
             )
         return StepsChanged(step.name, how)
 
@@ -488,8 +507,10 @@ class Matching:
     @cached_property
     def _by_family(self) -> dict[tuple[str, str | None], list[str]]:
         by_family = defaultdict(list)
-        for name, saved in self._saved.items():
-            by_family[_family_of(name), saved.inputs].append(name)
+        for key, saved in self._saved.items():
+            name = key.removeprefix(BEGUN_PREFIX) if self._follows_record else key
+            if name == key or name not in self._saved:  # A trace stands for its step.
+                by_family[_family_of(name), saved.inputs].append(name)
         return by_family
 
     def _compensations(self) -> dict[str, None]:

@@ -173,8 +173,8 @@ class Saver:
     @property
     def is_busy(self) -> bool:
         """Whether a request is needed or in flight. A long poll does not count."""
-        has_unsent = bool(self._backlog.steps or self._backlog.warnings) or self._must_extend
-        return has_unsent or self._request is not None or self.must_read
+        has_unsent = self._backlog.steps or self._backlog.warnings or self._backlog.accepted
+        return bool(has_unsent) or self._must_extend or self._request is not None or self.must_read
 
     def send(self, must_poll: Callable[[], bool]) -> None:
         """Start the next request, if one is needed and none is in flight."""
@@ -221,7 +221,7 @@ class Saver:
         cursor = self._replay.journal.cursor
         must_extend, self._must_extend = self._must_extend, False
         has_warnings = self._backlog.warnings and self._replay.rules.is_versioned
-        if not (batch or must_extend or has_warnings):
+        if not (batch or must_extend or has_warnings or self._backlog.accepted):
             self._take_newer_fields()  # The first version only logs its warnings.
             return _Exchange(self._link, ("steps", {"cursor": cursor}, {}), on_end)
         steps, has_children = [], False
@@ -255,6 +255,8 @@ class Saver:
                 log.warning(
                     "task %s of type %s: %s", self._context.task_id, self._context.type, text
                 )
+        if self._backlog.accepted:
+            fields["accepted"], self._backlog.accepted = self._backlog.accepted, {}
         # The time that must not count towards the task's timeout.
         stay_seconds = self._stay.seconds_left if self._stay.until else 0
         if seconds := max(self._untimed_seconds(), stay_seconds):

@@ -2,7 +2,9 @@
 
 Until the first resume, some functions raise after their effect. The bank answers a key that it has
 declined with the same error. Customers cancel, and backups are restored. The clerk asks the bank
-only where a warning or the manual says so. The real commands run in threads of this process.
+only where a warning or the manual says so. The bank forgets the key of a charge whose result the
+clerk has given. Customers move, and queries change their order. The real commands run in threads
+of this process.
 """
 
 from __future__ import annotations
@@ -36,8 +38,14 @@ _COMMANDS = {
 _ADVICE = re.compile(
     r"quorate (resume (?!ID|CHILD)(?:[-\w #:']|\.\w)+?)(?= \(|`|\. |$)", re.MULTILINE
 )
-_WHIMS = ("id", "id", "filter", "forward", "delete", "back up", "restore")
+_WHIMS = ("id", "id", "filter", "forward", "delete", "back up", "restore", "result", "past")
+_CHARGES = ("do", "child", "addressed", "listed", "payout")
 _printed = ContextVar("printed")
+
+
+def _justified(text):
+    """The commands that *text* advises. The clerk knows that only flags undo nothing."""
+    return [each for each in _ADVICE.findall(text) if not re.search("--past (?!'?flag)", each)]
 
 
 class _Screen(io.TextIOBase):
@@ -78,9 +86,13 @@ class BillingTrials(Trials):
 class Clerk(Operator):
     def __init__(self, *given):
         super().__init__(*given)
-        self._backup = None  # How many calls had been made, whether it was cancelled, its parts.
+        self._backup = None  # How many calls had been made, what else had happened, its parts.
         self._forgotten = 0  # The bank has forgotten the declines among this many calls.
         self._patience_seconds = None
+        self.address = "the first address"
+        self.reversed = set()  # The loops whose queries have changed their order.
+        self._rejected = set()  # The tasks whose rejection the clerk is looking at.
+        self._forced = set()  # The loops whose mix-up the clerk has tried to accept.
 
     def child_handler(self, handler, _label):
         return handler
@@ -99,6 +111,7 @@ class Clerk(Operator):
         status = await self._await_end(patience_seconds)
         for whim in self.plan.mends:
             if status in ("failed", "cancelled"):
+                self._change_world()
                 await self._indulge(whim)
                 status = await self._await_end(patience_seconds)
         status = await self._mend(status)
@@ -113,7 +126,8 @@ class Clerk(Operator):
 
     def _has_refunded(self, task_id, since=0):
         """Whether the bank has booked a refund of this task or a descendant."""
-        refunds = [e for e in self.ledger.calls[since:] if e.has_effect and e.work.undoes]
+        calls = (each for each in self.ledger.calls[since:] if each.has_effect)
+        refunds = [each for each in calls if each.work.undoes not in (None, billing.NOTHING)]
         return any(task_id in lineage(self.ledger, each.run.task_id) for each in refunds)
 
     def _uncompleted(self):
@@ -143,23 +157,52 @@ class Clerk(Operator):
             await self._type(f"cancel {self._dice.choice([self.task_id, by_filter])}")
             self.ledger.is_cancelled, self.ledger.cancelled_after = True, len(self.ledger.endings)
         # A child that runs from its start has its first keys, which a refund has used up.
-        elif whim == "delete" and some != self.task_id and not self._has_refunded(some):
+        elif whim == "delete" and some != self.task_id and self._may_run_again(some):
             await self._type(f"delete {some}")
             self._signals.clear()
+        elif whim in ("result", "past"):
+            await self._settle_unasked(whim, some)
         elif whim == "back up":
             await self._keep_backup()
         elif whim == "restore":
             await self._restore()
 
+    def _may_run_again(self, task_id):
+        given = (
+            each.run.task_id for each in self.ledger.calls if each.key in self.ledger.forgotten
+        )
+        has_given = any(task_id in lineage(self.ledger, each) for each in given)
+        return not (has_given or self._has_refunded(task_id))
+
+    async def _settle_unasked(self, whim, task_id):
+        """Here the clerk overlooks completed refunds, for which Quorate must refuse."""
+        steps = await self._client.steps(task_id)
+        failed = [each["name"] for each in steps if each["status"] == "failed"]
+        flags = [e["name"] for e in steps if e["name"].startswith("flag") and e["result"]]
+        if whim == "result":
+            await self._give_results(task_id, minds_refunds=False)
+        elif failed and flags:
+            start = self._dice.choice(["", f"--from {failed[0]}"])
+            await self._obey(f"resume {task_id} {start} --past {' --past '.join(flags)}")
+
+    def _change_world(self):
+        if self._dice.random() < 0.3:
+            self.address += ", and another one"
+        if self._dice.random() < 0.3:
+            labels = (each.work.label for each in self.ledger.calls)
+            self.reversed ^= {label.split()[0] for label in labels if label.startswith("listed")}
+
     async def _keep_backup(self):
-        self._backup = len(self.ledger.calls), self._is_cancelled, await self._back_up()
+        known = self._is_cancelled, len(self.ledger.forgotten)
+        self._backup = len(self.ledger.calls), known, await self._back_up()
 
     async def _restore(self):
-        """As the manual says, first look up whether it was undone or cancelled since the backup."""
+        """As the manual says, first look up whether it was undone, cancelled or settled since."""
         if self._backup is None:
             await self._keep_backup()
-        calls, was_cancelled, parts = self._backup
-        if self._has_refunded(self.task_id, calls) or was_cancelled != self._is_cancelled:
+        calls, known, parts = self._backup
+        is_outdated = known != (self._is_cancelled, len(self.ledger.forgotten))
+        if is_outdated or self._has_refunded(self.task_id, calls):
             return
         await self._delete_and_resubmit(parts, self._patience_seconds)
         self._signals.clear()
@@ -176,23 +219,84 @@ class Clerk(Operator):
     # What Quorate advises.
 
     async def _mend(self, status):
-        """Take the next advice if the same error comes back, and otherwise begin again."""
+        """Take the next advice if an earlier error comes back, and otherwise begin again."""
         endings = self.ledger.endings
         for _ in range(ROUNDS_MAX):
             if status != "failed":
                 break
+            self._change_world()
+            some = self._dice.choice(list(self._uncompleted()))
+            if self._dice.random() < 0.5 and await self._give_results(some):
+                status = await self._await_end(self._patience_seconds)
+                continue
             async with aclosing(self._advice()) as commands:
                 async for command in commands:
                     await self._obey(command)
                     status = await self._await_end(self._patience_seconds)
-                    if status != "failed" or endings[-1].error != endings[-2].error:
+                    if status != "failed" or endings[-1].error not in [
+                        e.error for e in endings[:-1]
+                    ]:
                         break
-        return status
+        return await self._finish_children() if status == "cancelled" else status
+
+    async def _finish_children(self):
+        """A workflow that had reacted to a child's failure ends, although that owes a refund."""
+        for task_id, status in reversed(self._uncompleted().items()):
+            if status == "failed":
+                await self._type(f"resume {task_id}")
+                await self._await_end(self._patience_seconds)
+        return self.ledger.endings[-1].status
+
+    async def _give_results(self, task_id, *, minds_refunds=True):
+        """Give the failed charges their results, if the bank has them. Returns whether it has."""
+        booked = {e.work.label: e.key for e in self.ledger.calls if e.has_effect}
+        customers = billing.books(self.ledger)[0] if minds_refunds else booked
+        keys = {}
+        for step in await self._client.steps(task_id):
+            label = re.search(r"<(.*?)>", step["error"] or "")
+            is_charge = not step.get("compensates") and step["name"].startswith(_CHARGES)
+            if label and is_charge and label[1] in customers:
+                keys[step["name"]] = booked[label[1]]
+        if not keys:
+            return False
+        options = " ".join(f"--result {shlex.quote(name)} '\"given\"'" for name in keys)
+        calls, said = len(self.ledger.calls), await self._obey(f"resume {task_id} {options}")
+        for advised in _justified(said)[:1] if minds_refunds and "go forward too" in said else ():
+            said = await self._obey(f"{advised.partition(' --result')[0]} {options}")
+        if has_given := "get their results" in said and "(not_retryable)" not in said:
+            self.ledger.forgotten |= dict.fromkeys(keys.values(), calls)
+            self._counts["clerk: results that were taken"] += len(keys)
+        return has_given
+
+    def on_mix_up(self, lease_token, error):
+        if "--accept" not in error and "order has changed" not in error:
+            super().on_mix_up(lease_token, error)
+            return
+        self.ledger.lines.append(f"worker: refuses {lease_token}: {error}")
+        task_id = next(each.task_id for each in self.ledger.runs if each.number == lease_token)
+        if task_id not in self._rejected:
+            self._rejected.add(task_id)
+            self._start(self._mend_inputs(task_id, error))
+
+    async def _mend_inputs(self, task_id, error):
+        """Accept a new address. Mend a query, but first try to accept a mix-up that is proved."""
+        loop = re.search(r"step '(listed\d+)#|--accept '(listed\d+)#", error)
+        loop = loop and (loop[1] or loop[2])
+        if loop and (loop in self._forced or "order has changed" not in error):
+            self.reversed ^= {loop}
+        else:
+            self._forced.add(loop)
+            advised = re.search(r"`quorate resume ID (--accept .*?)`", error)
+            options = f"--accept {loop}#1 --accept {loop}#2" if loop else advised[1]
+            self._counts["clerk: tries to accept a mix-up" if loop else "clerk: --accept"] += 1
+            while "is processing" in await self._type(f"resume {task_id} {options}"):
+                pass
+        self._rejected.remove(task_id)
 
     async def _relent(self):
         """The customer wants the work after all. Return whether the advice for that was taken."""
         cancelled_after, self.ledger.cancelled_after = self.ledger.cancelled_after, None
-        for command in _ADVICE.findall(await self._type(f"resume {self.task_id}"))[:1]:
+        for command in _justified(await self._type(f"resume {self.task_id}"))[:1]:
             await self._obey(command)
         if await self._handle.status() == "cancelled":
             self.ledger.cancelled_after = cancelled_after
@@ -204,24 +308,45 @@ class Clerk(Operator):
         some = self._dice.choice(failed)
         source = self._dice.choice([None, f"retry {some} --dry-run"])
         said = await self._type(source) if source else self.ledger.endings[-1].error
-        for command in _ADVICE.findall(said)[:1]:
+        for command in _justified(said)[:1]:
             yield command
         for command in await self._commands_for_rows():
             yield command
-        for command in _ADVICE.findall(self.ledger.endings[-1].error):
+        for command in _justified(self.ledger.endings[-1].error):
             yield command
         yield f"resume {self.task_id}"
         for task_id in self._uncompleted():
-            for command in _ADVICE.findall(await self._type(f"resume {task_id} --dry-run")):
+            for command in _justified(await self._type(f"resume {task_id} --dry-run")):
                 if "--alone" not in command:
                     yield command
+        for task_id in failed:
+            if options := await self._results_of_children(task_id):
+                yield f"resume {task_id} {options}"
         # The guide's paragraph on a provider that has stored the error.
         for task_id in reversed(failed):
             if step := await self._declined_last_step(task_id):
                 yield f"resume {task_id} --from {step} --new-keys"
+        if self._is_cancelled and await self._has_only_failed_flags():
+            yield f"cancel {self.task_id} --force"
         self._counts["clerk: asks the bank to forget its declines"] += 1
         self._forgotten = len(self.ledger.calls)
         yield f"resume {self.task_id}"
+
+    async def _results_of_children(self, task_id):
+        """The preview warns of each child that has completed alone."""
+        preview = await self._type(f"resume {task_id} --dry-run")
+        if not (names := re.findall(r"completed +stay +([^/\s]+)$", preview, re.MULTILINE)):
+            return ""
+        flags = [e["name"] for e in await self._client.steps(task_id) if e["result"]]
+        flags = [name for name in flags if name.startswith("flag")]
+        return " ".join([*(f"--result {e} null" for e in names), *(f"--past {e}" for e in flags)])
+
+    async def _has_only_failed_flags(self):
+        """A refund has followed such a flag, so no resume sends it again. Nothing else is owed."""
+        steps = [each for each in await self._handle.steps() if each.get("compensates")]
+        failed = [each["name"] for each in steps if each["status"] != "completed"]
+        is_over = "run again" not in await self._type(f"resume {self.task_id} --dry-run")
+        return failed and is_over and all(name.startswith("flag") for name in failed)
 
     async def _commands_for_rows(self):
         """What `quorate errors` advises for each row of its two tables."""
@@ -235,10 +360,12 @@ class Clerk(Operator):
         ]
 
     async def _declined_last_step(self, task_id):
-        """A later step, saved or not, would get a new key too, so there must be none."""
+        """A later step, saved or not, would get a new key too, so there must be only flags."""
         calls = [each for each in self.ledger.calls if each.run.task_id == task_id]
+        calls = [each for each in calls if each.work.undoes != billing.NOTHING]
         with suppress(TaskUnknown):
             steps = [e for e in await self._client.steps(task_id) if "#" in e["name"]]
+            steps = [each for each in steps if "flag" not in each["name"]]
             last = max(steps, key=lambda each: each["added"], default={})
             is_declined = calls and calls[-1].ending == "refusal" and not calls[-1].run.is_child
             if is_declined and f"<{calls[-1].work.label}>" in (last.get("error") or ""):
@@ -263,15 +390,16 @@ class Clerk(Operator):
             said = await self._type(f"{command} --dry-run")
             is_undone = "MAY HAVE HAD ITS EFFECT" in said and self._has_refunded(task_id)
             if is_undone or ("WAS CANCELLED" in said and self._is_cancelled):
-                return
+                return ""
             # Nobody sends a signal twice, so the signals still hold.
             command += " --signals keep" * ("--signals keep" in said)
-        for option in re.findall(r"--(?:new-keys|from|alone|signals)", command):
+        for option in re.findall(r"--(?:new-keys|from|alone|signals|past|result)", command):
             self._counts[f"clerk: {option}"] += 1
         said = await self._type(command)
-        if "(not_retryable)" in said and "--from" not in command:
-            for further in _ADVICE.findall(said)[:1]:
+        if "(not_retryable)" in said and not re.search("--from|--result|--past", command):
+            for further in _justified(said)[:1]:
                 await self._obey(further)
+        return said
 
     async def _type(self, command):
         name, *arguments = [*shlex.split(command), "--url", self._cluster.url]

@@ -2,7 +2,8 @@
 
 Each function and each child without steps charges one customer, which is its label. The last step
 of a compensation refunds all charges of its saga. The whole run is a saga too, which only a
-cancel undoes. Its *pivot* is the end of that saga. This module imports nothing from Quorate.
+cancel undoes. Its *pivot* is the end of that saga. A *flag* is a compensation that undoes
+nothing. This module imports nothing from Quorate.
 """
 
 from __future__ import annotations
@@ -18,12 +19,35 @@ KINDS = frozenset({
     "function", "flaky", "failing", "lost_answer", "child", "sleep", "signal", "all", "piece",
     "fan_out", "saga", "gather", "task_group",
 })  # fmt: skip
+OF_SETTLING = {"flagged": 6, "addressed": 4, "listed": 3}
+NOTHING = "nothing"  # What a flag undoes.
 
 
 class BillingWriter(TreeWriter):
     """A retry from a step repeats all later steps, so no saga shares its task with a branch."""
 
     _branching = frozenset()  # The levels of the tasks that are inside a branch here.
+
+    def _nested(self, scope):
+        return super()._nested(scope) | OF_SETTLING
+
+    def flagged(self, scope):
+        flag = self._wait(self._function(scope, f', undoes="{NOTHING}"', "flag"))
+        return [*under("try:", self._risky(scope)), *under("except Exception:", [flag, "raise"])]
+
+    def addressed(self, scope):
+        """A step whose inputs change when the customer moves."""
+        name, label = self._place(scope, "addressed")
+        options = self.dice.choice(["", "", ", loses_answers=True"]) + scope.options
+        step = f"context.step({name}, run.send, {label}, run.address(){options})"
+        return [self._wait((label, step)), *self.failing(scope)]
+
+    def listed(self, scope):
+        """A loop whose order changes with a query."""
+        name = self._new("listed")
+        label, options = f'f"{name} {{each}}"', f', refusals=int(each == "b"){scope.options}'
+        step = f'context.step("{name}", run.plain_work, {label}{options})'
+        return under(f'for each in run.customers("{name}"):', [self._wait((label, step))])
 
     def failing(self, scope):
         return [self._wait(self._function(scope, ", refusals=1"))]
@@ -66,26 +90,33 @@ class BillingWriter(TreeWriter):
 def generate(seed, kinds):
     dice = random.Random(f"billing {seed}")
     is_async = dice.random() > 0.15
-    writer = BillingWriter(dice, KINDS & kinds, "patched", is_async=is_async)
+    writer = BillingWriter(dice, KINDS & kinds | set(OF_SETTLING), "patched", is_async=is_async)
     body = under(f"{'async ' * is_async}def handler(context, run, items):", writer.whole_run())
     sources = {"patched": "\n".join([*writer.pieces, *body])}
     return Program(seed, "async" if is_async else "plain", sources, frozenset(writer.used))
 
 
-def violations(ledger):
-    """Each customer has exactly one charge, net of refunds, or none after a cancel in time."""
-    keys, charges = set(), {}
-    for call in ledger.calls:
-        if not call.has_effect or call.key in keys:
+def books(ledger):
+    """The charges that no refund has undone, by customer, and the customers that got a second."""
+    keys, charges, twice = set(), {}, []
+    for number, call in enumerate(ledger.calls):
+        key = call.key, number >= ledger.forgotten.get(call.key, 0)
+        if not call.has_effect or key in keys:
             continue
-        keys.add(call.key)
+        keys.add(key)
         work = call.work
         if work.undoes is None:
-            if work.label in charges:
-                yield "charged twice", work.label
+            twice += [work.label] * (work.label in charges)
             charges[work.label] = work
         elif not work.left:
             charges = {n: e for n, e in charges.items() if work.undoes not in ("run", *e.inside)}
+    return charges, twice
+
+
+def violations(ledger):
+    """Each customer has exactly one charge, net of refunds, or none after a cancel in time."""
+    charges, twice = books(ledger)
+    yield from (("charged twice", customer) for customer in twice)
     ending = ledger.endings[-1]
     last_runs = {run.task_id: run for run in ledger.runs}
     root = last_runs[ledger.runs[0].task_id]
@@ -102,7 +133,8 @@ def violations(ledger):
 def _after_cancel(ending, charges, root, last_runs):
     """A handler that has compensated for a failure raises that failure, and never the cancel."""
     committed = {saga for run in last_runs for saga in run.committed}
-    has_raised_failure = root.ending == "failed" and any("undo_" in each for each in root.awaited)
+    has_reacted = any("undo_" in each or each.startswith("flag") for each in root.awaited)
+    has_raised_failure = root.ending == "failed" and has_reacted
     for customer, work in charges.items():
         if not (has_raised_failure and committed.issuperset(work.inside)):
             yield "charged after a cancel", customer

@@ -128,6 +128,7 @@ class Ledger:
     erased: dict[str, int] = field(default_factory=dict)  # By piece: the retries before that.
     bad_advice: list[str] = field(default_factory=list)  # The refusals of what was advised.
     verdicts: list[tuple[str, str]] = field(default_factory=list)  # Of a billing run's audits.
+    forgotten: dict[str, int] = field(default_factory=dict)  # By key: the calls before that.
     lines: list[str] = field(default_factory=list)  # All events in their order, for people.
 
 

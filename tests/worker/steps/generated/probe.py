@@ -269,6 +269,15 @@ class Probe:
             request.result()
         return self._end(call)
 
+    def send(self, label, _address, **options) -> str:
+        return self.plain_work(label, **options)
+
+    def address(self):
+        return self._user.address
+
+    def customers(self, statement):
+        return "ba" if statement in self._user.reversed else "ab"
+
     def _begin(self, work):
         run, context = self._run, self._context
         key = context.task_id if run.is_child else context.step_key

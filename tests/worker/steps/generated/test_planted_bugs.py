@@ -6,11 +6,14 @@ import pytest
 
 from quorate.cluster.state_machine.operations import ancestors
 from quorate.cluster.state_machine.tasks import (
+    compensations,
     erased_children,
     reopening,
+    settling,
     step_losses,
     step_pages,
     step_retries,
+    steps,
 )
 from quorate.cluster.state_machine.workflows import resuming
 from quorate.worker import handler
@@ -241,3 +244,49 @@ def test_the_bank_notices_a_failure_that_hides_a_cancel(monkeypatch):
     report = run_trials(settings, kind=BillingTrials)
 
     assert "charged after a cancel" in report.violations, report.text()
+
+
+def pass_all(real, task, past=()):
+    """Whoever names one compensation goes past all."""
+    return real(task, compensations._completed(task) if past else past)
+
+
+def run_accepted_again(real, state, task, settlement, content_type):
+    steps.discard(state, task, settlement.accepted)
+    step_retries.renew_keys_of(state, task, task.run.steps, [e.name for e in settlement.accepted])
+    real(state, task, settlement, content_type)
+
+
+def accept_mix_up(real, matching):
+    return None if any(each.is_accepted for each in matching._saved.values()) else real(matching)
+
+
+def take_back_all_failures(real, state, task, _passed):
+    """Going past a flag also forgets the compensations before it."""
+    real(state, task, compensations._completed(task))
+
+
+# For each rule: the patch that switches it off, and what goes wrong.
+RULES_OF_SETTLING = {
+    "a given step does not run": ((settling, "_give", returning(None)), "charged twice"),
+    "each compensation is named": ((compensations, "_undone", pass_all), "not charged"),
+    "only the last steps are taken back": (
+        (settling, "take_back", take_back_all_failures), "not charged",
+    ),
+    "an accepted step keeps its result": (
+        (settling, "carry_out", run_accepted_again), "charged twice",
+    ),
+    "a mix-up is not accepted": ((Matching, "mix_up", accept_mix_up), "charged twice"),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("rule", RULES_OF_SETTLING)
+def test_the_bank_notices_a_missing_rule_of_settling(monkeypatch, rule):
+    bug, expected = RULES_OF_SETTLING[rule]
+    plant(monkeypatch, *bug)
+    kinds = frozenset({"saga", "failing", "lost_answer"})
+    settings = Settings(seed=SEED, workflows=600, kinds=kinds, patience_seconds=10, until=expected)
+
+    report = run_trials(settings, kind=BillingTrials)
+
+    assert expected in report.violations, report.text()

@@ -44,6 +44,14 @@ _TESTS, _RECORDED_TESTS = "tests.worker.", "tests.node.worker."
 # The advice in errors is no behaviour. These patterns lead to the recorded words.
 _RECORDED_ADVICE = {
     " --new-keys": "",
+    r"\. If nothing was undone, that could [^`]*`quorate resume ID --from ('timeout:[^']+')`"
+    "[^.]*? has completed": r", or \1 if none was",
+    r"\. (If nothing was undone, that could|To try this compensation) .*? that has completed": (
+        ", or this one if none was"
+    ),
+    r"(with the step ('[^']+'), and this run .*?)go forward instead, as .*? shows": (
+        r"\1name \2 there"
+    ),
     r'the option (match_steps=\\*"[a-z]+\\*")': r"@task(\1)",
     r'give the task (match_steps=\\*"[a-z]+\\*")': r"write @task(\1)",
     "To start over, use `quorate resume ID --from STEP` with": (
