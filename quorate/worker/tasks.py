@@ -237,8 +237,7 @@ def task(
         keep_thread: reuse a thread even if a run has left thread-local state on it, as a compiled
             model does. Later runs of the same type and tenant then see that state.
         match_steps: by default, a replay matches the steps of one name by number, and stops if
-            their inputs prove a mix-up. This makes it go by the "inputs" alone, or by the "number"
-            alone.
+            their inputs differ. This makes it go by the "inputs" alone, or by the "number" alone.
         former_names: other task types that the handler also runs.
         renamed_steps: maps the former names of its steps to today's, so that a replay finds what
             earlier code has saved.

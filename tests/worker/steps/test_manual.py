@@ -57,6 +57,7 @@ def page(monkeypatch):
         return recording("ship")()
 
     names = ("reserve", "release", "ask_manager", "remind", "alert", "print_label", "payment_page")
+    names += ("has", "tracking")
     service = SimpleNamespace(charge=charge, stream=stream, **{n: recording(n) for n in names})
     service.ship, service.Declined = ship, ValueError
     service.refund = service.void = service.recall = lambda _order_id: None
@@ -233,6 +234,23 @@ def test_the_example_of_a_rule_completes(
 
     assert handle.result(timeout=30) == result
     assert (page.calls, handle.task()["warnings"]) == (calls.split(), [])
+
+
+@pytest.mark.parametrize(
+    ("name", "argument", "result", "calls"),
+    [
+        ("pack", ["tea"], ["tea", "gift"], ""),
+        ("deliver", 7, None, "has ship"),
+        ("debit", 7, None, ""),
+        ("hold_for_a_day", 7, None, "release"),
+        ("ship_and_pay_out", 7, None, "ship"),
+        ("inform", 7, None, "tracking"),
+        ("sell", 7, None, ""),
+    ],
+)
+async def test_an_example_of_the_reference_runs(page, *, name, argument, result, calls):
+    assert await getattr(page, name)(page.Context(), argument) == result
+    assert page.calls == calls.split()
 
 
 @pytest.mark.slow
