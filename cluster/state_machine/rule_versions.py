@@ -378,3 +378,5 @@ LATE_STEPS_FROM: Final = 12
 LONGER_TIMEOUTS_FROM: Final = 12
 # `RunNow` also ends a delay (`tasks/running_now.py`).
 ENDED_DELAYS_FROM: Final = 12
+# A resume by filters leaves out the tasks that were overtaken (`operations/overtaking.py`).
+OVERTAKEN_FROM: Final = 12

@@ -98,8 +98,9 @@ async function chooseQueue(action, filter) {
 	for (const { name, depth } of (await readAll("queues")).queues) {
 		if (!may("operate", name) || depth[filter.status] === 0) continue;
 		try {
-			const { matching, reach, compensated } = await dryRun(action, { ...filter, queue: name });
-			if (matching || reach || compensated) options[name] = `${name}: ${counted(matching, "task")}`;
+			const plan = await dryRun(action, { ...filter, queue: name });
+			if (plan.matching || plan.reach || plan.compensated || plan.overtaken)
+				options[name] = `${name}: ${counted(plan.matching, "task")}`;
 		} catch (problem) {
 			if (problem.status !== 403) throw problem;
 			options[name] = `${name}: refused`; // Choosing it shows the reason.
@@ -224,7 +225,7 @@ const combine = (all) => ({
 	done: all.reduce((count, { done }) => count + done, 0),
 });
 
-function remarks({ kind, cut_short, skipped, compensated, unfinished, hidden }) {
+function remarks({ kind, cut_short, skipped, compensated, overtaken, unfinished, hidden }) {
 	const left =
 		kind === "resume"
 			? ["task that cannot go on is", "tasks that cannot go on are"]
@@ -234,6 +235,7 @@ function remarks({ kind, cut_short, skipped, compensated, unfinished, hidden }) 
 		skipped && ` ${counted(skipped, ...left)} left.`,
 		compensated &&
 			` ${counted(compensated, "workflow has compensated, and is", "workflows have compensated, and are")} left.`,
+		overtaken && ` ${counted(overtaken, "overtaken task is", "overtaken tasks are")} left.`,
 		unfinished &&
 			` ${counted(unfinished, "child is deleted once it has", "children are deleted once they have")} ended.`,
 		hidden && ` ${counted(hidden, "child stays", "children stay")} in other queues.`,

@@ -59,7 +59,7 @@ async function refused(id, problem) {
  */
 export async function confirmResume(preview, scope, options = {}) {
 	const plan = await preview(options);
-	if (scope.isMany && !plan.matching && !plan.groups.length && !plan.reason) {
+	if (scope.isMany && !plan.matching && !plan.groups.length && !plan.reason && !plan.overtaken) {
 		notify(sentence(plan.summary));
 		return null;
 	}
@@ -98,6 +98,8 @@ const describe = (plan, options, isMany, offer) => [
 	!isMany && line("Children", plan.children?.map(describeChild), LISTED_MAX),
 	dependantsLine(plan.dependants),
 	plan.reason && paragraph(`Left out, for example: ${plan.reason}`),
+	plan.overtaken > 0 && offer("Take the overtaken tasks too…", () => ({ overtaken: true })),
+	options.overtaken && paragraph("Overtaken tasks run too, and may write old data over new."),
 	plan.signals_advice && [
 		paragraph(plan.signals_advice),
 		offer("Keep the signals…", () => ({ signals: "keep" })),

@@ -194,12 +194,12 @@ async def _act(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
     if command.action is OperationKind.DELETE:
         command = replace(command, descendants_in=deletable_queues())
     if command.over_ms:
-        total, _ = await _count_matches(call.service, command)
+        total, _ = await count_matches(call.service, command)
         command = replace(command, total=total)
     return await start_operation(call, command)
 
 
-async def _count_matches(service: Service, command: ActOnTasks) -> tuple[int, Mapping[str, str]]:
+async def count_matches(service: Service, command: ActOnTasks) -> tuple[int, Mapping[str, str]]:
     """How many tasks match, and the headers of that read."""
     query = CountTasks(command.action, command.filter, lost=service.replica.reads.lost)
     until = end_of_search()
@@ -213,7 +213,7 @@ async def _count_matches(service: Service, command: ActOnTasks) -> tuple[int, Ma
 
 
 async def _dry_run(service: Service, command: ActOnTasks) -> Reply[types.Matching]:
-    matching, headers = await _count_matches(service, command)
+    matching, headers = await count_matches(service, command)
     response: types.Matching = {"matching": matching}
     is_deletion = command.action is OperationKind.DELETE  # It also counts what it skips.
     if is_deletion or (

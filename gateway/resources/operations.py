@@ -104,6 +104,8 @@ def _serialize_operation(view: OperationView) -> types.Operation:
         operation["skipped"] = view.skipped
     if view.compensated:
         operation["compensated"] = view.compensated
+    if view.overtaken:
+        operation["overtaken"] = view.overtaken
     if view.over_ms:
         operation["over"] = field_types.number(view.over_ms)
     if view.children:

@@ -12,6 +12,7 @@ from dataclasses import replace
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations import resumes
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
+from quorate.cluster.state_machine.rule_versions import SAFE_RESUME_FROM
 from quorate.cluster.state_machine.searches.resume_preview import (
     NAMES_MAX,
     Candidate,
@@ -22,6 +23,7 @@ from quorate.cluster.state_machine.searches.resume_preview import (
 )
 from quorate.cluster.state_machine.tasks.commands import Retry
 from quorate.gateway.resources import settling
+from quorate.gateway.resources.bulk_actions import count_matches
 from quorate.gateway.resources.search_steps import end_of_search, next_step
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.outcomes import or_404
@@ -33,6 +35,7 @@ from quorate.runtime.wording import format_count
 GROUPS_MAX = 20
 CHILDREN_MAX = 1_000
 EXCLUDED_MAX = 10_000  # The command and its operation list these workflows.
+EXAMINED_MAX = 20_000  # Where it may, a survey only counts the further tasks.
 _IDS_MAX = 100
 _DAY_MS = 86_400_000
 
@@ -86,6 +89,10 @@ _LEFT_OUT = {
         "have not compensated in that way, and are",
     ),
     "unfinished": ("has not completed that step, and is", "have not completed that step, and are"),
+    "overtaken": (
+        "was overtaken by a later task of its ordering key, and is",
+        "were overtaken by later tasks of their ordering keys, and are",
+    ),
     "overlapping": (
         "would overlap with another run of its schedule, and is",
         "would overlap with other runs of their schedules, and are",
@@ -146,6 +153,7 @@ class Survey:
         self.excluded: dict[str, int] = {}  # Task id -> number: see `exclude`.
         self.is_encrypted = False  # See `Settled`.
         self.arrival = 0  # For `ActOnTasks.ended_by`.
+        self.unexamined = 0  # How many more tasks match.
         self._retry, self._is_of_cancelled = retry, is_of_cancelled
         self._parents: set[str] = set()  # The ids of resumed tasks that have children.
         self._counts = Counter[str | None]()  # By `Candidate.left_out`; None means resumed.
@@ -204,8 +212,9 @@ class Survey:
         children = sorted(self._children, key=lambda child: child.action == "resume")
         return {
             "summary": "; ".join(self._summary()),
-            "matching": self._counts[None],
+            "matching": self._counts[None] + self.unexamined,
             "compensated": self._counts["compensated"],
+            "overtaken": self._counts["overtaken"],
             "skipped": self._counts["skipped"],
             "reason": self._reason,
             "warning": " ".join([*self._warnings, *age]) or None,
@@ -243,7 +252,10 @@ class Survey:
     def _summary(self) -> Iterator[str]:
         step = self._retry.from_step
         start = "" if step is None else f" from {step!r}"
-        yield f"{format_count(self._counts[None], 'task')} would be resumed{start}"
+        tasks = format_count(self._counts[None] + self.unexamined, "task")
+        yield f"{'up to ' * bool(self.unexamined)}{tasks} would be resumed{start}"
+        if self.unexamined:
+            yield f"this preview has not examined the newest {self.unexamined:,}"
         children = Counter((child.status, child.action) for child in self._children)
         for (status, action), count in children.items():
             word, (one, many) = "missing" if status == "gone" else status, _ACTIONS[action]
@@ -268,10 +280,12 @@ async def survey_task(service: Service, retry: Retry, *, is_preview: bool) -> Su
 
 
 async def survey_matches(service: Service, command: ActOnTasks, *, is_preview: bool) -> Survey:
-    """Examine all tasks that match."""
+    """Examine the tasks that match: the oldest, or all if the operation depends on the survey."""
     query, retry = ListResumable(command), resumes.retry_of(command, "")
     survey = Survey(retry, is_of_cancelled=command.filter.status is TaskStatus.CANCELLED)
-    until = end_of_search()
+    until, examined = end_of_search(), 0
+    may_stop = command.from_step is None and command.visible is None
+    may_stop &= service.rules >= SAFE_RESUME_FROM
     result = await service.read(query, queries.FRESH)
     survey.arrival = result.value.arrival
     while True:
@@ -289,6 +303,11 @@ async def survey_matches(service: Service, command: ActOnTasks, *, is_preview: b
                 survey.add(task, found)
         until += service.now() - began  # These checks do not count against the time limit.
         if result.value.next is None:
+            return survey
+        examined += len(result.value.tasks)
+        if may_stop and examined >= EXAMINED_MAX:
+            matching, _ = await count_matches(service, command)
+            survey.unexamined = max(0, matching - examined)
             return survey
         query = replace(query, cursor=result.value.next)
         result = await next_step(service, query, result.index, until)

@@ -11,7 +11,7 @@ from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.rule_versions import SETTLING_FROM
+from quorate.cluster.state_machine.rule_versions import OVERTAKEN_FROM, SETTLING_FROM
 from quorate.cluster.state_machine.searches.queries import GetStatus
 from quorate.cluster.state_machine.tasks.commands import Retry
 from quorate.cluster.state_machine.tasks.compensations import GROUP_CHARACTERS
@@ -72,6 +72,11 @@ ALONE = Field(
     "With filters, it needs `children` or `parent`.",
 )
 ONLY_CHILDREN = Field("children", field_types.boolean, "`true`: only children match.")
+OVERTAKEN = Field(
+    "overtaken",
+    field_types.boolean,
+    "`true`: also take the tasks that a later task of their ordering key has overtaken.",
+)
 GROUP = Field(
     "group",
     field_types.text(characters_min=GROUP_CHARACTERS, characters_max=GROUP_CHARACTERS),
@@ -98,7 +103,7 @@ _BODY = BodyParser(_RESUME, lambda body: (parse(_RESUME, body.value), body.forma
 _BULK_RESUME = bulk_actions.action_shape(
     "TaskResume",
     *RETRYABLE,
-    options=(*OPTIONS, settling.ACCEPT, ONLY_CHILDREN, GROUP, OVER),
+    options=(*OPTIONS, settling.ACCEPT, ONLY_CHILDREN, OVERTAKEN, GROUP, OVER),
     only_with={"group": "from"},
     rule=DISCARD_RULE,
 )
@@ -236,6 +241,7 @@ def command_of(fields: FieldValues, selection: TaskFilter) -> ActOnTasks:
         keeps_signals=choices["keeps_signals"],
         may_be_alone=choices["may_be_alone"],
         accepted=fields.get(settling.ACCEPT, ()),
+        takes_overtaken=fields.get(OVERTAKEN, False),
     )
 
 
@@ -303,6 +309,8 @@ async def resume_matches(call: Call, command: ActOnTasks) -> Reply[types.Started
 async def _survey(call: Call, command: ActOnTasks, *, is_preview: bool) -> resume_previews.Survey:
     if command.accepted:
         await call.service.check_rules(SETTLING_FROM, "settling a step")
+    if command.takes_overtaken:
+        await call.service.check_rules(OVERTAKEN_FROM, "the option `overtaken`")
     command = replace(command, visible=caller_queues())
     return await resume_previews.survey_matches(call.service, command, is_preview=is_preview)
 

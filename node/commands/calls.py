@@ -141,6 +141,7 @@ SKIP_REASONS = {
     "compensation; cancel it or wait, and delete again",
     "purge": "a workflow that has started is not purged, nor a compensation; cancel it",
 }
+_BAR_WIDTH = 20
 POLL_SECONDS = 0.2  # The pause between two requests for an operation's progress.
 
 wait_option = click.option(
@@ -199,6 +200,8 @@ async def follow_operation(
             f"{number_of_tasks(unfinished)} will follow: children are deleted once they end",
             err=True,
         )
+    if overtaken := operation.get("overtaken"):
+        echo(f"{number_of_tasks(overtaken)} left: overtaken by a later task of the key", err=True)
     if hidden := operation.get("hidden"):
         echo(f"{number_of_tasks(hidden)} left: children in queues that the token lacks", err=True)
     if operation.get("cancelled"):
@@ -232,7 +235,8 @@ def number_of_tasks(count: int) -> str:
 
 
 def _show_progress(operation: types.Operation, done: str) -> None:
-    line = f"{operation['done']:,} of {operation['total']:,} {done}"
+    filled = _BAR_WIDTH * operation["done"] // max(operation["total"], 1)
+    line = f"[{'#' * filled:<{_BAR_WIDTH}}] {operation['done']:,} of {operation['total']:,} {done}"
     if operation.get("held"):
         line += "; waiting for the end of the maintenance mode"
     echo_progress(line, is_last=operation["finished"])

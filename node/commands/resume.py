@@ -36,7 +36,9 @@ from quorate.node.commands.task_actions import (
 from quorate.protocol import types
 from quorate.runtime.terminal import echo
 
-_OPTIONS = ("from_step", "signals", "group", "alone", "children", "results", "past", "accept")
+_FLAGS = ("children", "overtaken", "alone")
+_OPTIONS = ("from_step", "signals", "group", *_FLAGS, "results", "past", "accept")
+_OF_FILTERS = ("--children", "--overtaken")
 _OTHER_VERBS = {"retrying": "run-now", "completed": "copy"}
 _CHILD_COLUMNS = ("id", "type", "status", "action", "step")
 _CHILDREN_MAX = 20
@@ -72,6 +74,12 @@ _CHILDREN_MAX = 20
 )
 @click.option("--children", is_flag=True, help="With filters: take only the children that match.")
 @click.option(
+    "--overtaken",
+    is_flag=True,
+    help="With filters: also take the tasks that a later task of their ordering key has overtaken. "
+    "They may write old data over new.",
+)
+@click.option(
     "--group",
     help="With --from and filters: only this group of workflows, which have failed and compensated "
     "in the same way.",
@@ -90,8 +98,9 @@ def resume(*, task_ids: tuple[str, ...], url: str, patience: float, **options: A
     failure has cancelled. No completed step runs again. A workflow that somebody has cancelled only
     finishes its cancellation, unless you give its ID and --from.
 
-    Filters leave out the workflows that have compensated, and take cancelled or expired tasks only
-    with --status. Of a schedule that allows no overlap, they take only the oldest failed run.
+    Filters leave out the workflows that have compensated, and the tasks that a later task of their
+    ordering key has overtaken. They take cancelled or expired tasks only with --status. Of a
+    schedule that allows no overlap, they take only the oldest failed run.
     """
     filters = options["filters"]
     if bool(task_ids) == bool(filters or options["all"]):
@@ -104,8 +113,9 @@ def resume(*, task_ids: tuple[str, ...], url: str, patience: float, **options: A
         raise click.UsageError("--group requires --from, and filters or --all")
     if options["signals"] == "discard" and options["keep_keys"]:
         raise click.UsageError("--signals discard requires --new-keys")
-    if options["children"] and task_ids:
-        raise click.UsageError("--children requires filters or --all")
+    for flag in ("children", "overtaken"):
+        if options[flag] and task_ids:
+            raise click.UsageError(f"--{flag} requires filters or --all")
     if options["alone"] and not (task_ids or options["children"] or "parent" in filters):
         raise click.UsageError("--alone requires IDs, --parent or --children")
     settling.check_usage(task_ids, options)
@@ -132,9 +142,9 @@ class _Resume:
         self._selection = as_arguments(filters) or (["--all"] if options["all"] else [])
         self._options: Any = {key: options[key] for key in _OPTIONS if options[key]}
         self._options["keep_keys"] = options["keep_keys"]
-        self._flags = [f"--{flag}" for flag in ("children", "alone") if options[flag]]
+        self._flags = [f"--{flag}" for flag in _FLAGS if options[flag]]
         self._flags += settling.as_arguments(options)
-        self._flags_by_id = [flag for flag in self._flags if flag != "--children"]
+        self._flags_by_id = [flag for flag in self._flags if flag not in _OF_FILTERS]
         self._pace = pace
         self._is_dry = options["dry_run"]
         self._wants_json = options["wants_json"]
@@ -205,6 +215,9 @@ class _Resume:
             lines += ["", *table_lines(children, _CHILD_COLUMNS, drop_first=(), width=None)]
         if preview["reason"]:
             lines += ["", f"Left out, for example: {preview['reason']}"]
+        if preview.get("overtaken"):
+            command = advised_resume(*selection, *self._flags, "--overtaken")
+            lines += ["", f"To run the overtaken tasks too, AFTER the later ones: {command}"]
         for text in filter(None, (preview["warning"], preview["signals_advice"])):
             lines += ["", text]
         for runs in preview["waiting_runs"]:

@@ -32,7 +32,7 @@ class BulkActions(Tasks):
         The operation leaves out the workflows that have compensated, and counts them in
         `compensated`. With *from_step*, it takes only those. Of a schedule that allows no overlap,
         it takes only the oldest run, and counts the others in `skipped`. For cancelled or expired
-        tasks, set *status*.
+        tasks, set *status*. For the tasks that it counts in `overtaken`, set *overtaken*.
 
         Args:
             **filters: the `ResumeFilters` that a task must match, or `all=True`.

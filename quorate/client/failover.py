@@ -384,7 +384,8 @@ class Caller:
         if not is_near:
             return seconds, call.extras
         left = max(left, ATTEMPT_SECONDS_MIN)
-        return min(seconds, left + LATE_SECONDS), preferring_wait(call.extras, left)
+        searching = max(0, seconds - REPLY_SECONDS)  # A node that searches is not unreachable.
+        return min(seconds, left + LATE_SECONDS + searching), preferring_wait(call.extras, left)
 
     async def _prepare_retry(self, url: str, call: _Call, reply: Reply) -> None:
         """Record the failure in *call*, turn to the next node, and pause if needed.

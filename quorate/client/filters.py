@@ -99,6 +99,7 @@ class ResumeFilters(PacedFilters, ResumeOptions, total=False):
 
     group: str  # With `from_step`: only those of this `group` of the preview.
     children: bool  # True: only children match.
+    overtaken: bool  # True: also those that a later task of their ordering key has overtaken.
 
 
 class PreviewFilters(DeletionFilters, ResumeFilters, total=False):

@@ -172,6 +172,10 @@ WRITTEN = {
     RaiseVersion(2): "921602",
     WithRows(Tick(), (Found("a", 2, ((1, 0, b"r"),)),)): "933a910c9193a1610291930100c40172",
     ActOnFound("o", 1, None, (("a", 2),)): "953ba16f01c09192a16102",
+    ActOnFound("o", 1, None, (("a", 2),), (2,)): "963ba16f01c09192a161029102",
+    ActOnTasks("o", OperationKind.RESUME, TaskFilter(), takes_overtaken=True): (
+        "dc001219a16fa6726573756d659ac0c0c0c0c0c0c0c090c0a764656661756c74c0c2c0c0c20000c0c0c29090c3"
+    ),
     RemoveArchived(
         (BlockChange(1, 2, (), 3, PackedBlock(b"c", b"m", (("q", 4),))),), None
     ): "933791950102900393c40163c4016d9192a17104c0",

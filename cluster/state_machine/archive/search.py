@@ -73,6 +73,15 @@ class Search:
         recent = self._tables.listing.search_oldest_first(number, self._filter, self._sees)
         return self._merged(recent, self._by_number(number, 1), 1)
 
+    @property
+    def may_read_archive(self) -> bool:
+        """Whether the archive has any task of the filter's status, queue and type."""
+        return bool(self._classes)
+
+    def archived_after(self, number: int) -> Iterator[SearchStep]:
+        """Like `oldest_first`, without the tasks in memory."""
+        return self._by_number(number, 1) if self._classes else iter(())
+
     def children(self, number: int) -> Iterator[SearchStep]:
         """Like `oldest_first`, but quicker, for a filter that has only `parent`."""
         assert self._sees is None

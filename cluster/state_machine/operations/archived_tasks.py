@@ -11,7 +11,7 @@ too, and for an operation with a pace.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Any, ClassVar, Final
 
@@ -31,6 +31,7 @@ from quorate.cluster.state_machine.operations.filtered_actions import (
     concerns,
     decide,
 )
+from quorate.cluster.state_machine.operations.overtaking import Overtaking
 from quorate.cluster.state_machine.operations.records import Operation, OperationKind, Operations
 from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query
@@ -94,6 +95,8 @@ class ActOnFound(Command[Noted]):
     start: int
     end: int | None  # The next cursor; None if the search is over.
     tasks: tuple[tuple[str, int], ...]  # The id and the number of each.
+    # The numbers of those that a resume leaves out: see `overtaking.py`.
+    overtaken: tuple[int, ...] = field(default=(), metadata={"since": 12})
 
 
 def _described(command: ActOnFound) -> dict[str, Any]:
@@ -119,13 +122,15 @@ def act_on_found(state: State, command: ActOnFound) -> Noted:
                 list(relatives.lineage(task))
     relatives.find = lookups.known_task  # From here on, a lookup must not raise.
     state.actor = operation.by
-    done_before = operation.done
+    done_before, overtaking = operation.done, _overtaking(state, relatives, operation)
     for task in _targets(state, operation, command):
         if _must_wait(state, operation, relatives, task):
             state.actor, operation.cursor = None, max(operation.cursor, task.number - 1)
             pacing.wait_for_space(operation, state.now.cluster_ms)
             return Noted(is_news=True)
-        if not _change(state, operation, relatives, task):
+        # A later task may have arrived since the search.
+        is_overtaken = task.number in command.overtaken or overtaking.by_due_task(task)
+        if not _change(state, operation, relatives, task, is_overtaken=is_overtaken):
             operation.is_cut_short, end = True, None
             break
     state.actor = None
@@ -157,16 +162,22 @@ def _must_wait(state: State, operation: Operation, relatives: Relatives, task: T
     return is_archived or (task.spec.has_steps and is_dead_letter(task) and not task.has_key)
 
 
+def _overtaking(state: State, relatives: Relatives, operation: Operation) -> Overtaking:
+    return Overtaking(state, relatives, operation.kind, takes_overtaken=operation.takes_overtaken)
+
+
 def _needs_ancestors(state: State, operation: Operation) -> bool:
     return operation.kind in _WITH_ANCESTORS and state.machine_version >= CHILD_RETRIES_FROM
 
 
-def _change(state: State, operation: Operation, relatives: Relatives, task: Task) -> bool:
+def _change(
+    state: State, operation: Operation, relatives: Relatives, task: Task, *, is_overtaken: bool
+) -> bool:
     """Apply the operation to *task*. Return False if the cluster has no space for it."""
     if operation.kind is OperationKind.RETRY_CHILDREN and state.machine_version < SAFE_RESUME_FROM:
         return _retry_child(state, operation, relatives, task)
     if operation.kind in (OperationKind.RESUME, OperationKind.RETRY_CHILDREN):
-        return _resume(state, operation, relatives, task)
+        return _resume(state, operation, relatives, task, is_overtaken=is_overtaken)
     if operation.kind is OperationKind.CANCEL_FAILED:
         _cancel(state, operation, relatives, task)
         return True
@@ -197,7 +208,9 @@ def _retry_child(state: State, operation: Operation, relatives: Relatives, child
     return True
 
 
-def _resume(state: State, operation: Operation, relatives: Relatives, task: Task) -> bool:
+def _resume(
+    state: State, operation: Operation, relatives: Relatives, task: Task, *, is_overtaken: bool
+) -> bool:
     """Resume *task*, or count why it stays. As in `_change`, False means that there is no space."""
     retry = resumes.retry_of(operation, task.id)
     path = resumes.plan(state, relatives, task, retry, operation.group)
@@ -211,6 +224,9 @@ def _resume(state: State, operation: Operation, relatives: Relatives, task: Task
     if isinstance(path, str):  # A `resumes.LeftOut`: the reason for leaving the task out.
         if path in ("skipped", "cancelled", "unfinished"):
             operation.skipped += 1
+        return True
+    if is_overtaken:
+        operation.overtaken += 1
         return True
     if run := resumes.exclusive_run(state, task, path):
         # Runs of this schedule must not overlap, so only the oldest one is resumed.
@@ -336,6 +352,7 @@ def plan_action(state: State, query: PlanAction) -> Command[Noted] | None:
     filter_ = _filter_of(state, operation)
     search = search_of(state, operation, query.lost())
     selection, end, cursor = Selection(state), None, operation.cursor
+    overtaking, overtaken = _overtaking(state, Relatives(state, lookups.read_task), operation), []
     for step in with_content(_scan(search, operation), filter_, state.read):
         if step.task is not None and concerns(state, operation, step.task):
             # A turn ends only at a further task, so that no rest follows the last one.
@@ -346,9 +363,11 @@ def plan_action(state: State, query: PlanAction) -> Command[Noted] | None:
             _add_ancestors(state, operation, step.task, search, selection)
             if _needs_ancestors(state, operation):
                 selection.add_lineage(step.task)
+            if overtaking.by_any_task(step.task):
+                overtaken.append(step.task.number)
         selection.examined += step.examined + step.surcharge
         cursor = step.cursor
-        if selection.is_full:
+        if selection.is_full or overtaking.examined >= EXAMINED_MAX:
             end = cursor
             break
     tasks = list(selection.tasks)
@@ -358,7 +377,7 @@ def plan_action(state: State, query: PlanAction) -> Command[Noted] | None:
         # Until they have gone, its tasks may get children, which the next search must find.
         end = state.newest_number if end is None else min(end, state.newest_number)
     named = tuple([(task.id, task.number) for task in tasks])
-    command = ActOnFound(operation.id, operation.cursor, end, named)
+    command = ActOnFound(operation.id, operation.cursor, end, named, tuple(overtaken))
     return WithRows(command, tuple(selection.found))
 
 

@@ -184,6 +184,7 @@ def act_on_tasks(state: State, command: ActOnTasks) -> Started | Refused:
             group=command.group,
             excluded=command.excluded,
             accepted=command.accepted,
+            takes_overtaken=command.takes_overtaken,
             keeps_signals=command.keeps_signals,
         ),
     )
@@ -258,7 +259,7 @@ def _request_of(operation: Operation) -> tuple[object, ...]:
     """What must be equal if a request repeats the one that has started *operation*."""
     options = operation.keeps_keys, operation.keeps_signals, operation.over_ms, operation.from_step
     selection = operation.queue, operation.type, _digest(operation)
-    return operation.kind, selection, options, operation.accepted
+    return operation.kind, selection, options, operation.accepted, operation.takes_overtaken
 
 
 def _digest(operation: Operation) -> bytes | None:

@@ -89,6 +89,7 @@ class ActOnTasks(Command[Started | Refused]):
     # For a resume: the numbers of the tasks that it skips with their descendants, in order.
     excluded: tuple[int, ...] = field(default=(), metadata={"since": 10})
     accepted: tuple[str, ...] = field(default=(), metadata={"since": 12})  # As in `Retry`.
+    takes_overtaken: bool = field(default=False, metadata={"since": 12})  # See `overtaking.py`.
 
     @property
     def needs_forward_resume(self) -> bool:

@@ -37,6 +37,7 @@ class OperationView(NamedTuple):
     hidden: int = 0
     over_ms: int = 0
     compensated: int = 0
+    overtaken: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,4 +91,5 @@ def _view_of(operation: Operation) -> OperationView:
         hidden=operation.hidden,
         over_ms=operation.over_ms,
         compensated=operation.compensated,
+        overtaken=operation.overtaken,
     )

@@ -91,6 +91,8 @@ class Operation:
     schedules: dict[str, None] = field(default_factory=dict)
     excluded: tuple[int, ...] = ()  # As in `ActOnTasks`.
     accepted: tuple[str, ...] = ()  # As in `Retry`.
+    takes_overtaken: bool = False  # As in `ActOnTasks`.
+    overtaken: int = 0  # How many tasks a resume has left out: see `overtaking.py`.
 
     def count(self, task: Task) -> None:
         """Count a task that the operation has changed."""

@@ -38,6 +38,7 @@ LeftOut = Literal[
     "skipped",  # A resume by its id would be refused, for example for a child.
     "unselected",  # It is not among those that `from_step` and the group select.
     "unfinished",  # It has not completed a step whose inputs the resume accepts.
+    "overtaken",  # See `overtaking.py`. Its callers decide this after `plan`.
     "reached",  # The resume of an ancestor takes care of it.
 ]
 

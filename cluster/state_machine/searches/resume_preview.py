@@ -18,6 +18,7 @@ from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.operations import ancestors, resumes
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.filtered_actions import ACTIONS
+from quorate.cluster.state_machine.operations.overtaking import Overtaking
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.records.steps import ERASED, UNWANTED, Step, Steps
@@ -160,18 +161,21 @@ def list_resumable(state: State, query: ListResumable) -> Candidates:
     task_filter = query.resume.filter.in_wall_time(state.calendar_offset_ms)
     search = Search(state, task_filter, among=action.applies_to_archived)
     relatives = Relatives(state, lookups.read_task)
-    found, examined = [], 0
+    resume, found, examined = query.resume, [], 0
+    overtaking = Overtaking(state, relatives, resume.action, takes_overtaken=resume.takes_overtaken)
     for visit in with_content(search.oldest_first(query.cursor), task_filter, state.read):
         examined += visit.examined + visit.surcharge
         if (task := visit.task) is not None and action.applies(state, task):
-            retry = resumes.retry_of(query.resume, task.id)
-            path = resumes.plan(state, relatives, task, retry, query.resume.group, SAFE_RESUME_FROM)
+            retry = resumes.retry_of(resume, task.id)
+            path = resumes.plan(state, relatives, task, retry, resume.group, SAFE_RESUME_FROM)
+            if not isinstance(path, str) and overtaking.by_any_task(task):
+                path = "overtaken"
             one = _candidate(state, relatives, task, retry, path if isinstance(path, str) else None)
             run = None if isinstance(path, str) else resumes.exclusive_run(state, task, path)
             found.append(one._replace(run=run))
             examined += _TASK_WORK + _STEP_WORK * len((steps_of(task) or Steps(0)).by_name)
             examined += ancestors.ANCESTOR_COST * len(one.ancestors)
-        if examined + BLOCK_WORK * len(relatives.archived) >= EXAMINED_MAX:
+        if examined + overtaking.examined + BLOCK_WORK * len(relatives.archived) >= EXAMINED_MAX:
             return Candidates(tuple(found), visit.cursor, state.newest_arrival)
     return Candidates(tuple(found), None, state.newest_arrival)
 

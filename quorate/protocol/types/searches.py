@@ -109,6 +109,9 @@ class Operation(TypedDict):
     compensated: NotRequired[
         Annotated[Count, "For a resume: the workflows that it left out, as they have compensated."]
     ]
+    overtaken: NotRequired[
+        Annotated[Count, "For a resume: the tasks that it left out, as they were overtaken."]
+    ]
     over: NotRequired[Annotated[Seconds, "Set if it has a pace: the time for all its tasks."]]
     children: NotRequired[Annotated[Count, "For a deletion: how many of `done` were children."]]
     unfinished: NotRequired[
@@ -238,8 +241,9 @@ class PreviewedChild(TypedDict):
 
 class ResumePreview(TypedDict):
     summary: Annotated[str, "The counts in words, also those of children and dependants."]
-    matching: Annotated[Count, "How many tasks would be resumed."]
+    matching: Annotated[Count, "How many tasks would be resumed. Above 20,000, at most so many."]
     compensated: Annotated[Count, "How many are left out, because they have compensated."]
+    overtaken: Annotated[Count, "How many are left out, because they were overtaken."]
     skipped: Annotated[Count, "How many others are left out, because a resume by id is refused."]
     reason: Annotated[str | None, "That refusal, for the first of `skipped`."]
     warning: Annotated[str | None, "What to check first."]

@@ -19,6 +19,8 @@ from quorate import (
     StepFailed,
     task,
 )
+from quorate.cluster.state_machine.searches import resume_preview
+from quorate.gateway.resources import resume_previews
 from tests.waiting import until
 
 pytestmark = pytest.mark.slow
@@ -311,3 +313,44 @@ def test_the_other_failed_runs_of_a_schedule_are_listed(quorate_cluster, run):
     assert f"are left out:\n  {ids[1]}, {ids[2]}\nRepeat this command" in done.stderr
     assert run("quorate resume --all --dry-run").stdout.startswith("0 tasks would be resumed; 2 ")
     assert run(f"quorate resume {ids[2]}").stdout == f"{ids[2]}  pending\n"
+
+
+def test_an_old_address_is_not_written_over_a_new_one(quorate_cluster, run):
+    broken, written = {"old"}, []
+
+    @task("move", max_attempts=1)
+    def move(address: str) -> None:
+        assert address not in broken
+        written.append(address)
+
+    for address in ("old", "new"):
+        move.using(key="customer").submit(address)
+    quorate_cluster.serve(move)
+    quorate_cluster.run_until_idle(raise_failures=False)
+    broken.clear()
+
+    done = run("quorate resume --all")
+    quorate_cluster.run_until_idle(raise_failures=False)
+
+    assert (done.stdout, written) == ("0 tasks resumed\n", ["new"])
+    assert "1 was overtaken by a later task of its ordering key, and is left out" in done.stderr
+    assert "1 task left: overtaken" in done.stderr
+    assert run(commands_in(done.stderr)[0]).stdout == "1 task resumed\n"
+
+
+def test_a_preview_only_counts_the_tasks_beyond_its_limit(quorate_cluster, run, monkeypatch):
+    monkeypatch.setattr(resume_previews, "EXAMINED_MAX", 2)
+    monkeypatch.setattr(resume_preview, "EXAMINED_MAX", 1)  # One task in each query.
+    fail = task("fail", max_attempts=1)(lambda: 1 / 0)
+    for _ in range(5):
+        fail.submit()
+    quorate_cluster.serve(fail)
+    quorate_cluster.run_until_idle(raise_failures=False)
+    quorate_cluster.stop_workers()
+
+    done = run("quorate resume --all")
+
+    assert done.stderr.startswith(
+        "up to 5 tasks would be resumed; this preview has not examined the newest 3\n"
+    )
+    assert done.stdout == "5 tasks resumed\n"
