@@ -6,7 +6,6 @@ Workers import this module, so it must not import the state.
 from __future__ import annotations
 
 from enum import StrEnum
-from hashlib import blake2b
 from typing import Final, NamedTuple
 
 from quorate.cluster.state_machine.rule_versions import (
@@ -27,7 +26,6 @@ DEPENDENCIES_MAX: Final = 10_000
 SIGNAL_IDS_MAX: Final = 1_000  # A task remembers the ids of this many signals.
 SETTLED_MAX: Final = 50  # The steps that one resume can settle in each way.
 ANEW_MAX: Final = 1_000  # The children that the retries of a workflow can name to start anew.
-NAME_CHARACTERS_MAX: Final = 200  # Of a step without its number, a signal or a patch.
 WARNINGS_MAX: Final = 10  # For each task.
 WARNING_CHARACTERS_MAX: Final = 1_000
 
@@ -164,19 +162,6 @@ def newest_replay(rules: int) -> int:
     if rules >= THIRD_REPLAY_FROM:
         return THIRD_REPLAY
     return SECOND_REPLAY if rules >= REPLAY_FROM else FIRST_REPLAY
-
-
-def saved_name(name: str) -> str:
-    """The form of a handler's *name* for a step. Workflows in flight depend on it.
-
-    Only the cluster's own names have a `:`, and a `#` begins the number.
-    """
-    if ":" in name or "#" in name:
-        name = name.replace("%", "%25").replace(":", "%3A").replace("#", "%23")
-    if len(name) <= NAME_CHARACTERS_MAX:
-        return name
-    digest = blake2b(name.encode(errors="surrogatepass"), digest_size=16).hexdigest()
-    return f"{name[: NAME_CHARACTERS_MAX - len(digest) - 1]}~{digest}"
 
 
 def base_of(name: str) -> str:

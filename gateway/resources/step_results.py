@@ -10,7 +10,7 @@ from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import FINAL
 from quorate.cluster.state_machine.searches.queries import GetStatus
-from quorate.cluster.state_machine.step_values import base_of, saved_name
+from quorate.cluster.state_machine.step_values import base_of
 from quorate.cluster.state_machine.workflows.queries import GetNewestStep, NewestStep
 from quorate.gateway.access.roles import READ, SUBMIT
 from quorate.gateway.access.scopes import unknown_task
@@ -28,6 +28,7 @@ from quorate.gateway.schema.responses import Reply
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.fields import Field, FieldValues
+from quorate.protocol.wire.step_names import saved_name
 
 resource = Resource("/tasks", key=TASK_ID)
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from quorate.cluster.state_machine.step_values import NAME_CHARACTERS_MAX, saved_name
 from quorate.conversion.annotations import short_repr
+from quorate.protocol.wire.step_names import NAME_CHARACTERS_MAX, saved_name
 
 
 def checked_types(name: str, former: Iterable[str]) -> tuple[str, ...]:

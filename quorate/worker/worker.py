@@ -24,7 +24,7 @@ from quorate.client.urls import parse_urls
 from quorate.cluster.constants import OVERRUN_SECONDS_MAX, PLACES_MAX
 from quorate.cluster.errors import NoQuorum
 from quorate.cluster.system import signals
-from quorate.cluster.system.clocks import monotonic_seconds, uptime_seconds
+from quorate.cluster.system.clocks import monotonic_seconds
 from quorate.conversion.encryption import places
 from quorate.logs import is_on_terminal
 from quorate.runtime.event_loop import unless_set
@@ -294,7 +294,7 @@ class _Runner(SessionDriver):
         session = self._session
         self._shared.has_free_slot = lambda: session.slots.free > 0
         if self._async_types:
-            self._shared.has_stalled = lambda: uptime_seconds() >= session.stalls_at
+            self._shared.has_stalled = self._has_stalled
         if self._shared.refusal:
             log.warning("%s", self._shared.refusal)
         with cluster_of_worker(self._urls, self._credentials):

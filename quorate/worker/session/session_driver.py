@@ -94,6 +94,10 @@ class SessionDriver(ABC):
     async def _close_runs(self) -> None:  # noqa: B027 - It is optional.
         """End what still runs after the session."""
 
+    def _has_stalled(self) -> bool:
+        """Whether the event loop has been blocked for so long that no further run should begin."""
+        return uptime_seconds() >= self._session.stalls_at
+
     async def _work(self) -> None:
         """Serve until the session has drained. Raises `RequestRefused` if it cannot register."""
         async with HeartbeatSender(self._urls, self, self._credentials) as self._heartbeats:

@@ -27,7 +27,6 @@ from quorate.cluster.state_machine.step_values import (
     DEPENDENCY_PREFIX,
     PATCH_PREFIX,
     STEPS_MAX,
-    saved_name,
 )
 from quorate.conversion import classes, placeholders, results
 from quorate.conversion.annotations import short_repr, tolerates_changes
@@ -38,6 +37,7 @@ from quorate.conversion.step_results import Lost
 from quorate.protocol.validation.field_types import Invalid
 from quorate.protocol.validation.task_options import OPTIONS
 from quorate.protocol.wire import timestamps
+from quorate.protocol.wire.step_names import saved_name
 from quorate.runtime.mistakes import suggestion
 from quorate.worker.context import Context, GiveUp, NotStarted
 from quorate.worker.handler import Handler

@@ -9,7 +9,7 @@ import pytest
 from pydantic import BaseModel
 
 from quorate import BlockingClient, Context, Encrypted, GiveUp, TaskEnded, TaskFailed, task
-from quorate.cluster.state_machine.step_values import saved_name
+from quorate.protocol.wire.step_names import saved_name
 from tests.worker.steps.trail import settle, started
 
 NOON = datetime(2030, 1, 1, 12, tzinfo=UTC)
