@@ -4,6 +4,7 @@ It formats the options itself, because Click's format changes with its version a
 """
 
 import inspect
+import re
 import textwrap
 from collections.abc import Iterable, Iterator
 from functools import cache
@@ -23,6 +24,7 @@ Rows = dict[str, tuple[str, str]]  # The name and the description of each option
 REPEATS = "Can be repeated."
 SHARED_MIN = 2  # A single option is easier to read in place than behind a link.
 NAMED_MAX = 10  # If a command takes more of a group, the page names those that it lacks.
+CHOICES_MAX = 20
 
 
 def commands(*configured: str) -> Iterator[str]:
@@ -99,7 +101,10 @@ def _describe(
         return
     title = " ".join(["quorate", *path])
     yield f"##{'#' * len(path)} {title}"
-    if arguments := [_usage(each) for each in command.params if isinstance(each, click.Argument)]:
+    arguments = [_usage(each) for each in command.params if isinstance(each, click.Argument)]
+    # A single required argument needs no line of its own if the summary names it.
+    summary = re.findall(r"\w+", (command.help or "").partition("\n")[0])
+    if arguments and " ".join(arguments) not in summary:
         yield f"```text\n{title} [OPTIONS] {' '.join(arguments)}\n```"
     yield from _paragraphs(command.help)
     if is_configured:
@@ -127,8 +132,8 @@ def _own_and_shared_options(command: click.Command) -> Iterator[str]:
             own = {flag: row for flag, row in own.items() if flag not in taken}
             anchor = heading.lower().replace(" ", "-")
             links.append(f"[{heading}](#{anchor}): {_selection(taken, shared)}.")
-    if taken := [each.opts[0] for each in command.params if each.envvar in variables]:
-        selection = _selection(taken, _rows(CLIENT_OPTIONS))
+    taken = [each.opts[0] for each in command.params if each.envvar in variables]
+    if taken and (selection := _selection(taken, _rows(CLIENT_OPTIONS))) != "all":
         links.append(f"[Client options](configuration.md#client): {selection}.")
     yield table(COLUMNS, own.values())
     yield " ".join(links)
@@ -164,7 +169,8 @@ def _sentences(option: click.Option) -> Iterator[str]:
     text, kind = escaped(option.help or ""), option.type
     yield text if text.endswith((".", "…")) else f"{text}."
     if isinstance(kind, click.Choice):
-        yield f"Choices: {names(kind.choices)}."
+        is_short = len(kind.choices) <= CHOICES_MAX
+        yield f"Choices: {names(kind.choices)}." if is_short else "`--help` lists the choices."
     if isinstance(kind, click.IntRange | click.FloatRange) and kind.min is not None:
         show = size if isinstance(kind, Size) else number
         end = "or more" if kind.max is None else f"to {show(kind.max)}"

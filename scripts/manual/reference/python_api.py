@@ -32,6 +32,23 @@ SAID_ONCE = (
     r"\*\*filters: the `\w+` that a \w+ must match(, or `all=True`)?\.",
     r"InvalidRequest: there is neither a filter nor `all=True`\.",
     r"RequestRefused: .*\((`lease_lost`, `task_unknown`|`operations_full`|`schedule_unknown`)\)\.",
+    r"RequestRefused: .*\((`worker_unknown`, `worker_lost`|`operation_unknown`)\)\.",
+    r"TaskUnknown: there is no task with this id, or it is no longer kept\.",
+    r"TypeError, ValueError: an argument is invalid\.",
+    r"timeout: how long to wait, in seconds or as a `timedelta`\. None waits without a limit\.",
+    r"\*args: the (handler's arguments(, without the context)?|arguments of the function or .*)\.",
+    r"\*\*kwargs: its arguments by name\.( Set the task's options with `using`\.)?",
+    r"task: a handler, or the name of a task type\.",
+    r"name: a `Signal`, or the signal's name\.",
+    r"data: what the workflow's `context.signal` returns\.",
+    r"operation_id: the id that was returned when the operation started\.",
+    r"\*\*selection: `range` \(an hour by default\), `queue` and `limit`\.",
+    # The signature or the summary says these.
+    r"\*\*(options|filters): (those of `(Client\.)?resume(_tasks)?`|as in `tasks`)\.",
+    r"(name|task_type): (the name of the (task )?type|only this (task type|tenant|queue))\.",
+    r"(queue|type): (count )?only the tasks of this (queue|type)\.",
+    r"\w+: the (message|JSON text|keys' names|generator function)\.",
+    r'from_step: the step, such as "reserve#1"\.',
 )
 # Other pages have a table of the fields of these types, so their comments are left out.
 IN_TABLES = {"TaskOptions", "SubmitOptions", "FailureFilters", "TaskFilters"}
