@@ -1,6 +1,17 @@
 """The parts of `make integrations` and `make extended`, which are also jobs on GitHub.
 
 On two cores, a part must take less than 20 minutes beside two others. Divide one that takes longer.
+
+Run a part of `make extended` after a change to what it tests:
+
+- `python-*`: the worker, the compiled modules or the compiler;
+- `oldest-*` and `newest-*`: a bound of that library or extra, or its use;
+- `windows` and `macos`: processes, signals or `cluster/system`;
+- `kubelet`, `chart-workers` and `pods`: `deploy/` or its runbooks;
+- `airflow` and `wagtail`: the integration of Celery or of Django;
+- `course` and `experiments`: `chaos/` or the course;
+- `cover`: the state machine;
+- `benchmarks`, `release` and `rest`: `benchmarks/`, the release scripts or this list.
 """
 
 from __future__ import annotations
