@@ -175,7 +175,10 @@ class Clerk(Operator):
         return not (has_given or self._has_refunded(task_id))
 
     async def _settle_unasked(self, whim, task_id):
-        """Here the clerk overlooks completed refunds, for which Quorate must refuse."""
+        """Here the clerk overlooks completed refunds, for which Quorate must refuse.
+
+        Returns whether it has typed a resume that goes past flags.
+        """
         steps = await self._client.steps(task_id)
         failed = [each["name"] for each in steps if each["status"] == "failed"]
         flags = [e["name"] for e in steps if e["name"].startswith("flag") and e["result"]]
@@ -184,6 +187,7 @@ class Clerk(Operator):
         elif failed and flags:
             start = self._dice.choice(["", f"--from {failed[0]}"])
             await self._obey(f"resume {task_id} {start} --past {' --past '.join(flags)}")
+        return bool(whim == "past" and failed and flags)
 
     def _change_world(self):
         if self._dice.random() < 0.3:
@@ -227,6 +231,9 @@ class Clerk(Operator):
             self._change_world()
             some = self._dice.choice(list(self._uncompleted()))
             if self._dice.random() < 0.5 and await self._give_results(some):
+                status = await self._await_end(self._patience_seconds)
+                continue
+            if self._dice.random() < 0.3 and await self._settle_unasked("past", some):
                 status = await self._await_end(self._patience_seconds)
                 continue
             async with aclosing(self._advice()) as commands:
