@@ -1,6 +1,11 @@
 """What the adapter of another library may know of a run's steps, beyond the methods of `Context`.
 
 Adapters use only this module, `step.py` and `errors.py`, so the rest can change without them.
+
+A *guard* sees each unsaved step in its block, and may object. That is a conflict for as long as the
+step is awaited. A *note*, such as `note:support 1/end`, is saved before any further step starts.
+Like a patch, it has no wait, so it changes no order. A *deadline* is one sleep that races against
+each wait in its block. Positions decide, so it also works in a plain handler.
 """
 
 from __future__ import annotations

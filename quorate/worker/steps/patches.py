@@ -3,6 +3,17 @@
 Code that does not ask for a saved patch is older than it, or has had it removed. It may go on only
 if it makes all the steps that followed the patch. The answer is then *unconfirmed*, until code
 that asks has found the one with which it makes all saved steps. This module does no I/O.
+
+A patch has no position: its answer returns at once, so adding one changes neither the order of
+branches nor the names of timers. Instead, no step starts until the answer is saved. A new answer is
+false if the run has not come to a saved step that ended after the last outcome that it got, or is
+still open. It is also false if an earlier run has reacted to that outcome (`seen`), because a wait
+for a signal saves no step.
+
+These checks need a trace of each effect. So in a workflow with a patch, each function saves its
+start, and a resume leaves a step `begun:…` for each one that it discards. Other code knows of no
+patch. It saves its running functions when its worker stops, a resume leaves traces of those that
+may have had an effect, and after a crash the lease says `other_code_was_cut_off`.
 """
 
 from __future__ import annotations

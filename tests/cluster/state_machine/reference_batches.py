@@ -1,6 +1,31 @@
 """The rule for batches, as plain functions over the records of `reference_scheduler.py`.
 
-`docs/internals/scheduler.md` says the same in words. This file imports nothing of Quorate.
+The steps are those of `docs/internals/scheduler.md`. This file imports nothing of Quorate.
+
+If the worker of step 7 runs the task's type in batches, the task is an *item*. Its batch may have
+the worker's `size`, or half the size of the item's last batch that failed, whichever is less.
+
+Gathering. If too few tasks of its kind and tenant are in line to fill the batch, the item steps
+aside, and the rule is applied again. Items that could share a batch return together, each to its
+place, when they would fill it, when one has been pending for `wait`, or just before such a batch
+starts. An item gathers at most once for each run, and for at most half of what is left of its
+`ttl`. After an earlier batch it may gather briefly in any case, because the items of a batch come
+back one by one. Items also return when a worker asks for them as ordinary tasks, or when such a
+worker is there and another one stops.
+
+Reporting. The outcomes of a batch may arrive one by one, and each frees units or a key. From the
+first outcome to the last, step 3 leaves out a task of that queue and type, unless its line and its
+concurrency limits could fill a batch of the same size. The other tenants of its kind then wait too,
+except that tasks with neither a tenant nor `limits` are judged apart.
+
+Filling. Otherwise the item starts, and others of its queue, type and required tags *ride* in the
+same slot. New tasks ride only with new ones, started work with that of its priority, and data over
+1 MiB with such data. First come those of the item's kind and tenant, then that tenant's other
+kinds, and then, without `per_tenant`, the other tenants in turn. Each of these lines gives items
+until its next one does not fit the batch or its limits. A *rider* does not use its tenant's or its
+queue's turn. It may not take saved units of a concurrency limit. But it may use a start of a rate
+that a saver is waiting for. A rate also admits a rider if it would within `wait`, as long as it
+recovers from all its starts within one period.
 """
 
 from math import inf

@@ -3,6 +3,11 @@
 1. A `TaskGroup` or a timeout cancels an asyncio task. Its wait only joins `requested`.
 2. At the next rest, `take_requested` cancels the wait, unless it is part of a compensation.
 3. A spared task is `owed` its cancellation: `repeat_owed` repeats it after the compensation.
+
+A handler that fails for good is treated like a cancelled task. Nothing is saved for that, because
+each replay fails at the same position. Once no compensation is running, the outermost asyncio tasks
+around the waits are cancelled, and the run goes on until they have ended. Cancelling a child's step
+only asks the child to stop, and new compensations wait for that.
 """
 
 from __future__ import annotations
