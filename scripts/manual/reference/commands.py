@@ -115,9 +115,8 @@ def _describe(
     if isinstance(command, click.Group):
         context = click.Context(command)
         for name in command.list_commands(context):
-            if name == "list" and isinstance(command, ListGroup):
-                yield from (f"#### {title} list", f"The same as `{title}`.")
-            elif child := command.get_command(context, name):
+            is_default = name == "list" and isinstance(command, ListGroup)
+            if not is_default and (child := command.get_command(context, name)):
                 yield from _describe(child, [*path, name])
 
 

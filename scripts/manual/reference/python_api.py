@@ -134,7 +134,8 @@ def entries(*words: str) -> Iterator[str]:
                 quoted = [line.partition("  # ")[0] for line in quoted if line.strip()[:1] != "#"]
             yield from ("\n".join(["```python", *quoted, "```"]), source)
             continue
-        yield f"```python\n{_with_values(_signature(entry), entry)}\n```"
+        if not entry.docstring.startswith(ALIAS):
+            yield f"```python\n{_with_values(_signature(entry), entry)}\n```"
         yield f"{SECTION.sub('', entry.docstring).strip()} {source}".rstrip()
         sections = {name: textwrap.dedent(text) for name, text in SECTION.findall(entry.docstring)}
         for name, heading in HEADINGS.items():
