@@ -17,6 +17,8 @@ import pydantic
 import pytest
 from django.utils.datastructures import CaseInsensitiveMapping, MultiValueDict
 from django.utils.safestring import SafeString
+from hypothesis import given, settings
+from hypothesis import strategies as st
 from multidict import CIMultiDict, MultiDict
 
 from quorate import Context, Encrypted, Signal, batch_task, task, webhook
@@ -309,3 +311,40 @@ def test_the_unset_fields_of_a_result_arrive_as_set_without_a_warning(caplog):
 
     assert returns.read(kept_result(Patch(), returns, 1_000)[0]).model_fields_set == {"email"}
     assert not caplog.records
+
+
+PARTS = st.recursive(
+    st.sampled_from([None, True, 1, 1.5, "a", b"a", PRICE, Status.PAID, SafeString("a")]),
+    lambda parts: (
+        st.lists(parts, max_size=3)
+        | st.tuples(parts)
+        | st.dictionaries(st.sampled_from(["a", "b", "c", 1]), parts, max_size=2)
+    ),
+    max_leaves=4,
+)
+HINTS = [Any, dict, int, float | None, list[str], dict[str, int | str], list[int] | dict, Event]
+
+
+@settings(derandomize=True, deadline=None, max_examples=150)
+@given(PARTS)
+def test_a_loss_among_many_parts_is_found_like_one_among_few(part):
+    """Only a long list is checked level by level."""
+    for hint in HINTS:
+        losses = Annotation(list[hint], owner="rows")._losses
+        few, many = losses.first_in([part]), losses.first_in([part] * 20)
+        assert (many and (many.what, many.path)) == (few and (few.what, few.path))
+
+
+@pytest.mark.parametrize("odd", [{"a": [PRICE]}, {1: "a"}, Counter(a=1), {"a": [SafeString("a")]}])
+def test_one_odd_row_among_many_is_refused(odd):
+    rows = [{"id": 1, "tags": ["a"]}] * 100
+
+    with pytest.raises(TypeError, match="in 100"):
+        Annotation(list, owner="rows").write([*rows, odd])
+
+
+def test_a_long_list_that_contains_itself_is_left_to_the_encoder():
+    rows = []
+    rows += [rows] * 1_000
+
+    assert Annotation(Any, owner="rows")._losses.first_in(rows) is None

@@ -8,10 +8,12 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Mapping, MutableMapping
 from contextlib import suppress
+from copy import copy
 from datetime import datetime, timedelta
 from enum import Enum
-from itertools import count, repeat
+from itertools import chain, compress, count, repeat
 from numbers import Real
+from operator import is_
 from pathlib import Path
 from types import NoneType
 from typing import Any
@@ -27,6 +29,9 @@ from quorate.conversion.values import plain, simplified
 _SCALARS = frozenset(SCALARS)
 _TEXT = frozenset({str})
 _ANY = Shape(Any)
+_CONTAINERS = frozenset({list, tuple, dict})
+_MANY = 16  # From this many parts on, a container is first checked level by level.
+_LEVELS_MAX, _LEVEL_PARTS_MAX = 32, 2_000_000  # For that check: a value may contain itself.
 _GETTERS_OF_ALL = ("getlist", "getall", "get_list")  # As in Django, aiohttp and httpx.
 # Messages name these bases, as annotations do, and not subclasses such as pandas' Timestamp.
 _BASES = (Path, set, frozenset, datetime, timedelta)
@@ -68,6 +73,7 @@ class Losses:
         self._shape = shape
         self._is_converted = is_converted
         self._allows_misfits = allows_misfits
+        self._takes_levels = True
         # The shapes in which a loss can occur. The search skips all others.
         self._searched = {_ANY} | {
             part for part in shape.walk() if not is_converted or any(map(_may_lose, part.walk()))
@@ -88,7 +94,9 @@ class Losses:
         """Raise the first `Loss` in *value*. The methods `_in_…` do so for one kind of shape."""
         if shape not in self._searched:
             return
-        if _is_open(shape):
+        if type(value) in _CONTAINERS and len(value) >= _MANY and self._takes_levels:
+            self._in_many(shape, value)
+        elif _is_open(shape):
             self._in_anything(value)
         elif not self._is_converted:
             self._in_json(shape, value)
@@ -98,6 +106,13 @@ class Losses:
             self._in_record(shape, value)
         else:
             self._in_container(shape, value)
+
+    def _in_many(self, shape: Shape, value: Any) -> None:
+        has_misfits = not (self._is_converted or self._allows_misfits)
+        if not _are_plain(shape if has_misfits else _ANY, [value], _LEVELS_MAX):
+            by_parts = copy(self)
+            by_parts._takes_levels = False  # Or each level would be checked once for each above it.
+            by_parts._search(shape, value)
 
     def _in_parts(
         self, steps: Iterable[object], shapes: Iterable[Shape], parts: Iterable[Any]
@@ -209,6 +224,34 @@ def check_repeated_keys(entries: Mapping[Any, Any]) -> None:
                 f"{_name(kind)} arrives as dict, with only one value for each key",
                 advice=f"Send {{key: it.{getter}(key) for key in it}} as a dict[str, list[str]]",
             )
+
+
+def _are_plain(shape: Shape, values: list[Any], levels: int) -> bool:
+    """Whether it is certain that all *values* have only JSON's own types, and fit *shape*.
+
+    It takes a whole level at a time, so that Python runs no code for each part.
+    """
+    kinds = set(map(type, values))
+    options = shape.parts if isinstance(shape, Choice) else [shape]
+    for kind in kinds:
+        if kind not in _SCALARS and kind not in _CONTAINERS:
+            return False
+        option = next((one for one in options if _is_open(one) or _takes(one, kind())), None)
+        if option is None or (isinstance(option, Items) and option.is_fixed):
+            return False
+        if kind in _SCALARS:
+            continue
+        found = values
+        if len(kinds) > 1:
+            found = list(compress(values, map(is_, map(type, values), repeat(kind))))
+        if not levels or sum(map(len, found)) > _LEVEL_PARTS_MAX:
+            return False
+        if kind is dict and not _TEXT.issuperset(map(type, chain.from_iterable(found))):
+            return False
+        parts = list(chain.from_iterable(map(dict.values, found) if kind is dict else found))
+        if not _are_plain([_ANY, *option.parts][-1], parts, levels - 1):
+            return False
+    return True
 
 
 def _is_open(shape: Shape) -> bool:
