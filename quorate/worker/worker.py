@@ -325,7 +325,9 @@ class _Runner(SessionDriver):
         self._output = OutputSender(self._urls, self._credentials, keeps_logs=keeps_logs)
         self._large = LargeValues(self._urls, self._credentials, self._link.call)
         self._steps = WorkerSteps(self._large.call, self._shared)
-        self._threads = HandlerThreads(self._slots, self._lock, self._on_completed_on_thread)
+        self._threads = HandlerThreads(
+            self._slots, len(self._handlers), self._lock, self._on_completed_on_thread
+        )
         await super()._work()
 
     async def _close_runs(self) -> None:

@@ -24,7 +24,7 @@ from quorate.worker.context import Context
 from quorate.worker.outcomes import Completed
 from quorate.worker.runs.thread_state import ThreadState
 
-SPARE_THREADS = 32  # How many more threads may be idle than the worker has slots.
+SPARE_THREADS = 32  # How many more threads may be idle than the worker has slots and types.
 
 
 class Job(Struct):
@@ -93,14 +93,14 @@ class HandlerThreads:
     """The idle threads of one worker. Create it on the worker's event loop."""
 
     def __init__(
-        self, slots: int, lock: RLock, on_completed: Callable[[int, Completed], None]
+        self, slots: int, types: int, lock: RLock, on_completed: Callable[[int, Completed], None]
     ) -> None:
         """A run that ends on its thread holds the worker's *lock* and calls *on_completed*."""
         self.loop = asyncio.get_running_loop()
         self.lock = lock
         self.on_completed = on_completed
         self.is_closed = False
-        self._capacity = slots + SPARE_THREADS  # How many more threads may become idle.
+        self._capacity = slots + types + SPARE_THREADS  # How many more threads may become idle.
         # By type and tenant. The one that was used longest ago comes first.
         self._idle: dict[tuple[str, str | None], list[HandlerThread]] = {}
 

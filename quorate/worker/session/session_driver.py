@@ -256,7 +256,8 @@ class SessionDriver(ABC):
     def _send_batch(self) -> None:
         with self._lock:
             self._is_batch_planned = False
-            self._session.leases.send_batch()
+            if self._session.leases.is_batch_due:  # A thread also calls this for other actions.
+                self._session.leases.send_batch()
             self._act()
 
     def _act(self) -> None:

@@ -209,7 +209,21 @@ def test_many_tenants_leave_few_idle_threads(quorate_cluster):
     for handle in [each.submit() for each in tenants]:
         handle.result(timeout=WAIT)
 
-    until(lambda: sum(each.is_alive() for each in traces.threads) == 1 + SPARE_THREADS)
+    until(lambda: sum(each.is_alive() for each in traces.threads) == 2 + SPARE_THREADS)
+
+
+def test_each_of_many_types_keeps_a_thread(quorate_cluster):
+    threads = []
+    handlers = [
+        task(f"type{number}")(lambda: threads.append(threading.current_thread()))
+        for number in range(SPARE_THREADS + 9)
+    ]
+    quorate_cluster.serve(*handlers, slots=1)
+
+    for handler in handlers * 2:
+        handler.submit().result(timeout=WAIT)
+
+    assert len(set(threads)) == len(handlers)
 
 
 @pytest.fixture
