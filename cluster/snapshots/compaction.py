@@ -48,9 +48,11 @@ LOG_GROWTH = 0.5
 # The number of entries between two snapshots also scales with the snapshot size. The log must grow
 # by at least one entry for this many bytes of the last snapshot.
 BYTES_PER_ENTRY = 1_000
-# Batch submissions make few entries, which take long to replay. So once the last snapshot is
-# `BATCHES_SECONDS` old, each new task counts as `ENTRIES_PER_TASK` entries.
-BATCHES_SECONDS = 60.0
+# Batches of submissions or outcomes make few entries, which take long to replay. So once the last
+# snapshot is old enough, each new task or lease counts as `ENTRIES_PER_TASK` entries. That age is a
+# second for each `BYTES_A_SECOND` of the snapshot, so that it costs a few percent of a core.
+BATCHES_SECONDS_MIN, BATCHES_SECONDS_MAX = 10.0, 60.0
+BYTES_A_SECOND = 1_000_000
 ENTRIES_PER_TASK = 2
 DELETED_PACKS = 8  # A snapshot is also due once it would free this many packs.
 # Nodes normally take snapshots one at a time. A node stops waiting for the other nodes once its log
@@ -90,10 +92,11 @@ class Snapshots:
         self._thread = host.open_log_thread()
         self._on_installed = on_installed
         self._loop = asyncio.get_running_loop()
-        # Where the log, the task numbers and the clock stood when the last snapshot began.
+        # Where the log, the tasks, the leases and the clock stood when the last snapshot began.
         self._taken_at_bytes = 0
         self._taken_at_index = machine.applied_index
         self._taken_at_number = machine.state.newest_number
+        self._taken_at_token = machine.state.newest_token
         self._taken_at = self._loop.time()
         self._last_size = 0
         self._taking: asyncio.Task[None] | None = None
@@ -246,8 +249,11 @@ class Snapshots:
         grown = self._log.bytes_appended - self._taken_at_bytes
         entries = self._engine.applied_index - self._taken_at_index
         entries_max = max(settings.snapshot_entries, size // BYTES_PER_ENTRY, 1)
-        if self._loop.time() > self._taken_at + BATCHES_SECONDS:
-            tasks = self._machine.state.newest_number - self._taken_at_number
+        age = self._loop.time() - self._taken_at
+        if age > BATCHES_SECONDS_MIN and (age > BATCHES_SECONDS_MAX or age > size / BYTES_A_SECOND):
+            state = self._machine.state
+            leases = state.newest_token - self._taken_at_token
+            tasks = max(state.newest_number - self._taken_at_number, leases)
             entries = max(entries, min(ENTRIES_PER_TASK * tasks, entries_max + 1))  # Never overdue.
         deleted = self._deleted_bytes() - self._taken_at_deleted
         return max(
@@ -261,6 +267,7 @@ class Snapshots:
 
     def _start(self) -> None:
         self._taken_at_number = self._machine.state.newest_number
+        self._taken_at_token = self._machine.state.newest_token
         self._taken_at = self._loop.time()
         self._taken_at_deleted = self._deleted_bytes()
         self._taken_at_bytes = self._log.bytes_appended
@@ -480,6 +487,7 @@ class Snapshots:
             self._taken_at_index = point.log_index
             self._taken_at_bytes = self._log.bytes_appended
             self._taken_at_number = self._machine.state.newest_number
+            self._taken_at_token = self._machine.state.newest_token
             self._taken_at_deleted = self._deleted_bytes()
             reach("snapshot.installed")
             self._on_installed(point)

@@ -17,8 +17,9 @@ from quorate.cluster.raft.storage import Directory, Draft
 from quorate.cluster.replica import Replica
 from quorate.cluster.replication.event_stream import From
 from quorate.cluster.results import Consistency
-from quorate.cluster.snapshots import receiver
+from quorate.cluster.snapshots import compaction, receiver
 from quorate.cluster.snapshots.file import MAGIC
+from quorate.cluster.state_machine.scheduling.commands import Offer, Register
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from tests.cluster.conftest import Cluster, MakeCluster, a_task
@@ -106,6 +107,23 @@ async def test_older_snapshots_go_once_a_newer_one_is_durable(cluster: MakeClust
         await take(node)
 
     assert len(snapshot_files(nodes, "node1")) == 1
+
+
+async def test_many_leases_in_few_entries_make_a_snapshot_due(
+    cluster: MakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(compaction, "BATCHES_SECONDS_MIN", 0)
+    nodes = await cluster(1, snapshot_entries=1_000)
+    node = nodes.leader()
+    await submit(node, 501)
+    await take(node)
+    await take(node)  # The first may have begun among the submissions.
+    before = snapshot_files(nodes, "node1")
+
+    await node.propose(Register("w", "w", ("default",), (), (), 501, "node1"))
+    await node.propose(Offer("w", 1, 501, is_standing=False))
+
+    await wait_until(lambda: snapshot_files(nodes, "node1") != before)
 
 
 async def test_the_log_is_cut_but_for_a_tail(cluster: MakeCluster) -> None:
