@@ -77,7 +77,7 @@ if sys.platform == "linux":
         return Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
 
     def _parents(is_wanted: Callable[[int], bool]) -> Iterator[tuple[int, int]]:
-        pids = (int(path.name) for path in Path("/proc").iterdir() if path.name.isdecimal())
+        pids = map(int, filter(str.isdecimal, os.listdir("/proc")))  # noqa: PTH208 - Paths are slow.
         for pid in filter(is_wanted, pids):
             with contextlib.suppress(OSError, IndexError):  # It has ended meanwhile.
                 yield pid, int(_fields(pid)[_PARENT])
