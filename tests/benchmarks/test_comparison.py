@@ -138,3 +138,11 @@ def test_each_system_does_each_kind_of_real_work() -> None:
     summary = json.loads(done.stdout)
     assert [len(workloads) for workloads in summary["medians"].values()] == [6] * 6
     assert sum(each["target"] is not None for each in summary["ratios"]) == 7
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="the benchmark reads /proc")
+def test_many_types_are_compared_with_one() -> None:
+    done = run("unusual_loads.py", "--only", "types", "--rounds", "1")
+
+    assert done.stdout, done.stderr
+    assert json.loads(done.stdout)["types_cpu_ratio"]["value"] > 0
