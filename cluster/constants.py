@@ -7,6 +7,7 @@ values.
 from typing import Final
 
 DEFAULT_QUEUE: Final = "default"
+UNDECLARED = "-"  # The digest of an item about which a module declares nothing.
 CELERY_CANCELLED: Final = "celery.cancelled"  # The notification about a cancelled task of Celery.
 CELERY_MESSAGE: Final = "celery.message"  # The type of Celery's messages that name no task.
 PRIORITY_MAX: Final = 9

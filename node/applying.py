@@ -29,6 +29,7 @@ from quorate.node.type_owners import (
     aliases_of,
     application_of,
     owners_of_types,
+    refuse_unnamed,
     set_type_options,
 )
 from quorate.worker.kept_values import kept
@@ -44,6 +45,7 @@ from quorate.worker.loading.declared import (
 from quorate.worker.loading.encryption_rules import apply_encryption_rules
 from quorate.worker.loading.handlers import queue_of
 from quorate.worker.loading.modules import covers
+from quorate.worker.loading.unserved import is_stub
 from quorate.worker.tasks import options_of
 
 log = logging.getLogger(__name__)
@@ -260,6 +262,8 @@ class _Plan:
         owners, declaring = self._owners(key), self._options.owners(declared.modules)
         ours = self._our_owners(key)
         others = ", ".join(sorted(owners - ours))
+        if not (ours or self._options.application) and (is_change or key.kind == "schedule"):
+            refuse_unnamed(f"the {key.kind} {key.name}", owners, declared.modules)
         if is_change and owners and not ours:
             raise ConfigurationError(
                 f"the {key.kind} {key.name} belongs to {others}, and has other settings there:"
@@ -298,10 +302,17 @@ class _Plan:
             if self._is_of_worker and step.key.kind == "schedule":
                 is_pruned = self._is_handled(step.key) or bool(others)
             if not is_pruned:
+                note = "no longer declared; --prune removes it"
+                if doubtful := self._doubtful(step):
+                    flags = _take_over(doubtful)
+                    note = f"not declared here; if it is yours, --prune {flags} removes it"
                 step.change, step.leaving = "kept", set()
-                step.note = self._twin_note(step.key) or "no longer declared; --prune removes it"
+                step.note = self._twin_note(step.key) or note
             elif others:
                 step.change, step.note = "disowned", f"still declared in {others}"
+                if step.key.kind == "schedule":
+                    flags = _take_over(self._owners(step.key) - step.leaving)
+                    step.note += f", so it goes on; if that is yours too, add {flags}"
             elif self._options.dry_run and _is_in_use(self.existing[step.key]):
                 step.change, step.note = "kept", _IN_USE
         # A renamed schedule is deleted before its successor is set, so both never submit a task.
@@ -320,24 +331,26 @@ class _Plan:
         Raises:
             ConfigurationError: the item may belong to another application with such a module.
         """
-        doubtful: dict[Key, set[str]] = {}
-        for step in steps:
-            if step.key not in self._steps and not self._is_handled(step.key):
-                taken = self._options.taken_over
-                owners = {o for o in step.leaving if not any(covers(n, o) for n in taken)}
-                if self._options.application:
-                    owners = {owner for owner in owners if application_of(owner) == WORKERS}
-                if owners:
-                    doubtful[step.key] = owners
+        doubtful = {step.key: owners for step in steps if (owners := self._doubtful(step))}
         if doubtful:
             items = ", ".join(f"the {kind} {name}" for kind, name in sorted(doubtful))
             names = sorted(set[str]().union(*doubtful.values()))
-            flags = " ".join(f"--take-over {shlex.quote(name)}" for name in names)
             raise ConfigurationError(
                 f"this would remove {items}, but another application may also have a module called"
-                f" {' or '.join(names)}. If all of that is yours, add {flags} once. Also give"
-                " --application NAME from now on, so that the cluster knows what is yours"
+                f" {' or '.join(names)}. If all of that is yours, add {_take_over(names)} once."
+                " Also give --application NAME from now on, so that the cluster knows what is yours"
             )
+
+    def _doubtful(self, step: _Step) -> set[str]:
+        """The owners that leave an undeclared item, if they may be another application's."""
+        if step.key in self._steps or self._is_handled(step.key):
+            return set()
+        return {
+            owner
+            for owner in step.leaving
+            if not any(covers(name, owner) for name in self._options.taken_over)
+            and (not self._options.application or application_of(owner) == WORKERS)
+        }
 
     def with_safe_renames(self, steps: list[_Step]) -> list[_Step]:
         """Carry pauses over to new names, and postpone the renames that would let runs overlap.
@@ -458,7 +471,10 @@ class _Plan:
         """
         owners = self._owners(key)
         type_ = self.existing.get(key, {}).get("task", {}).get("type")
-        is_ours = key in self._declared or (key in self.existing and self._is_handled(key))
+        handler = self._handlers.get(type_)  # A stub may stand for another application's.
+        is_ours = key in self._declared or (
+            key in self.existing and self._is_handled(key) and not (handler and is_stub(handler))
+        )
         applications = {WORKERS} if is_ours else set()
         if type_ in self.new_names:
             applications |= {WORKERS, self._options.application or ""}
@@ -466,6 +482,10 @@ class _Plan:
 
     def _owners(self, key: Key) -> set[str]:
         return set(self.existing.get(key, {}).get("owners", ()))
+
+
+def _take_over(owners: Iterable[str]) -> str:
+    return " ".join(f"--take-over {shlex.quote(owner)}" for owner in sorted(owners))
 
 
 def _is_running(schedule: Object) -> bool:

@@ -11,7 +11,7 @@ from __future__ import annotations
 import logging
 import shlex
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from quorate.client.client import Client
@@ -34,6 +34,17 @@ _TYPES_MAX = 1_000  # In one request.
 def application_of(owner: str) -> str:
     """The application in the name of an item's owner. It is empty if there is none."""
     return owner.rpartition(":")[0]
+
+
+def refuse_unnamed(item: str, owners: Iterable[str], modules: Sequence[str]) -> None:
+    """Refuse a command without `--application` if an application has *item* from these modules."""
+    for owner in sorted(owners):
+        application, _, module = owner.rpartition(":")
+        if application not in ("", WORKERS) and any(covers(name, module) for name in modules):
+            raise ConfigurationError(
+                f"{item} belongs to {owner}: if that is your application, add --application"
+                f" {shlex.quote(application)}. Otherwise choose another name"
+            )
 
 
 async def set_type_options(client: Client, handlers: Handlers, *, dry_run: bool) -> Object:
@@ -111,6 +122,9 @@ class TypeOwners:
             else:
                 foreign |= {type_: owner for type_ in types if not self._is_ours(type_, owner)}
         for type_ in await self._changing(foreign):
+            if not self._application:
+                module = self._handlers[type_].function.__module__
+                refuse_unnamed(f"the task type {type_}", [foreign[type_]], [module])
             raise ConfigurationError(self._refusal(type_, foreign[type_]))
         for type_ in self._handlers:
             if type_ not in foreign:

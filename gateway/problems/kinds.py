@@ -207,7 +207,8 @@ KINDS: Mapping[types.WorkProblemKind, Kind] = {
         "scheduled run was skipped in the last hour",
         "scheduled runs were skipped in the last hour",
         "An earlier task or one of its children had not ended, or the type was refused. See"
-        " `quorate tasks --schedule NAME`.",
+        " `quorate tasks --schedule NAME`. If no worker has that task's handler any more, cancel"
+        " the task, and delete the schedule unless your code declares it.",
         name=", of the schedule {}",
         name_filter="schedule",
     ),

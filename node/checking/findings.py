@@ -53,8 +53,9 @@ LEVELS: dict[Kind, Level] = {
 _DEFAULT = "If you have added a parameter or a field, give it a default."
 _PATCH = "If you have changed the steps, put the change behind context.patched."
 _REMEDIES: dict[Kind, str] = {
-    "no_handler": "If you have renamed or moved the handler, add this type to its former_names."
-    " To delete the schedules of a removed module, apply with --prune --take-over MODULE.",
+    "no_handler": "If you have renamed or moved the handler, add this type to its former_names,"
+    " or its old and new schedules may both run. `quorate schedules delete` ends the schedule of a"
+    " removed handler. To leave out other applications, name your queues with --queue.",
     "misfit": f"{_DEFAULT} If you have renamed or removed one, keep the old one with a default.",
     "dropped_field": "If you have renamed the field, let its class read both names.",
     "stops": f"{_PATCH} If you have added a field to a result, give it a default.",

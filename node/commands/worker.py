@@ -47,7 +47,7 @@ from quorate.runtime.terminal import prepare_log_output
 from quorate.tracing.active import WORKER, finish
 from quorate.tracing.active import start as start_tracing
 from quorate.worker.handler import Handler
-from quorate.worker.loading.declared import declarations_in, load_objects
+from quorate.worker.loading.declared import declarations_in, declared_in, load_objects
 from quorate.worker.loading.handlers import Surroundings, load_handlers, queue_of, surroundings_in
 from quorate.worker.loading.unserved import (
     load_overlooked,
@@ -265,6 +265,7 @@ def worker(
     if wants_check:
         warn_of_misspelt()
         describe(handlers, settings)
+        declared_in(load_objects(modules))
         limit_wait_for_threads(partial(exit_now, 0))
         return 0
     declarer = Declarer(load_objects(modules), shlex.join(("quorate", "apply", *modules)))
@@ -388,8 +389,8 @@ def serve(
     task_worker = Worker(
         handlers, settings, resources=resources, middleware=middleware, limits=limits
     )
-    if declarer is not None:
-        task_worker._runner.is_declaring = lambda: declarer.is_busy
+    if declarer is not None and declarer.modules:
+        task_worker._runner.hold()
         if any(handler.require_encryption for handler in handlers):
             task_worker._runner.creations["the rules on encryption"] = declarer.set_new_rules
     mark_all_records()
@@ -453,10 +454,11 @@ async def _stop_when(stopping: asyncio.Event, task_worker: Worker, drain_seconds
 async def _declare(
     task_worker: Worker, settings: WorkerSettings, declarer: Declarer | None
 ) -> None:
-    if declarer is not None and declarer.is_busy:
+    if declarer is not None and declarer.modules:
         await task_worker.joined()  # The cluster answers, and missing limits have been created.
-        async with Client(settings.urls, **asdict(task_worker._runner._credentials)) as client:
-            await declarer.follow(client, task_worker._runner.registered_id)
+        runner = task_worker._runner
+        async with Client(settings.urls, **asdict(runner._credentials)) as client:
+            await declarer.follow(client, runner.registered_id, runner.release)
 
 
 def _restart() -> None:

@@ -192,7 +192,7 @@ class BlockingSchedules:
 
 def schedule_body(name: str, task: Submission[Any], options: ScheduleOptions) -> Object:
     """Return the request of `put_schedule`."""
-    return {"name": name, "task": _task(task), **_requested(options)}
+    return {"name": name, "task": _task(task), **requested_options(options)}
 
 
 def _task(submission: Submission[Any]) -> dict[str, Any]:
@@ -208,7 +208,8 @@ def _task(submission: Submission[Any]) -> dict[str, Any]:
     return body
 
 
-def _requested(options: Mapping[str, Any]) -> dict[str, Any]:
+def requested_options(options: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the options of a schedule as the fields of a request."""
     plain = requested(options)
     dates = {name: of_caller(plain[name]) for name in _DATES if name in plain}
     return plain | dates

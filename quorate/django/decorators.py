@@ -86,7 +86,7 @@ def schedule(
     A cron expression is in the project's `TIME_ZONE`, unless you give a `timezone`.
 
     Raises:
-        ValueError: the expression or the time zone is invalid.
+        ValueError: the name or the value of an option is invalid.
         TypeError: an option is missing or unknown, or the task does not accept the arguments.
     """
     from quorate.worker import schedules  # noqa: PLC0415 - Few projects need it.

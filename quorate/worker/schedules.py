@@ -6,18 +6,31 @@ It only records the schedules. `quorate worker` and `quorate apply` create them 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, NamedTuple, TypeVar, Unpack
+from typing import Any, NamedTuple, TypeVar, Unpack, get_args
 
-from quorate.client.schedules import ScheduleOptions
+from quorate.client.schedules import ScheduleOptions, requested_options
 from quorate.client.submissions import Submission, without_none
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.schedule_times import check_cron, check_interval, zone_of
+from quorate.protocol import types
+from quorate.protocol.validation import field_types
 from quorate.protocol.wire.timestamps import in_seconds
 from quorate.runtime.mistakes import suggestion
 from quorate.worker.context import NotStarted
 from quorate.worker.handler import Handler
 
 H = TypeVar("H", bound=Handler[..., Any])
+
+# A copy of the route's rules, which would import the server. A test compares the two.
+_CHECKS: Mapping[str, Callable[[Any], Any]] = {
+    "name": field_types.name(),
+    "every": field_types.thousandths(1, 315_360_000),  # Ten years.
+    "jitter": field_types.thousandths(0, 86_400),
+    "overlap": field_types.one_of({word: word for word in get_args(types.Overlap)}),
+    "catch_up": field_types.one_of({word: word for word in get_args(types.CatchUp)}),
+    "starts_at": field_types.instant,
+    "ends_at": field_types.instant,
+}
 
 
 class HandlerSchedule(NamedTuple):
@@ -47,7 +60,7 @@ def schedule(
         **options: the `ScheduleOptions`, such as `every` and `timezone`.
 
     Raises:
-        ValueError: the expression or the time zone is invalid.
+        ValueError: the name or the value of an option is invalid.
         TypeError: an option is missing or unknown, or the handler does not accept the arguments.
 
     Examples:
@@ -65,6 +78,7 @@ def schedule(
         raise TypeError(f"unknown options of a schedule: {', '.join(sorted(unknown))}{hint}")
     options = without_none(options)
     _check_times(options)
+    _check_values({**options, "name": name} if name else options)
 
     def decorate(handler: H) -> H:
         if not isinstance(handler, Handler):
@@ -102,6 +116,17 @@ def _check_times(options: ScheduleOptions) -> None:
                 check_interval(seconds * 1000, timezone)
             except ValueError as error:
                 raise ValueError(f"the timezone of a schedule {error}") from None
+
+
+def _check_values(options: Mapping[str, Any]) -> None:
+    values: dict[str, Any] = {}
+    for name, value in requested_options(options).items():
+        try:
+            values[name] = _CHECKS[name](value) if name in _CHECKS else None
+        except field_types.Invalid as error:
+            raise ValueError(f"the option {name} of a schedule {error.errors[0][1]}") from None
+    if values.keys() >= {"starts_at", "ends_at"} and values["ends_at"] < values["starts_at"]:
+        raise ValueError("the option ends_at of a schedule must not be before starts_at")
 
 
 class Stated(NamedTuple):

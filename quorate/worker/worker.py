@@ -13,7 +13,7 @@ import contextvars
 import logging
 import signal
 import sys
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from quorate.client.credentials import Credentials
@@ -169,7 +169,6 @@ class _Runner(SessionDriver):
         self._handlers = by_type(handlers if settings.uses_processes else map(on_thread, handlers))
         declared = settings_in(self._handlers.values() if limits is None else limits)
         self.creations = creations_of(declared)  # They run before it registers.
-        self.is_declaring: Callable[[], bool] = lambda: False  # A burst waits for that too.
         self._settings = settings
         urls = parse_urls(settings.urls)
         credentials = Credentials.given(
@@ -242,6 +241,16 @@ class _Runner(SessionDriver):
         if isinstance(ended, Exception):
             raise ended
 
+    def hold(self) -> None:
+        """Take no tasks until `release`. Call it before `run`."""
+        self._session.is_held = True
+
+    def release(self) -> None:
+        """Begin to take tasks."""
+        with self._lock:
+            self._session.release()
+            self._act()
+
     def registered_id(self) -> str | None:
         """The worker's id, while it is registered. Only then does it have a heartbeat interval."""
         return self._session.worker_id if self._session.heartbeat_seconds else None
@@ -253,7 +262,7 @@ class _Runner(SessionDriver):
                 self._urls,
                 self._credentials,
                 worker_id=self.registered_id,
-                is_idle=lambda: session.is_idle and not self.is_declaring(),
+                is_idle=lambda: session.is_idle and not session.is_held,
             )
         except Exception as error:
             if session.is_draining:  # The worker is ending anyway.

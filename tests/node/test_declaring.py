@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from itertools import pairwise
 
 import pytest
 
@@ -17,7 +18,7 @@ from quorate import (
     schedule,
     task,
 )
-from quorate.client.errors import WorkerLost
+from quorate.client.errors import InvalidRequest, WorkerLost
 from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.access.tokens import digest_of, format_token, new_token, token_of
 from quorate.node import declaring
@@ -26,6 +27,8 @@ from quorate.node.declaring import Declarer
 from quorate.testing.cluster import MemoryCluster
 from tests.waiting import until
 from tests.worker.loading.programs import write_program
+
+ADVICE = "Run `apply`, with your --application if you give one"
 
 
 def report(type_="report", *, every=3_600, name=None, **options):
@@ -191,6 +194,158 @@ async def test_a_schedule_of_two_modules_goes_when_one_drops_it_from_the_handler
     assert await intervals(client) == {}
 
 
+async def test_two_applications_with_a_module_of_one_name_ignore_each_other(client, start, caplog):
+    caplog.set_level("INFO")
+    shop = await start(report("shop.a", queue=Queue("shop", weight=2)))
+    blog = await start(report("blog.a", queue="blog"))
+    both = await intervals(client)
+    await shop.stop()
+    await blog.stop()
+    await start(report("blog.a", queue="blog", every=60))
+
+    assert both == {"blog.a": 3_600, "shop.a": 3_600}
+    assert (await intervals(client), await problems(client)) == (both | {"blog.a": 60}, [])
+    assert "kept" not in caplog.text
+
+
+async def test_a_stub_in_another_module_leaves_the_schedule_of_its_type_alone(client, start):
+    @task("report")
+    def stub(): ...
+
+    await start(report())
+
+    await start(stub, module="blog")
+
+    assert [*await intervals(client)] == ["report"]
+
+
+async def test_a_renamed_function_waits_although_no_type_is_the_same(client, start):
+    await start(report("a"))
+
+    await start(report("b"))
+
+    assert [*await intervals(client)] == ["a"]
+
+
+async def test_a_new_handler_neither_waits_nor_undoes_a_change_by_hand(client, start):
+    await start(report(), Queue("mail", weight=2))
+    await client.set_queue("mail", weight=9)
+
+    new = await start(report(), Queue("mail", weight=2), report("b", every=None, queue="b"))
+
+    assert (await new.settle(), (await client.queue("mail"))["settings"]["weight"]) == (True, 9)
+
+
+async def test_a_rollback_restores_what_a_renamed_module_has_dropped(client, start):
+    await (await start(report())).stop()
+    await (await start(report(every=None), module="jobs")).stop()
+    dropped = await intervals(client)
+
+    await start(report())
+
+    assert (dropped, await intervals(client)) == ({}, {"report": 3_600})
+
+
+@pytest.mark.parametrize(("types", "status"), [(["other"], "cancelled"), (["new"], "pending")])
+async def test_a_task_that_no_worker_serves_does_not_stall_a_rolled_back_schedule(
+    client, start, types, status
+):
+    await (await start(report("new", name="nightly", former_names=["old"]))).stop()
+    run = await client.run_schedule("nightly")
+    await client.call("register", {"queues": ["default"], "types": types})
+
+    await start(report("old", name="nightly"))
+
+    assert (await client.task(run["id"]))["status"] == status
+
+
+async def test_the_hint_at_a_kept_item_leaves_the_module_to_its_workers(start, caplog):
+    caplog.set_level("INFO")
+    await (await start(report(), Queue("mail", weight=2))).stop()
+
+    await start(report())
+
+    assert "`quorate queues set mail --reset` removes it" in caplog.text
+    assert "--prune" not in caplog.text
+
+
+@pytest.mark.parametrize("every", [60, 120])
+async def test_a_forgotten_application_is_named(client, every):
+    await apply(client, report(every=60), application="blog")
+
+    with pytest.raises(ConfigurationError, match="add --application blog"):
+        await apply(client, report(every=every))
+
+
+async def test_the_notes_of_apply_say_whose_an_item_may_be(client):
+    async def notes(*objects, **options):
+        applying = apply_declarations(client, {"shop": objects}, ApplyOptions(**options))
+        return {each.name: each.note async for each in applying}
+
+    await apply(client, report())
+    await apply(client, report(), application="blog")
+
+    kept = await notes(report("other", every=None))
+    disowned = await notes(report(every=None), application="blog", prune=True)
+
+    assert (
+        kept["report"] == "not declared here; if it is yours, --prune --take-over shop removes it"
+    )
+    assert disowned["report"].endswith("so it goes on; if that is yours too, add --take-over shop")
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"catch_up": "al"},
+        {"overlap": "no"},
+        {"every": 0.5},
+        {"jitter": 86_401},
+        {"starts_at": "today"},
+        {"starts_at": "2030-01-02T00:00:00Z", "ends_at": "2030-01-01T00:00:00Z"},
+        {"name": "two words"},
+    ],
+    ids=str,
+)
+async def test_an_option_that_a_node_refuses_is_refused_where_it_is_written(client, options):
+    body = {"name": "report", "every": 60} | options
+
+    with pytest.raises(InvalidRequest):
+        await client.call("put_schedule", body | {"task": {"type": "report"}})
+    with pytest.raises(ValueError, match=f"the option {[*options][-1]} of a schedule must"):
+        schedule(**body)
+
+
+@pytest.mark.slow
+def test_the_check_of_a_worker_refuses_the_task_of_a_schedule(command_line, tmp_path):
+    write_program(tmp_path, {"shop/a.py": "@schedule(every=9)\n@task(priority=99)\ndef a(): pass"})
+
+    done = command_line.run("worker", "shop.a", "--check")
+
+    assert (done.returncode, "task.priority must" in done.stderr) == (2, True)
+
+
+@pytest.mark.slow
+async def test_a_lowered_limit_holds_from_the_first_task(
+    quorate_cluster, client, start, command_line, tmp_path
+):
+    code = (
+        "import time\nfrom quorate import Queue\n"
+        "@task('resize', queue=Queue('images', max_concurrency=1))\n"
+        "def resize(): return [time.monotonic(), sum(range(10**6)), time.monotonic()]"
+    )
+    write_program(tmp_path, {"shop/a.py": code})
+    await (await start(Queue("images", max_concurrency=4), module="shop.a")).stop()
+    handles = [await client.submit("resize", {}, queue="images") for _ in range(4)]
+
+    await asyncio.to_thread(
+        command_line.run, "worker", "shop.a", "--burst", "--url", quorate_cluster.url
+    )
+
+    runs = sorted([await handle.result(timeout=1) for handle in handles])
+    assert all(first[-1] < second[0] for first, second in pairwise(runs))
+
+
 async def test_a_worker_that_has_gone_changes_nothing(client, start):
     gone = await start(report(every=60))
     await gone.stop()
@@ -212,7 +367,7 @@ async def test_what_quorate_apply_has_taken_over_is_only_reported(client, start,
     await apply(client, report(every=180), application=application)
 
     assert changes == [("report", "updated")]
-    assert reported == ({"report": 120}, ["schedule report. Run `apply`"])
+    assert reported == ({"report": 120}, [f"schedule report. {ADVICE}"])
     assert (await worker.settle(), await problems(client)) == (True, [])
 
 
@@ -260,7 +415,7 @@ async def test_only_a_type_that_is_new_gets_its_rule_on_encryption(client, start
     await start(report("new", every=None), pay("served"), pay("used"))
 
     assert [rule["type"] for rule in (await client.call("encryption_rules"))["rules"]] == ["new"]
-    assert await problems(client) == ["encryption served, encryption used. Run `apply`"]
+    assert await problems(client) == [f"encryption served, encryption used. {ADVICE}"]
 
 
 def test_the_test_cluster_follows_a_deployment(quorate_cluster):
@@ -339,6 +494,6 @@ async def test_with_a_worker_s_token_a_limited_queue_waits_for_quorate_apply(
 
     assert (waiting["status"], waiting["waiting_for"], is_settled) == ("pending", "queue", True)
     assert listed == {
-        "unapplied": "queue images, schedule report. Run `apply`",
+        "unapplied": f"queue images, schedule report. {ADVICE}",
         "unknown_limit": "report in the queue images, with the limit of its queue",
     }

@@ -1,17 +1,22 @@
 """Which declarations of each module are in force, and which worker may replace them.
 
 The state has only digests: workers and `quorate apply` set the items themselves. Two sets of
-declarations are *rivals* if they are of one module, or disagree about an item. A worker's
-declarations replace their rivals once no live worker has any of these. The first live worker that
-has them then has the *turn* to apply them, and its changes count only while it lives (`fenced`).
+declarations are *rivals* if they are of one module, or disagree about an item. Modules of one name
+whose handlers share no type and no queue are those of two applications, and so are not one module.
+
+A worker's declarations replace their rivals once no live worker has any of these. The first live
+worker that has them then has the *turn* to apply them, and its changes count only while it lives
+(`fenced`). Rivals that differ only in what is `UNDECLARED` are *twins*: one is in force with the
+other, so a new handler neither waits nor undoes a change by hand.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import ClassVar, NamedTuple
+from typing import Any, ClassVar, NamedTuple
 
+from quorate.cluster.constants import UNDECLARED
 from quorate.cluster.state_machine.commands import Command, Noted, Refused
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.memory import quota
@@ -19,6 +24,7 @@ from quorate.cluster.state_machine.owners.records import (
     Declarations,
     Digests,
     InForce,
+    Version,
     fenced,
     live,
 )
@@ -82,55 +88,76 @@ def declare(state: State, command: Declare) -> Turn | Refused:
     if refused := fenced(state.tables.workers, command.worker_id):
         return refused
     declarations = state.of(Declarations)
-    by_owner, turn = _decide(state, command)
-    need = _bytes_of(by_owner) - _bytes_of(declarations.by_owner)
+    in_force, turn = _decide(state, command)
+    need = _bytes_of(in_force) - _bytes_of(declarations.in_force)
     if refused := quota.claim_setting(state, need, what="the declarations need", cause=()):
         return refused
-    declarations.by_owner = by_owner
+    declarations.in_force = in_force
     return turn
 
 
 @answers(PreviewDeclare, scope=all_queues, hides=Hides.NOTHING)
 def _preview(state: State, query: PreviewDeclare) -> Turn | None:
-    by_owner, turn = _decide(state, query.command)
-    is_idle = by_owner == state.of(Declarations).by_owner
+    in_force, turn = _decide(state, query.command)
+    is_idle = in_force == state.of(Declarations).in_force
     return turn if is_idle and not fenced(state.tables.workers, query.command.worker_id) else None
 
 
-def _decide(state: State, command: Declare) -> tuple[dict[str, InForce], Turn]:
-    by_owner, me = dict(state.of(Declarations).by_owner), command.worker_id
+def _decide(state: State, command: Declare) -> tuple[dict[Version, InForce], Turn]:
+    in_force, me = dict(state.of(Declarations).in_force), command.worker_id
     due: list[str] = []
     waiting: list[str] = []
     applying: list[str] = []
-    for owner, items in command.modules:
-        record = by_owner.get(owner)
-        if record is None or record.items != items:
-            rivals = _rivals(by_owner, owner, dict(items))
+    for version in command.modules:
+        owner, record = version[0], in_force.get(version)
+        if record is None:
             # The records of `quorate apply` have no workers, and only it replaces them.
-            rivals = [rival for rival in rivals if by_owner[rival].workers or not me]
-            if me and any(live(state.tables.workers, by_owner[r].workers) for r in rivals):
+            rivals = [r for r in _rivals(in_force, version) if in_force[r].workers or not me]
+            twins = [r for r in rivals if in_force[r].is_applied and _are_twins(r, version)]
+            served = [r for r in rivals if me and live(state.tables.workers, in_force[r].workers)]
+            if any(rival not in twins for rival in served):
                 waiting.append(owner)
                 continue
             for rival in rivals:
-                del by_owner[rival]
-            record = InForce(items, (), is_applied=me is None)
+                if rival not in served:
+                    del in_force[rival]
+            record = InForce((), is_applied=me is None or 0 < len(twins) == len(rivals))
         if me:
             workers = live(state.tables.workers, record.workers)
             workers += () if me in workers else (me,)
             is_done = me == workers[0] and owner in command.applied and me in record.workers
-            record = InForce(items, workers, record.is_applied or is_done)
+            record = InForce(workers, record.is_applied or is_done)
             if not record.is_applied:
                 (due if me == workers[0] else applying).append(owner)
-        by_owner[owner] = record
-    return by_owner, Turn(tuple(due), tuple(waiting), tuple(applying))
+        in_force[version] = record
+    return in_force, Turn(tuple(due), tuple(waiting), tuple(applying))
 
 
-def _rivals(by_owner: Mapping[str, InForce], owner: str, items: Mapping[str, str]) -> list[str]:
+def _rivals(in_force: Mapping[Version, InForce], version: Version) -> list[Version]:
+    items, work = dict(version[1]), _work_in(version[1])
+
+    def is_same_module(owner: str, other: Digests) -> bool:
+        if owner != version[0]:
+            return False
+        other_work = _work_in(other)
+        return not (work and other_work) or any(item in work for item in other_work)
+
     return [
-        name
-        for name, other in by_owner.items()
-        if name == owner or any(items.get(item, digest) != digest for item, digest in other.items)
+        (owner, other)
+        for owner, other in in_force
+        if is_same_module(owner, other)
+        or any(items.get(item, digest) != digest for item, digest in other)
     ]
+
+
+def _work_in(items: Digests) -> dict[str, str]:
+    """The types and the queues of a module's handlers."""
+    return {item: digest for item, digest in items if item.startswith(("type ", "uses "))}
+
+
+def _are_twins(*versions: Version) -> bool:
+    first, second = ((o, [i for i in items if i[1] != UNDECLARED]) for o, items in versions)
+    return first == second
 
 
 @handles(
@@ -156,21 +183,21 @@ def report(state: State, command: ReportUnapplied) -> Noted | Refused:
     return Noted(is_news=True)
 
 
-def _bytes_of(records: Mapping[str, object]) -> int:
+def _bytes_of(records: Mapping[Any, object]) -> int:
     return sum(sizes.TYPE_OPTIONS_BYTES + sizes.values_bytes(row) for row in records.items())
 
 
 def _bytes_used(state: State) -> int:
-    return _bytes_of(state.of(Declarations).by_owner) + _bytes_of(state.of(Declarations).problems)
+    return _bytes_of(state.of(Declarations).in_force) + _bytes_of(state.of(Declarations).problems)
 
 
 def _dump_in_force(state: State) -> Contents:
-    rows = ((owner, *record) for owner, record in state.of(Declarations).by_owner.items())
+    rows = ((*version, *record) for version, record in state.of(Declarations).in_force.items())
     return batches(rows, sizes.values_bytes)
 
 
 def _load_in_force(loading: Loading, *rows: Row) -> None:
-    loading.state.of(Declarations).by_owner.update((row[0], InForce(*row[1:])) for row in rows)
+    loading.state.of(Declarations).in_force.update(((r[0], r[1]), InForce(*r[2:])) for r in rows)
 
 
 DECLARATIONS = Part(

@@ -19,12 +19,12 @@ _NAMED_MAX: Final = 3  # How many owners an event names.
 
 Owners = tuple[str, ...]  # In a record, they are sorted and distinct.
 Digests = tuple[tuple[str, str], ...]  # Items, such as `limit crm`, each with its digest.
+Version = tuple[str, Digests]  # An owner, and what it declares.
 
 
 class InForce(NamedTuple):
-    """The declarations of one owner: see `in_force.py`."""
+    """The state of one owner's declarations: see `in_force.py`."""
 
-    items: Digests
     workers: tuple[str, ...]  # Those that have them, oldest first. Some may be gone.
     is_applied: bool
 
@@ -32,10 +32,10 @@ class InForce(NamedTuple):
 class Declarations:
     """What the cluster knows about the declarations in its workers' code."""
 
-    __slots__ = ("by_owner", "problems", "reset_queues")
+    __slots__ = ("in_force", "problems", "reset_queues")
 
     def __init__(self) -> None:
-        self.by_owner: dict[str, InForce] = {}
+        self.in_force: dict[Version, InForce] = {}
         self.problems: dict[str, str] = {}  # By worker. Some may be gone.
         self.reset_queues: dict[str, None] = {}  # The last queues that have lost their settings.
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from quorate.cluster.constants import UNDECLARED
 from quorate.cluster.state_machine.owners.disowning import Kind, find
 from quorate.cluster.state_machine.owners.records import Declarations, Digests
 from quorate.cluster.state_machine.payloads import digest_of_rule
@@ -23,7 +24,10 @@ from quorate.cluster.state_machine.type_options.records import OptionsByType
 
 @dataclass(frozen=True, slots=True)
 class FindUnapplied(Query[tuple[str, ...]]):
-    """Those *items* that are missing or differ. A hidden schedule counts as missing."""
+    """Those *items* that are missing or differ. A hidden schedule counts as missing.
+
+    With the digest `UNDECLARED`, an item differs if any module declares it.
+    """
 
     items: Digests
     sees: Sees | None = None
@@ -32,13 +36,15 @@ class FindUnapplied(Query[tuple[str, ...]]):
 @answers(FindUnapplied, scope=no_queue, hides=Hides.RECORDS)
 def _find(state: State, query: FindUnapplied) -> tuple[str, ...]:
     # Those of `quorate apply` have no workers. They come last, and so they count.
-    records = sorted(state.of(Declarations).by_owner.values(), key=lambda each: not each.workers)
-    digests = dict(item for record in records if record.is_applied for item in record.items)
-    return tuple(
-        item
-        for item, digest in query.items
-        if not _is_applied(state, query.sees, item, digest, digests.get(item))
-    )
+    records = sorted(state.of(Declarations).in_force.items(), key=lambda each: not each[1].workers)
+    digests = dict(item for (_, items), record in records if record.is_applied for item in items)
+    declared = {item: digest for (_, items), _record in records for item, digest in items}
+
+    def is_applied(item: str, digest: str) -> bool:
+        in_force = (declared if digest == UNDECLARED else digests).get(item)
+        return _is_applied(state, query.sees, item, digest, in_force)
+
+    return tuple(item for item, digest in query.items if not is_applied(item, digest))
 
 
 def _is_applied(

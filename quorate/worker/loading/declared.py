@@ -10,10 +10,13 @@ from typing import Any, Literal, NamedTuple
 
 from quorate.client.declarations import Declaration, Limit
 from quorate.client.schedules import schedule_body
+from quorate.cluster.constants import UNDECLARED
 from quorate.cluster.errors import ConfigurationError
-from quorate.protocol.wire.encoding import Format, encode
+from quorate.protocol.validation.task_options import SCHEDULED_TASK
+from quorate.protocol.wire.encoding import Format, decode, encode
 from quorate.worker.handler import Handler
-from quorate.worker.loading.handlers import by_type, handlers_among, objects_of
+from quorate.worker.loading.handlers import by_type, handlers_among, objects_of, queue_of
+from quorate.worker.loading.unserved import is_stub
 from quorate.worker.schedules import Stated, schedules_of
 
 Kind = Literal["limit", "queue", "schedule"]
@@ -49,7 +52,7 @@ def declared_in(modules: Modules) -> dict[Key, Declared]:
     """Collect all that the modules declare, sorted by kind and name.
 
     Raises:
-        ConfigurationError: there are two different declarations of one name.
+        ConfigurationError: there are two different declarations of one name, or one is invalid.
     """
     objects = {module: list(items) for module, items in modules.items()}
     handlers = {module: handlers_among(items) for module, items in objects.items()}
@@ -67,9 +70,17 @@ def declared_in(modules: Modules) -> dict[Key, Declared]:
                 )
             owners.setdefault(key, {})[module] = None
         for name in (schedule.name for h in handlers[module] for schedule in h.schedules):
+            _check_task(name, schedules[name])
             values[Key("schedule", name)] = schedules[name]
             owners.setdefault(Key("schedule", name), {})[module] = None
     return {key: Declared(values[key], tuple(owners[key])) for key in sorted(values)}
+
+
+def _check_task(name: str, schedule: Stated) -> None:
+    task = schedule_body(name, *schedule)["task"] | {"data": None}
+    as_sent = decode(encode(task, Format.MSGPACK), Format.MSGPACK)
+    for path, rule in SCHEDULED_TASK.read(as_sent).errors:
+        raise ConfigurationError(f"the schedule {name} is invalid: task.{path} {rule}")
 
 
 def body_of(key: Key, value: Declaration | Stated) -> dict[str, Any]:
@@ -83,6 +94,7 @@ def digests_in(modules: Modules) -> dict[str, dict[str, str]]:
     """For each module, the digest of each of its items, as the route `declare` takes them.
 
     The names of a renamed or scheduled type count as items, so that modules can be renamed too.
+    Its other types and its queues tell it from another application's module of the same name.
     """
     digests: dict[str, dict[str, str]] = {name: {} for name in modules}
     for key, (value, names) in declared_in(modules).items():
@@ -92,6 +104,9 @@ def digests_in(modules: Modules) -> dict[str, dict[str, str]]:
         for type_, handler in handlers_of({name: objects}).items():
             if handler.schedules or handler.former_names:
                 digests[name][f"type {type_}"] = _digest(handler.name)
+            if not is_stub(handler):
+                digests[name].setdefault(f"type {type_}", UNDECLARED)
+                digests[name][f"uses {queue_of(handler)}"] = UNDECLARED
     return digests
 
 

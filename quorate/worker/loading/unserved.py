@@ -47,7 +47,7 @@ def without_stubs(handlers: Mapping[str, Handler[..., Any]]) -> dict[str, Handle
     Raises:
         ConfigurationError: there are no others.
     """
-    served = {name: handler for name, handler in handlers.items() if not _is_stub(handler)}
+    served = {name: handler for name, handler in handlers.items() if not is_stub(handler)}
     if stubs := handlers.keys() - served.keys():
         message = (
             f"other workers must serve {listed(stubs)}: a stub, with a body such as `...`, only"
@@ -124,7 +124,7 @@ def listed(names: Iterable[str]) -> str:
     return ", ".join(unique[:NAMED_MAX]) + more
 
 
-def _is_stub(handler: Handler[..., Any]) -> bool:
+def is_stub(handler: Handler[..., Any]) -> bool:
     # A decorator may do all of the work, so this looks at the outermost function.
     code = getattr(handler.function, "__code__", None)
     if code is None or not {"NotImplementedError"}.issuperset(code.co_names):

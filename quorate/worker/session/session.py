@@ -62,6 +62,7 @@ class Session:
         self.worker_id = ""
         self.heartbeat_seconds: float | None = None  # None until registered.
         self.has_left = False
+        self.is_held = False  # It takes no tasks until `release`.
         self.stalls_at = math.inf  # When the lack of a tick becomes a stall.
         self.refused: tuple[int, Object] | None = None  # Status and body of a failed registration.
         self._declared = description
@@ -316,6 +317,11 @@ class Session:
 
     # Registration and free slots.
 
+    def release(self) -> None:
+        """Begin to take tasks."""
+        self.is_held = False
+        self._offer_if_changed()
+
     def _register(self) -> None:
         if self.is_draining:
             return
@@ -380,7 +386,7 @@ class Session:
 
         A task whose lease is lost occupies its slot until its handler has stopped.
         """
-        if self.is_draining or self._has_stalled:
+        if self.is_draining or self._has_stalled or self.is_held:
             return 0
         return max(0, self._description.slots - len(self.blocked))
 

@@ -88,8 +88,10 @@ def test_problems_are_grouped_with_examples(shop):
         "  gone: no_handler, 1 task",
         "    no handler has this type, so no worker would take it",
         (
-            "    If you have renamed or moved the handler, add this type to its former_names."
-            " To delete the schedules of a removed module, apply with --prune --take-over MODULE."
+            "    If you have renamed or moved the handler, add this type to its former_names,"
+            " or its old and new schedules may both run. `quorate schedules delete` ends the"
+            " schedule of a removed handler. To leave out other applications, name your queues"
+            " with --queue."
         ),
         f"    {gone}",
         "  order: dropped_field, 4 tasks",

@@ -40,7 +40,8 @@ def code_of(version: int) -> Modules:
     clean = task("clean", queue=QUEUE)(lambda: None)
     if version == 3:
         report = task("summary", queue=QUEUE, former_names=["report"])(lambda: None)
-    schedule(every=0.5, name="often" if version == 1 else None, overlap="allow")(report)
+    schedule(every=1, name="often" if version == 1 else None, overlap="allow")(report)
+    report.schedules[0].options["every"] = 0.5  # More often than the decorator allows.
     if seconds := {0: 2, 3: 3}.get(version):
         schedule(every=seconds, overlap="allow")(clean)
     return {"jobs" if version == 3 else "shop": [report, clean]}

@@ -34,6 +34,7 @@ from quorate.logs import configure_logging
 from quorate.node.commands.worker import ProcessOptions, serve, settings_of, start_processes, worker
 from quorate.node.declaring import Declarer
 from quorate.worker.handler import Handler
+from quorate.worker.loading.declared import declared_in
 from quorate.worker.loading.deferred import Home
 from quorate.worker.loading.handlers import (
     Surroundings,
@@ -93,6 +94,7 @@ def _check(backend: QuorateBackend, settings: WorkerSettings) -> None:
     """Raise what would keep the worker from starting, without a connection to the cluster."""
     handlers, _ = _load(backend, settings)
     describe(by_type(handlers), settings)
+    declared_in(project_objects(backend))
 
 
 def _load(

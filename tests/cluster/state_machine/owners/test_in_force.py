@@ -75,6 +75,20 @@ def test_rivals_wait_for_the_last_worker_and_are_then_forgotten(driver, rival):
     assert driver.do(declare("c", "1", owner=rival)).due == (rival,)
 
 
+def test_only_modules_that_share_work_are_rivals_and_twins_do_not_wait(driver):
+    def version(worker, *items, applied=()):
+        return Declare((("shop", items),), worker, applied)
+
+    first = ("limit crm", "1"), ("uses mail", "-")
+    driver.entry(version("a", *first), version("a", *first, applied=("shop",)))
+    driver.reload()
+
+    assert driver.do(version("b", ("limit ads", "1"), ("uses mail", "-"))) == WAITING
+    assert driver.do(version("b", ("limit ads", "1"), ("uses blog", "-"))) == DUE
+    assert driver.do(version("c", *first, ("type t", "-"))) == SETTLED
+    assert driver.machine.answer(FindUnapplied((("limit ads", "-"),))) == ("limit ads",)
+
+
 def test_a_preview_answers_only_what_would_change_nothing(driver):
     before = driver.machine.answer(PreviewDeclare(declare("a", "1")))
     driver.do(declare("a", "1"))
