@@ -5,8 +5,8 @@ shutdown ioctl, which discards whatever is not in the journal yet. `QUORATE_TEST
 how many nodes lose power in total. Use 10 to check a code change, and 50 for a long run.
 
 The processes are stopped before their disks lose power, so that none can send anything afterwards.
-Otherwise a process could see fdatasync succeed and acknowledge an append that was lost
-(docs/internals/reliability.md). A host that really lost power could not send that acknowledgement.
+Otherwise a process could see fdatasync succeed and acknowledge an append that was lost.
+A host that really lost power could not send that acknowledgement.
 """
 
 from __future__ import annotations
