@@ -23,8 +23,8 @@ from quorate.worker.steps.core.journal import is_resumed
 UNCHECKED_STARTS_MAX = 5
 
 _THREAD_GOES_ON = (
-    "a thread cannot be stopped, so it keeps its slot. Call context.raise_if_cancelled() in the"
-    " handler, or use process=True"
+    "asking it to stop. If its thread goes on, it keeps its slot: then call"
+    " context.raise_if_cancelled() in the handler, or use process=True"
 )
 
 log = logging.getLogger("quorate.worker.executor")  # Users and `quorate/sentry.py` name it.

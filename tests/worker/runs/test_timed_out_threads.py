@@ -39,7 +39,7 @@ def test_the_result_of_a_slow_thread_counts(quorate_cluster, caplog):
         return "sent"
 
     assert (ended(quorate_cluster, send), letters) == (("completed", "sent"), [1])
-    assert "timed out after 0.1 s: a thread cannot be stopped" in caplog.text
+    assert "timed out after 0.1 s: asking it to stop. If its thread goes on" in caplog.text
 
 
 def test_the_results_of_a_slow_batch_count(quorate_cluster):
