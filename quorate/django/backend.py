@@ -37,7 +37,7 @@ from quorate.django.interface import (
     TaskResultDoesNotExist,
     task_enqueued,
 )
-from quorate.django.phases import is_preparing_test_database, is_under_test
+from quorate.django.phases import is_preparing_test_database
 from quorate.django.results import (
     UNREAD,
     Runs,
@@ -57,6 +57,7 @@ from quorate.django.task import (
     submission_of,
 )
 from quorate.protocol.wire.ids import new_id
+from quorate.runtime.django_tests import is_under_test
 
 if TYPE_CHECKING:
     from quorate.django.outbox import Outbox

@@ -14,9 +14,9 @@ from quorate.client.defaults import default_settings
 from quorate.client.outbox.rows import TABLE
 from quorate.client.urls import parse_urls
 from quorate.cluster.errors import ConfigurationError
-from quorate.django.phases import is_under_test
 from quorate.django.task import BACKEND_OPTIONS, mistakes_in
 from quorate.protocol.validation.task_options import SECONDS_MAX
+from quorate.runtime.django_tests import is_under_test
 
 if TYPE_CHECKING:
     from quorate.django.backend import QuorateBackend

@@ -25,6 +25,7 @@ from quorate.django.runs import DjangoTaskRun
 from quorate.django.task import options_of
 from quorate.django.tenants import keep_tenant_in_context
 from quorate.django.threads import MovedHere, check_asgiref
+from quorate.runtime.django_tests import is_under_test
 from quorate.worker.context import Context
 from quorate.worker.handler import Handler
 from quorate.worker.loading.handlers import handlers_in
@@ -122,7 +123,8 @@ def handler_of(task: Task[..., Any], backend: QuorateBackend) -> Handler[..., An
     function = run_async if iscoroutinefunction(task.func) else run
     arguments, result = of_arguments(task).declared, of_result(task).declared
     function.__annotations__ |= {"args": arguments, "kwargs": arguments, "return": result}
-    in_process = getattr(task, "process", False)
+    # In a test, a new process would use the real databases.
+    in_process = getattr(task, "process", False) and not is_under_test()
     if in_process:  # A process imports a handler by these names, and splits the second at dots.
         function.__module__ = PROCESSES
         function.__qualname__ = f"{backend.alias}:{task.module_path}".replace(".", "/")

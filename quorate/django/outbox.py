@@ -25,8 +25,9 @@ from quorate.conversion.values import from_text
 from quorate.django.commits import after_all_commits, is_in_test_case, on_commit
 from quorate.django.holds import HELD, HOLD_MS, Hold
 from quorate.django.models import OutboxRow
-from quorate.django.phases import is_migrating, is_under_test
+from quorate.django.phases import is_migrating
 from quorate.protocol.wire.ids import uuid7, wall_ms
+from quorate.runtime.django_tests import is_under_test
 
 if TYPE_CHECKING:
     from quorate.worker.resources import Resource

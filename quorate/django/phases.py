@@ -1,19 +1,15 @@
-"""Tells whether Django is running tests or migrations. It imports none of their modules."""
+"""Tells whether Django is running migrations. It imports none of their modules."""
 
 from __future__ import annotations
 
 import inspect
 import sys
 
+from quorate.runtime.django_tests import is_under_test
+
 _MIGRATE = ("django.core.management.commands.migrate", "handle")
 _CREATE_TEST_DATABASE = ("django.db.backends.base.creation", "create_test_db")
 _FLUSH = ("django.core.management.commands.flush", "handle")  # It sends `post_migrate` again.
-
-
-def is_under_test() -> bool:
-    """Whether Django's test runner or pytest-django has set up the test environment."""
-    state = getattr(sys.modules.get("django.test.utils"), "_TestState", None)
-    return hasattr(state, "saved_data")
 
 
 def is_migrating() -> bool:

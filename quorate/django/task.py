@@ -148,6 +148,11 @@ class QuorateTask(Task):  # type: ignore[type-arg]  # Django's own class has no 
             raise InvalidTask(f"{self.module_path}: a child task needs a QuorateBackend")
         return cast("Submission[Any]", backend.submission_of(self, args, kwargs))
 
+    def __quorate_handler__(self) -> Any:
+        from quorate.django.handlers import handler_of  # noqa: PLC0415 - It imports this module.
+
+        return handler_of(self, self.get_backend())
+
 
 def _mistake_of_using(name: str) -> str:
     if name in QuorateTask.__dataclass_fields__:

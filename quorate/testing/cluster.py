@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
 from pathlib import Path
 from types import ModuleType, TracebackType
-from typing import Any, Self, TypeVar
+from typing import Any, Protocol, Self, TypeVar
 
 from aiohttp import web
 
@@ -34,6 +34,7 @@ from quorate.gateway.app import create_app, open_app
 from quorate.gateway.server.listener import serve
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.protocol.wire.timestamps import Duration, in_seconds, seconds_to_wait
+from quorate.runtime.django_tests import is_under_test
 from quorate.runtime.once import forget_marks
 from quorate.testing.clock import Clock
 from quorate.testing.crashes.runs import WatchedReplay
@@ -72,6 +73,11 @@ _UNCOMMITTED = (
     " its rows nor get its locks, and `on_commit` never submits a task. Use"
     " `@pytest.mark.django_db(transaction=True)` in place of `db`, or `TransactionTestCase`."
 )
+
+
+class _DjangoTask(Protocol):
+    @property
+    def module_path(self) -> str: ...
 
 
 class MemoryCluster:
@@ -121,7 +127,7 @@ class MemoryCluster:
 
     def serve(
         self,
-        *served: Handler[..., Any] | ModuleType | str,
+        *served: Handler[..., Any] | _DjangoTask | ModuleType | str,
         slots: int = 4,
         tags: Sequence[str] = (),
         name: str | None = None,
@@ -136,7 +142,8 @@ class MemoryCluster:
 
         It serves the default queue and the handlers' queues. Without a *name*, workers are called
         `worker1`, `worker2` and so on. Without *processes*, which is true by default except on
-        Windows, all plain handlers run on threads.
+        Windows, all plain handlers run on threads. They always do in Django's tests, where a new
+        process would use the real databases.
 
         A workflow is replayed after each of its first 50 steps, except in a crash test. If *replay*
         is true, it is replayed after every step. If it is false, only where any worker would.
@@ -157,9 +164,9 @@ class MemoryCluster:
             replay=(0 if Trial.current else REPLAYED_STEPS) if replay is None else replay,
         )
         modules = [item for item in served if isinstance(item, ModuleType | str)]
-        named = [item for item in served if not isinstance(item, ModuleType | str)]
+        named = [_as_handler(item) for item in served if not isinstance(item, ModuleType | str)]
         handlers = list(dict.fromkeys(by_type([*named, *handlers_in(modules).values()]).values()))
-        if not processes or Trial.current is not None:
+        if not processes or Trial.current is not None or is_under_test():
             handlers = [on_thread(handler) for handler in handlers]
         names = [module if isinstance(module, str) else module.__name__ for module in modules]
         surroundings = surroundings_in(names, handlers)
@@ -192,8 +199,9 @@ class MemoryCluster:
         if workers:
             self._workers_portal.run(stop())
 
-    def submitted(self, handler: Handler[..., R]) -> list[SubmittedTask[R]]:
+    def submitted(self, handler: Handler[..., R] | _DjangoTask) -> list[SubmittedTask[R]]:
         """Return all tasks of *handler* so far, oldest first. It need not be served."""
+        handler = _as_handler(handler)
         by_type([handler])  # Raises if it is not a handler.
         flush_relays()
         return self._node_portal.run(self._history.submitted(handler))
@@ -374,3 +382,8 @@ async def _close(gateway: web.AppRunner) -> None:
 
 async def _nothing() -> None:
     """Do nothing: `Portal.close` expects a cleanup, and none is necessary."""
+
+
+def _as_handler(item: Any) -> Handler[..., Any]:
+    handler: Handler[..., Any] = getattr(item, "__quorate_handler__", lambda: item)()
+    return handler

@@ -36,12 +36,20 @@ def seed(sender, **_):
 post_migrate.connect(seed)
 """,
     "accounts/tasks.py": """
+import os
+
+from quorate.django import options
 from quorate.django.interface import Task
 
 task = __import__(Task.__module__.rpartition(".")[0], fromlist=["task"]).task
 
 @task
 def greet(name): ...
+
+@options(process=True)
+@task
+def locate():
+    return os.getpid()
 """,
     "accounts/migrations/__init__.py": "",
     "accounts/migrations/0001_initial.py": """
@@ -58,11 +66,15 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import transaction
 from django.test import SimpleTestCase, TestCase, TransactionTestCase
 
-from accounts.tasks import greet
+from accounts.tasks import greet, locate
 from quorate import BlockingClient, task
 from quorate.testing import MemoryCluster
 
 own = task("own")(lambda args: None)
+
+@task("own_process", process=True)
+def own_process():
+    return os.getpid()
 
 class Cases:
     def enqueue(self):
@@ -72,6 +84,7 @@ class Cases:
         with MemoryCluster() as cluster, BlockingClient(cluster.url) as client:
             result = self.enqueue()
             assert [task["id"] for task in client.tasks()] == [result.id]
+            assert [task.id for task in cluster.submitted(greet)] == [result.id]
 
     def test_without_one(self):
         if "test_url" in os.environ:
@@ -91,6 +104,14 @@ class TestPlain(Cases, TestCase):
 
 class TestCommits(Cases, TransactionTestCase):
     enqueue = transaction.atomic(Cases.enqueue)
+
+    def test_no_task_gets_a_process_with_the_real_databases(self):
+        with MemoryCluster() as cluster:
+            cluster.serve(locate, own_process)
+            result = locate.enqueue()
+            assert own_process.submit().result(60) == os.getpid()
+            cluster.run_until_idle()
+            assert locate.get_result(result.id).return_value == os.getpid()
 """,
 }
 RUNNERS = {
