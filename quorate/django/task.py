@@ -151,7 +151,7 @@ class QuorateTask(Task):  # type: ignore[type-arg]  # Django's own class has no 
     def __quorate_handler__(self) -> Any:
         from quorate.django.handlers import handler_of  # noqa: PLC0415 - It imports this module.
 
-        return handler_of(self, self.get_backend())
+        return handler_of(self, cast("Any", self.get_backend()))
 
 
 def _mistake_of_using(name: str) -> str:
