@@ -28,7 +28,7 @@ from quorate.client.submissions import Submission
 from quorate.client.urls import parse_urls
 from quorate.django.checks import check_settings, check_table
 from quorate.django.client import BackendClient
-from quorate.django.commits import after_all_commits, awaited_databases
+from quorate.django.commits import after_all_commits, awaited_databases, is_in_test_case
 from quorate.django.interface import (
     BaseTaskBackend,
     InvalidTask,
@@ -169,7 +169,8 @@ class QuorateBackend(BaseTaskBackend):
 
     def awaited_databases(self) -> list[str]:
         """The databases for whose commits this thread's tasks and signals wait."""
-        if self.options.get("outbox") is False:
+        is_wanted = self.options.get("outbox")
+        if is_wanted is False or (is_wanted and is_in_test_case()):  # Such a test expects rows.
             return []
         outbox = self.outbox
         return awaited_databases(DEFAULT_DB_ALIAS if outbox is None else outbox.database)

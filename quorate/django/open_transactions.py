@@ -8,8 +8,6 @@ from typing import Any
 from django.db import connections
 from django.db.transaction import TransactionManagementError
 
-from quorate.django.leftovers import close_cursors
-
 _OPEN, _FAILED = 2, 3  # PQTRANS_INTRANS and PQTRANS_INERROR of libpq.
 
 
@@ -17,6 +15,8 @@ def check_committed() -> None:
     """Fail a task or step that has just returned on this thread, if it has left writes open."""
     if (conn := _uncommitted()) is None:
         return
+    from quorate.django.leftovers import close_cursors  # noqa: PLC0415 - Only workers need it.
+
     close_cursors(conn)
     conn.close()
     if conn.in_atomic_block:  # Django would never connect again.
@@ -47,6 +47,13 @@ def is_in_transaction(connection: Any) -> bool:
     with suppress(connection.Database.Error):
         return bool(getattr(driver, "in_transaction", False))
     return False
+
+
+def has_failed(connection: Any) -> bool:
+    """Whether PostgreSQL refuses all statements of the transaction, and will roll it back."""
+    driver = connection.connection
+    is_connected = connection.vendor == "postgresql" and driver is not None
+    return is_connected and transaction_status(driver) == _FAILED
 
 
 def has_open_writes(connection: Any) -> bool:

@@ -5,14 +5,15 @@ It imports a model, so only a project that has the app `quorate.django` can impo
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
-from functools import reduce
+from contextlib import contextmanager, suppress
+from functools import partial, reduce
 from operator import or_
 from typing import TYPE_CHECKING, Any, cast
 from weakref import WeakKeyDictionary, ref
 
-from django.db import OperationalError, ProgrammingError, connections, router, transaction
+from django.db import Error, OperationalError, ProgrammingError, connections, router, transaction
 from django.db.models import Q
 
 from quorate.client.blocking import BlockingClient
@@ -25,6 +26,7 @@ from quorate.conversion.values import from_text
 from quorate.django.commits import after_all_commits, is_in_test_case, on_commit
 from quorate.django.holds import HELD, HOLD_MS, Hold
 from quorate.django.models import OutboxRow
+from quorate.django.open_transactions import has_failed
 from quorate.django.phases import is_migrating
 from quorate.protocol.wire.ids import uuid7, wall_ms
 from quorate.runtime.django_tests import is_under_test
@@ -38,6 +40,10 @@ _OF_SIGNALS = ":signals"
 
 # For each connection and backend, the rows that the next commit submits in one request.
 _uncommitted: WeakKeyDictionary[Any, dict[str, list[str]]] = WeakKeyDictionary()
+# For each connection and backend, the held rows of which a transaction has just ended.
+_ended: WeakKeyDictionary[Any, dict[str, list[str]]] = WeakKeyDictionary()
+
+log = logging.getLogger("quorate.outbox")
 
 
 class Outbox:
@@ -61,7 +67,7 @@ class Outbox:
 
     def can_write_in(self, databases: Sequence[str]) -> bool:
         """Whether a row can be part of the transactions of *databases*."""
-        return self.database in databases and self.has_table
+        return self.database in databases and self.has_table and not is_in_test_case()
 
     def add(self, submission: Submission[Any], databases: Sequence[str] = ()) -> str:
         """Store a task in the current transaction, and return its id.
@@ -97,7 +103,9 @@ class Outbox:
 
         self.on_commit(submit, databases)
         if is_held:
-            hold = self._holds[row.id] = Hold(databases, self.database)
+            ended = _ended.setdefault(connection, {}).setdefault(self._backend, [])
+            on_end, settle = partial(ended.append, row.id), partial(self._settle, ended)
+            hold = self._holds[row.id] = Hold(databases, self.database, on_end, settle)
             pending = ref(submit)  # If Django drops it, the relay settles the row by itself.
             self._relay().expect(row.id, lambda: pending() is not None or hold.is_open)
 
@@ -131,6 +139,8 @@ class Outbox:
         """Call *callback* after the commit in the outbox's database, and in all *databases*."""
         if len(databases) > 1:
             after_all_commits(callback, databases)
+        elif is_in_test_case():  # Only the test's `captureOnCommitCallbacks` may call it.
+            transaction.on_commit(callback, self.database)
         else:
             on_commit(callback, self.database)
 
@@ -187,6 +197,24 @@ class Outbox:
         committed = [id_ for id_ in ids if id_ not in still_open]
         ids[:] = still_open
         self._relay().submit_committed(committed)
+
+    def _settle(self, ids: list[str]) -> None:
+        """Free or delete held rows before the thread goes on, so that a crash changes nothing.
+
+        What this thread's connection cannot write now is left to the relay.
+        """
+        store, connection = cast("_ModelStore", self._relay().store), connections[self.database]
+        holds = {id_: hold for id_ in ids if (hold := store.holds.get(id_))}
+        ids.clear()
+        if not holds or connection.connection is None or has_failed(connection):
+            return
+        with suppress(Error):
+            if connection.autocommit:
+                store.settle({i: h for i, h in holds.items() if h.has_rolled_back or not h.is_open})
+                return
+            doomed = [i for i, h in holds.items() if h.has_rolled_back and h.is_row_uncommitted]
+            for batch in batches(doomed):
+                store.delete(batch)
 
     @property
     def _holds(self) -> dict[str, Hold]:
@@ -253,11 +281,20 @@ class _ModelStore:
             query = f"SELECT * FROM {table} WHERE id IN ({marks}) AND refusal IS NULL"  # noqa: S608
             rows = list(self._rows().raw(query, ids)) if ids else []
         held_after = _held_after()
-        return [
-            Row(row.id, row.submission, row.trace)
+        rows = [
+            row
             for row in rows
             if row.backend in self._backends and (row.last_error != HELD or row.id <= held_after)
         ]
+        for row in rows:
+            if row.last_error == HELD:
+                log.warning(
+                    "the row %s of the outbox is submitted after %d minutes, although its process"
+                    " has not reported whether the other databases have committed",
+                    row.id,
+                    HOLD_MS // 60_000,
+                )
+        return [Row(row.id, row.submission, row.trace) for row in rows]
 
     def delete(self, ids: Sequence[str]) -> None:
         # `delete` would load the rows first, if the project listens to the deletion of any model.
@@ -276,6 +313,10 @@ class _ModelStore:
         """Free or delete the held rows whose transactions have ended."""
         # The newest come first, so that a commit in this moment frees no row before an older one.
         ended = {id_: hold for id_, hold in reversed(self.holds.copy().items()) if not hold.is_open}
+        self.settle(ended)
+
+    def settle(self, ended: dict[str, Hold]) -> None:
+        """Free the rows whose other databases have committed, and delete the rest."""
         for batch in batches(sorted(ended)):
             if committed := [id_ for id_ in batch if ended[id_].has_committed]:
                 self._write(committed, lambda rows: rows.update(last_error=None))

@@ -160,14 +160,17 @@ def test_a_run_that_enqueues_ends_well_in_a_project_without_a_database():
     assert (ended.returncode, ended.stderr) == (0, "")
 
 
-def test_a_test_case_submits_at_once(client):
+def test_in_a_test_case_the_outermost_block_counts_as_the_transaction(client):
     blocks = TestCase._enter_atomics()
-    with transaction.atomic():
-        tasks.pack.enqueue("tea")
-        seen = items(client)
+    tasks.pack.enqueue("at once")
+    for item in ("committed", "rolled back"):
+        with transaction.atomic():
+            transaction.atomic(tasks.pack.enqueue)(item)
+            transaction.set_rollback(item == "rolled back")
+    seen = items(client)
     TestCase._rollback_atomics(blocks)
 
-    assert seen == ["tea"]
+    assert seen == ["at once", "committed"]
 
 
 def test_without_the_outbox_a_transaction_submits_at_once(client):

@@ -64,6 +64,40 @@ def test_a_rollback_in_either_database_leaves_neither_task_nor_row(client, order
     assert items(client) == []
 
 
+@each_order
+@pytest.mark.parametrize("alias", ["default", "other"])
+def test_a_manual_savepoint_undoes_only_the_tasks_after_it(client, order, alias):
+    with transaction.atomic(order[0]), transaction.atomic(order[1]):
+        for item in ("tea", "jam"):
+            savepoint = connections[alias].savepoint()
+            tasks.pack.enqueue("rolled back")
+            transaction.savepoint_rollback(savepoint, alias)
+            tasks.pack.enqueue(item)
+
+    assert items(client) == ["tea", "jam"]
+
+
+@each_order
+@pytest.mark.parametrize("is_rollback", [False, True])
+@pytest.mark.usefixtures("client")
+def test_the_row_is_settled_before_the_thread_goes_on(order, is_rollback):
+    seen = []
+
+    def look():
+        seen.append(list(OutboxRow.objects.values_list("last_error", flat=True)))
+
+    # The relay's threads need this lock, so they cannot help.
+    with tasks.pack.get_backend().outbox._relay()._changed:
+        with transaction.atomic(order[0]), transaction.atomic(order[1]):
+            transaction.on_commit(look, order[0])
+            tasks.pack.enqueue("tea")
+            transaction.set_rollback(is_rollback, "other")
+        if not seen:
+            look()
+
+    assert seen == [[] if is_rollback else [None]]
+
+
 def test_a_callback_that_raises_after_the_last_commit_loses_no_task(client):
     with suppress(ZeroDivisionError), transaction.atomic("other"), transaction.atomic():
         transaction.on_commit(lambda: 1 / 0, "other")
@@ -96,7 +130,9 @@ def test_without_autocommit_each_task_waits_for_its_own_transactions(client):
     assert items(client) == ["tea", "jam"]
 
 
-def test_the_task_of_a_process_that_died_between_the_commits_runs_later(client, monkeypatch):
+def test_the_task_of_a_process_that_died_between_the_commits_runs_later(
+    client, monkeypatch, caplog
+):
     with transaction.atomic("other"):
         transaction.atomic(tasks.pack.enqueue)("tea")
         later_ms = int(time.time() * 1000) + outbox.HOLD_MS + 1_000
@@ -105,9 +141,11 @@ def test_the_task_of_a_process_that_died_between_the_commits_runs_later(client, 
         sweep()
 
         assert items(client) == ["tea"]
+        assert "is submitted after 10 minutes" in caplog.text
 
 
 REQUESTS = """
+from contextlib import ExitStack, suppress
 from django.core.handlers.base import BaseHandler
 from django.db import connections
 
@@ -127,6 +165,14 @@ try:
     pay(1, "refused by the second commit")
 except django.db.IntegrityError:
     pay(2, "last")
+
+for databases in (["default", "second"], ["second", "default"], ["second"]):
+    with ExitStack() as stack:
+        for database in databases:
+            stack.enter_context(django.db.transaction.atomic(database))
+        tasks.pack.enqueue("rolled back by a swallowed error")
+        with suppress(django.db.DataError):
+            second.execute("SELECT 1/0")
 until(lambda: not OutboxRow.objects.exists())
 """
 

@@ -72,7 +72,8 @@ def _watch_django(trial: Trial, stack: ExitStack, module: Any) -> None:
             moment = Moment.CALLBACKS if connection.run_on_commit else Moment.COMMITTED
             runs.on_effect(trial, moment)
         except runs.WorkerDied:
-            connection.rollback()  # This also drops the callbacks, which `atomic` would call.
+            connection.run_on_commit = []  # A dead process tells them of no commit or rollback.
+            connection.rollback()
             raise
 
     module.BaseDatabaseWrapper.commit = commit
