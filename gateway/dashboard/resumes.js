@@ -159,7 +159,11 @@ async function chooseStep(group) {
 			paragraph("That step and all later ones get new keys, so they can repeat a payment."),
 			line("Compensations", group.compensations),
 		],
-		choice: { name: "from", legend: "The first step that was undone", options },
+		choice: {
+			name: "from",
+			legend: "The first step that was undone, or an earlier one that made its key",
+			options,
+		},
 		verb: "Continue",
 	});
 	return values?.from;

@@ -50,6 +50,9 @@ _KEEPS_CANCEL = (
 _NEW_KEYS = (
     "The steps that get new keys repeat each effect that was not undone. A step that stays does not"
     " run again, even if it was undone. Quorate cannot know what each compensation has undone."
+    " A KEY THAT COMES FROM A STEP THAT STAYS, OR FROM YOUR OWN DATA, DOES NOT CHANGE. A bank may"
+    " answer it with the success of the refunded charge, and the work is then done unpaid. So go"
+    " back to the step that made the key. If your data makes it, submit a task with another key."
 )
 _FORWARD = (
     "The unfinished compensations are given up, but A FAILED COMPENSATION MAY HAVE HAD ITS EFFECT,"

@@ -42,6 +42,10 @@ _OF_FILTERS = ("--children", "--overtaken")
 _OTHER_VERBS = {"retrying": "run-now", "completed": "copy"}
 _CHILD_COLUMNS = ("id", "type", "status", "action", "step")
 _CHILDREN_MAX = 20
+_WHICH_STEP = (
+    "For STEP, name the first step that the compensations have undone, or an earlier one that made"
+    " its key. A key from your own data never changes, so for that, submit a task with another key."
+)
 
 
 @click.command(short_help="Continue failed tasks, workflows and their children.")
@@ -210,7 +214,7 @@ class _Resume:
         if preview["other_groups"]:
             lines += ["", f"{preview['other_groups']:,} more groups are not shown: add a filter."]
         if any("--from STEP" in line for line in lines):
-            lines += ["", "For STEP, name the first step that the compensations have undone."]
+            lines += ["", _WHICH_STEP]
         if children := preview["children"][:_CHILDREN_MAX]:
             lines += ["", *table_lines(children, _CHILD_COLUMNS, drop_first=(), width=None)]
         if preview["reason"]:

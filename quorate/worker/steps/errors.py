@@ -11,6 +11,9 @@ from quorate.cluster.frozen_texts import StepFailure
 
 INVALID_PREFIX = "invalid:"  # Of the failed step that stands for an `InvalidSignal`.
 
+# Where to start over. A step that stays would give the bank the key of a refunded charge again.
+_FIRST_UNDONE = "the first step that was undone, or an earlier one that made its key"
+
 
 class SavedError(QuorateError):
     """Each replay would raise this again, so a task that does not catch it is not retried."""
@@ -25,12 +28,12 @@ class SavedError(QuorateError):
         """Note that the handler may have compensated for this error of *step*."""
         if undoes:
             self.advise(
-                "the first step that was undone. To try this compensation again first, use"
+                f"{_FIRST_UNDONE}. To try this compensation again first, use"
                 " `quorate resume ID`, with `--past STEP` for each later one that has completed"
             )
             return
         self.advise(
-            "the first step that was undone. If nothing was undone, that could repeat a payment,"
+            f"{_FIRST_UNDONE}. If nothing was undone, that could repeat a payment,"
             f" so go forward instead: `quorate resume ID --from {shlex.quote(step or 'STEP')}`,"
             " with `--past STEP` for each compensation that has completed"
         )

@@ -312,6 +312,25 @@ def test_only_a_resume_with_new_keys_changes_the_key(quorate_cluster, page, comm
 
 
 @pytest.mark.slow
+def test_the_advice_to_start_over_leads_to_another_key(quorate_cluster, page, command_line):
+    quorate_cluster.serve(page)
+    handle = page.offer.submit(7)
+    settle(quorate_cluster)
+    quorate_cluster.advance(timedelta(days=1.5))
+
+    def resume(*words):
+        ran = command_line.run("resume", handle.id, *words, QUORATE_URL=quorate_cluster.url)
+        return ran.stdout + ran.stderr
+
+    assert "or an earlier one that made its key" in resume("--dry-run")
+    assert "OR FROM YOUR OWN DATA" in resume("--from", "charge", "--new-keys", "--dry-run")
+    resume("--from", "payment", "--new-keys")
+    settle(quorate_cluster)
+
+    assert len(page.keys) == 2
+
+
+@pytest.mark.slow
 def test_the_checkout_and_the_approval_answer_their_callers(page, quorate_cluster):
     quorate_cluster.serve(page.check_out, page.decide)
     client = BlockingClient()
