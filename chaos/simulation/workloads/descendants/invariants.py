@@ -267,7 +267,8 @@ class DescendantPromises:
             if task is None or parent is None:
                 continue
             expected = max(record.ended_ms + record.retention_ms, _kept_until(parent, task))
-            if _removal(task) != expected:
+            is_owed = _removal(task) == math.inf and _may_owe(task)
+            if _removal(task) != expected and not is_owed:
                 yield CHILDREN_KEPT, f"{task.id} goes at {_removal(task)}, not at {expected}"
 
 
@@ -315,6 +316,14 @@ def _kept_until(parent: Task, child: Task) -> float:
     # Simulated children leave out no option but their retention.
     is_kept = child.id in ids and (is_needed or child.spec.plain.left_out)
     return _removal(parent) if is_kept else 0
+
+
+def _may_owe(task: Task) -> bool:
+    """Whether *task* has failed, and has a compensation or a cleanup that has not completed."""
+    steps = steps_of(task)
+    if steps is None or task.status != "failed":
+        return False
+    return any(step.compensates and step.status != "completed" for step in steps.by_name.values())
 
 
 def _removal(task: Task) -> float:
