@@ -380,3 +380,5 @@ LONGER_TIMEOUTS_FROM: Final = 12
 ENDED_DELAYS_FROM: Final = 12
 # A resume by filters leaves out the tasks that were overtaken (`operations/overtaking.py`).
 OVERTAKEN_FROM: Final = 12
+# A failed child that owes a compensation is kept without an end (`workflows/kept_children.py`).
+OWING_CHILDREN_FROM: Final = 12

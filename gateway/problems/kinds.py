@@ -183,8 +183,8 @@ KINDS: Mapping[types.WorkProblemKind, Kind] = {
     ),
     "failed_children": Kind(
         "warning",
-        "child of an uncompleted workflow has failed",
-        "children of uncompleted workflows have failed",
+        "child of a workflow has failed",
+        "children of workflows have failed",
         _ERRORS,
         "failed",
     ),

@@ -51,7 +51,8 @@ _DETAILED_MAX = 100  # Later groups list one of each, which keeps the response s
 FAILED_CHILDREN = Field(
     "children",
     FORCE.check,
-    "`true`: instead of dead letters, the failed children of unfinished or failed workflows.",
+    "`true`: instead of dead letters, the failed children of unfinished or failed workflows, and"
+    " those that owe a compensation.",
 )
 # Each choice maps to the attribute of `_Group` and `_Variant` by which they are sorted.
 SORT = Field(

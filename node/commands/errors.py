@@ -25,6 +25,10 @@ from quorate.runtime.terminal import echo
 
 COLUMNS = ("count", "variant", "types", "tenants", "first_at", "last_at", "last_task_id", "group")
 DROP_FIRST = ("last_task_id", "first_at")
+_IF_OWING = (
+    "If a child has failed in a compensation, and its parent has gone on, finish that with:"
+    " quorate resume ID --alone"
+)
 
 
 @click.command("errors")
@@ -44,8 +48,8 @@ async def list_errors(
 ) -> int:
     """Group dead letters by their error, with a row for each step, status code or name in it.
 
-    A second table has the failed children of workflows that are unfinished or have failed. With
-    --json, only --children lists those.
+    A second table has the failed children of workflows that are unfinished or have failed, and
+    those that owe a compensation. With --json, only --children lists those.
     """
     read = partial(client.error_groups, **options, **filters)
     replies = [await read(children=children)]
@@ -61,6 +65,8 @@ async def list_errors(
         words = as_arguments({**filters, **_selection(replies)})
         echo("", f"When you have fixed the cause of a row: {advised_resume(*words)}", err=True)
         echo(IF_COMPENSATED, err=True)
+    if replies[-1]["groups"]:  # These are the children.
+        echo(_IF_OWING, err=True)
     return 0
 
 

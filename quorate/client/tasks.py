@@ -115,7 +115,7 @@ class Tasks(Calls):
             sort: the largest group first, the one that began last, or the one that occurred last.
             limit: the most groups to return, up to 1,000. `others` counts the tasks of the rest.
             children: instead of dead letters, the failed children of workflows that are unfinished
-                or have failed.
+                or have failed, and those that owe a compensation.
             **filters: the `FailureFilters` that a task must match.
 
         Examples:

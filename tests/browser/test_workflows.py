@@ -161,7 +161,7 @@ def test_a_failed_child_is_found_and_resumed_while_its_sibling_waits(
     client.pause_queue("default")
     opened = visit(quorate_cluster.url, viewport={"width": width, "height": 900})
     tab = opened.open("")
-    expect(tab.locator(".problems")).to_contain_text("2 children of uncompleted workflows have")
+    expect(tab.locator(".problems")).to_contain_text("2 children of workflows have")
     tab.get_by_role("link", name="no address").click()
     expect(tab.get_by_role("table", name="Failed children")).to_contain_text("no address")
     take_picture(tab, f"failed-children-{width}")

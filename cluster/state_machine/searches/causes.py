@@ -80,7 +80,7 @@ class ListCauses(Query[Shares]):
     filter: TaskFilter = ANY_TASK
     # The `next` of the previous result. It is a task number if the filter reads content.
     cursor: Cursor | int | None = None
-    # Instead of dead letters: the children of workflows that are unfinished or dead letters.
+    # Instead of dead letters: the failed children that are kept without an end.
     of_children: bool = False
     sees: Sees | None = None
 

@@ -19,6 +19,7 @@ from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.records.steps import ABANDONED, ERASED, NO_FATE, Step, Steps
 from quorate.cluster.state_machine.records.tasks import Task, key_of, steps_of
+from quorate.cluster.state_machine.rule_versions import OWING_CHILDREN_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import CANCEL, THIRD_REPLAY, StepStatus
 from quorate.cluster.state_machine.tasks import compensations, family, step_losses
@@ -132,7 +133,8 @@ def plan(
             return Path([]) if may_be_alone else Obstacle("an ancestor is gone", allows_alone=True)
         if not matches(visible, parent.spec.queue):
             return HIDDEN
-        if obstacle := _lack_of_step(parent, chain[-1]):
+        owes = state.machine_version >= OWING_CHILDREN_FROM and compensations.is_unfinished(child)
+        if obstacle := _lack_of_step(parent, chain[-1], owes=owes):
             return Path([]) if may_be_alone and obstacle.allows_alone else obstacle
         chain.append(parent)
     # The highest obstacle comes first, because it would also refuse the retries below it.
@@ -145,8 +147,11 @@ def plan(
     return Path(chain[1:])
 
 
-def _lack_of_step(parent: Task, child: Task) -> Obstacle | None:
-    """The obstacle if *parent* no longer has the step of *child*."""
+def _lack_of_step(parent: Task, child: Task, *, owes: bool) -> Obstacle | None:
+    """The obstacle if *parent* no longer has the step of *child*.
+
+    A task that was discarded can run alone only if it *owes* a compensation.
+    """
     steps = steps_of(parent) or _NO_STEPS
     who = f"its ancestor {parent.id}"
     if family.step_of(parent, child) is not None:
@@ -160,7 +165,8 @@ def _lack_of_step(parent: Task, child: Task) -> Obstacle | None:
         return Obstacle(f"the retry of {who} is about to resume it", is_resumed=True)
     if steps.restarts:
         return Obstacle(f"{who} has restarted, and may have repeated it", allows_alone=True)
-    return Obstacle(f"a retry of {who} has discarded it, so another task takes its place")
+    reason = f"a retry of {who} has discarded it, so another task takes its place"
+    return Obstacle(reason, allows_alone=owes)
 
 
 def _reaction(state: State, relatives: Relatives, parent: Task, child: Task) -> Obstacle | None:

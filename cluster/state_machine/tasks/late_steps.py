@@ -28,7 +28,7 @@ def error_of(state: State, steps: Steps) -> str | None:
         parts.append(f"a step in {_listed('child', children)}")
     if not parts:
         return None
-    return IN_SPITE_OF_CANCEL.message(f"{' and '.join(parts)} completed, and nothing was undone")
+    return IN_SPITE_OF_CANCEL.message(f"{' and '.join(parts)} completed without being undone")
 
 
 def _is_work(step: Step) -> bool:

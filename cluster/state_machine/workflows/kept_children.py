@@ -4,6 +4,9 @@ That holds if neither the child nor its type sets a retention. If one does, the 
 child only while neither of them has completed, because a retry then needs the child.
 Before version 6, only a failed child is kept, while its parent is unfinished or a dead letter.
 
+A failed child that owes a compensation, a cleanup or a shielded step is kept without an end,
+whatever becomes of its parent. Like a dead letter, it waits for a person, and is listed for that.
+
 This extends the child's retention. It is archived and deleted like other tasks, but not evicted
 while it is kept without an end (`records/protected.py`).
 
@@ -27,7 +30,7 @@ from quorate.cluster.state_machine.archiving import sealing
 from quorate.cluster.state_machine.commands import Command, Noted
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.maintenance.records import Maintenance
-from quorate.cluster.state_machine.model import COMPLETED
+from quorate.cluster.state_machine.model import COMPLETED, FAILED
 from quorate.cluster.state_machine.new_task import (
     DEFAULT_NAMESPACE,
     LEFT_OUT_BITS,
@@ -52,6 +55,7 @@ from quorate.cluster.state_machine.records.tasks import Task, removal_ms, steps_
 from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
 from quorate.cluster.state_machine.rule_versions import (
     CHILDREN_KEPT_FROM,
+    OWING_CHILDREN_FROM,
     PROTECTED_FROM,
     TREES_FROM,
 )
@@ -61,6 +65,7 @@ from quorate.cluster.state_machine.step_values import StepStatus
 from quorate.cluster.state_machine.tasks import (
     cancel_requests,
     child_retries,
+    compensations,
     dependencies,
     family,
     restoring,
@@ -90,19 +95,29 @@ _USUAL_RETENTION_MS: Final = Policy().retention_ms
 def keep(state: State, parent: Task | None, child: Task) -> None:
     """Set for how long a child is kept, if it has just ended.
 
-    Without a *parent* in memory, a child that ran alone keeps its earlier time. Any other is kept
-    until its parent has been looked up in the archive.
+    Without a *parent* in memory, it is kept until that has been looked up in the archive. Before
+    `OWING_CHILDREN_FROM`, a child that ran alone keeps its earlier time instead.
     """
-    if not child.status.is_final or (parent is None and child_retries.is_alone(child)):
+    keeps_time = child_retries.is_alone(child) and state.machine_version < OWING_CHILDREN_FROM
+    if not child.status.is_final or (parent is None and keeps_time):
         return
     parent_id = (child.extras or NO_EXTRAS).parent or ""
-    if parent is not None:
+    if _owes(state, child):
+        _keep_until(state, child, NEVER)
+    elif parent is not None:
         _keep_until(state, child, _kept_by_parent_ms(state, parent, child))
     elif state.machine_version >= PROTECTED_FROM and state.of(Archive).tasks:
         _keep_until(state, child, NEVER)
         state.of(KeptChildren).released.append(Release(parent_id, child.id, action=ASKS_PARENT))
     else:
         _keep_until(state, child, 0)
+
+
+def _owes(state: State, child: Task) -> bool:
+    """Whether *child* has failed, and left a step unfinished that not even a cancel would stop."""
+    if child.status is not FAILED or state.machine_version < OWING_CHILDREN_FROM:
+        return False
+    return compensations.owes_steps(child) or bool(compensations.past_to_finish(child))
 
 
 def _answer_child(state: State, parent: Task | None, parent_id: str, child_id: str) -> None:
@@ -258,6 +273,8 @@ def _change_child(state: State, child: Task | None, release: Release) -> None:
 
 
 def _release(state: State, child: Task, release: Release) -> None:
+    if child.spec.is_child and child.run and child.run.is_kept and _owes(state, child):
+        return
     has_trees = state.machine_version >= TREES_FROM
     # A parent in memory may have changed again since the release.
     if has_trees and (parent := family.parent_of(state, child)):

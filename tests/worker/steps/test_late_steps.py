@@ -1,15 +1,17 @@
 """A step completes in spite of a cancel, and nothing is undone: the task and the report say so."""
 
+import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 
 import pytest
 
-from quorate import Context, TaskCancelled, task
+from quorate import Context, GiveUp, TaskCancelled, task
 from tests.waiting import until
+from tests.worker.steps.trail import settle
 
-CHARGED = "in spite of the cancel, the step 'charge#1' completed, and nothing was undone"
+CHARGED = "in spite of the cancel, the step 'charge#1' completed without being undone"
 
 
 def charging(shop):
@@ -64,3 +66,39 @@ def test_the_cancel_of_a_billing_run_reports_its_children(shop, by_id):
     assert handle.ended(timeout=30)["error"].startswith(error)
     found = shop.client.tasks(type="charge", text="in spite of the cancel")
     assert [each["error"] for each in found] == [CHARGED] * 2
+
+
+@pytest.mark.slow
+def test_a_failed_refund_under_a_cancelled_parent_is_listed_and_finished(shop):
+    refunds = []
+
+    def refund() -> None:
+        refunds.append("tried")
+        if len(refunds) == 1:
+            raise GiveUp("the bank is down")
+
+    @task("bill")
+    async def bill(context: Context) -> None:
+        try:
+            await context.signal("paid")
+        except asyncio.CancelledError:
+            await context.step("void", refund)
+            raise
+
+    @task("billing")
+    async def billing(context: Context) -> None:
+        await context.step("customer", bill)
+
+    shop.cluster.serve(billing, bill)
+    handle = billing.submit()
+    settle(shop.cluster)
+    handle.cancel()
+    assert handle.ended(timeout=30)["status"] == "cancelled"
+
+    (child,) = shop.client.tasks(status="failed")
+    listed = shop.run("errors")
+    assert child["id"] in listed.stdout
+    assert "quorate resume ID --alone" in listed.stderr
+    shop.run("resume", child["id"], "--alone")
+    assert shop.client.handle(child["id"]).ended(timeout=30)["status"] == "cancelled"
+    assert (len(refunds), shop.client.error_groups(children=True)["groups"]) == (2, [])

@@ -33,7 +33,7 @@ def test_only_work_that_nothing_has_undone_is_named(rules, later, named):
     driver.add("a", saved("a#1"))
     driver.do(Cancel("a"))
 
-    error = f"in spite of the cancel, {named} completed, and nothing was undone"
+    error = f"in spite of the cancel, {named} completed without being undone"
     assert cancelled(driver, "a", *later) == (error if named else None)
 
 
