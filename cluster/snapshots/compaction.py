@@ -13,6 +13,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
 from concurrent.futures import Executor
 from contextlib import asynccontextmanager, contextmanager, suppress
+from operator import sub
 from typing import Any
 
 from quorate.cluster import codec
@@ -95,8 +96,7 @@ class Snapshots:
         # Where the log, the tasks, the leases and the clock stood when the last snapshot began.
         self._taken_at_bytes = 0
         self._taken_at_index = machine.applied_index
-        self._taken_at_number = machine.state.newest_number
-        self._taken_at_token = machine.state.newest_token
+        self._taken_at_numbers = self._numbers()
         self._taken_at = self._loop.time()
         self._last_size = 0
         self._taking: asyncio.Task[None] | None = None
@@ -251,9 +251,7 @@ class Snapshots:
         entries_max = max(settings.snapshot_entries, size // BYTES_PER_ENTRY, 1)
         age = self._loop.time() - self._taken_at
         if age > BATCHES_SECONDS_MIN and (age > BATCHES_SECONDS_MAX or age > size / BYTES_A_SECOND):
-            state = self._machine.state
-            leases = state.newest_token - self._taken_at_token
-            tasks = max(state.newest_number - self._taken_at_number, leases)
+            tasks = max(map(sub, self._numbers(), self._taken_at_numbers))
             entries = max(entries, min(ENTRIES_PER_TASK * tasks, entries_max + 1))  # Never overdue.
         deleted = self._deleted_bytes() - self._taken_at_deleted
         return max(
@@ -262,12 +260,15 @@ class Snapshots:
             entries / entries_max,
         )
 
+    def _numbers(self) -> tuple[int, int]:
+        """The number of the newest task, and of the newest lease."""
+        return self._machine.state.newest_number, self._machine.state.newest_token
+
     def _is_taking(self) -> bool:
         return self._taking is not None and not self._taking.done()
 
     def _start(self) -> None:
-        self._taken_at_number = self._machine.state.newest_number
-        self._taken_at_token = self._machine.state.newest_token
+        self._taken_at_numbers = self._numbers()
         self._taken_at = self._loop.time()
         self._taken_at_deleted = self._deleted_bytes()
         self._taken_at_bytes = self._log.bytes_appended
@@ -486,8 +487,7 @@ class Snapshots:
             self._engine.installed(*point)
             self._taken_at_index = point.log_index
             self._taken_at_bytes = self._log.bytes_appended
-            self._taken_at_number = self._machine.state.newest_number
-            self._taken_at_token = self._machine.state.newest_token
+            self._taken_at_numbers = self._numbers()
             self._taken_at_deleted = self._deleted_bytes()
             reach("snapshot.installed")
             self._on_installed(point)

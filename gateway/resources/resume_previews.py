@@ -75,6 +75,10 @@ _OF_BACKUP = (
     " so AN OVERDUE TIMEOUT FIRES AT ONCE. If it has missed a signal, run `quorate maintenance on`,"
     " resume it by its id, send the signal with --in-maintenance, and end the mode."
 )
+_OVERTAKEN = (
+    "A LATER TASK WITH THE SAME ORDERING KEY HAS COMPLETED OR IS DUE. This one would run after it,"
+    " and may write old data over new."
+)
 _AGE = (
     "The work that runs again was first tried up to {} ago, so A PROVIDER MAY HAVE FORGOTTEN ITS"
     " KEY. Check that it had no effect then. If a step had its effect, give it its result."
@@ -243,6 +247,7 @@ class Survey:
             _OVERRIDES: task.cancel == "overridden",
             _OF_CANCELLED: self._is_of_cancelled and not task.cancel,
             _KEEPS_CANCEL: task.cancel == "kept",
+            _OVERTAKEN: task.is_overtaken,
             _OF_BACKUP: task.is_from_backup,
             _NEW_KEYS: not (is_plain or goes_forward),
             _FORWARD: goes_forward and task.steps.unfinished,

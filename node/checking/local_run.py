@@ -27,6 +27,7 @@ from quorate.worker.middleware import RunMiddleware
 from quorate.worker.outcomes import Outcome
 from quorate.worker.processes.process_pool import Processes
 from quorate.worker.resources import Resource
+from quorate.worker.runs.garbage import keep_variables
 from quorate.worker.session.actions import Object, OnReply
 from quorate.worker.steps.core.journal import Journal
 from quorate.worker.steps.core.replay import Replay
@@ -125,6 +126,7 @@ class LocalRun:
             yield
         except Exception as error:
             self.error = error
+            keep_variables(error)  # For the debugger.
             raise
 
 

@@ -200,10 +200,7 @@ def _run(
         if task_ids and not dry_run:
             if not yes:
                 await confirm_children(client, action.name, task_ids)
-            status = await apply_to(task_ids, partial(action.one, client), wants_json=wants_json)
-            if action.name == "cancel" and waits:
-                await late_steps.report_ids(client, task_ids)
-            return status
+            return await _by_ids(client, action, task_ids, waits=waits, wants_json=wants_json)
         verdict = await _prepare(client, action, filters, asks=not (yes or dry_run))
         if verdict is not _Verdict.GO_AHEAD:
             return 1 if is_strict and verdict is _Verdict.ALL_SKIPPED else 0
@@ -223,6 +220,15 @@ def _run(
         return status
 
     return with_client(url, patience, work)
+
+
+async def _by_ids(
+    client: Client, action: _Action, task_ids: tuple[str, ...], *, waits: bool, wants_json: bool
+) -> int:
+    status = await apply_to(task_ids, partial(action.one, client), wants_json=wants_json)
+    if action.name == "cancel" and waits:
+        await late_steps.report_ids(client, task_ids)
+    return status
 
 
 def _check_previewed(action: _Action, task_ids: tuple[str, ...]) -> None:

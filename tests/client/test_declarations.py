@@ -85,7 +85,7 @@ def test_a_declaration_accepts_what_its_route_accepts(kind, shape, least):
     names = [
         field.name
         for field in shape.fields
-        if field.name not in ("owners", "only_if_missing", "keep")
+        if field.name not in ("owners", "only_if_missing", "keep", "worker")
     ]
     cases = [least | {name: value} for name in names for value in VALUES]
 

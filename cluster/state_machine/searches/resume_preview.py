@@ -19,6 +19,7 @@ from quorate.cluster.state_machine.operations import ancestors, resumes
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.filtered_actions import ACTIONS
 from quorate.cluster.state_machine.operations.overtaking import Overtaking
+from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.records.steps import ERASED, UNWANTED, Step, Steps
@@ -111,6 +112,7 @@ class Candidate(NamedTuple):
     number: int  # See `Task.number`.
     age_ms: int  # How long ago the keys that it uses again may have been used first.
     settled: Settled
+    is_overtaken: bool = False  # Only for a resume by id, which takes such a task.
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,9 +132,10 @@ def preview_resume(state: State, query: PreviewResume) -> Candidate | None:
     if task is None:
         return None
     path = retries.check(state, relatives, task, query.retry, SAFE_RESUME_FROM)
-    return _candidate(
-        state, relatives, task, query.retry, None if isinstance(path, Path) else "skipped"
-    )
+    left_out: resumes.LeftOut | None = None if isinstance(path, Path) else "skipped"
+    overtaking = Overtaking(state, relatives, OperationKind.RESUME, takes_overtaken=False)
+    found = _candidate(state, relatives, task, query.retry, left_out)
+    return found._replace(is_overtaken=overtaking.by_any_task(task))
 
 
 class Candidates(NamedTuple):

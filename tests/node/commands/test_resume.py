@@ -323,8 +323,7 @@ def test_an_old_address_is_not_written_over_a_new_one(quorate_cluster, run):
         assert address not in broken
         written.append(address)
 
-    for address in ("old", "new"):
-        move.using(key="customer").submit(address)
+    old, _ = (move.using(key="customer").submit(address) for address in ("old", "new"))
     quorate_cluster.serve(move)
     quorate_cluster.run_until_idle(raise_failures=False)
     broken.clear()
@@ -335,6 +334,7 @@ def test_an_old_address_is_not_written_over_a_new_one(quorate_cluster, run):
     assert (done.stdout, written) == ("0 tasks resumed\n", ["new"])
     assert "1 was overtaken by a later task of its ordering key, and is left out" in done.stderr
     assert "1 task left: overtaken" in done.stderr
+    assert "may write old data over new" in run(f"quorate resume {old.id} --dry-run").stdout
     assert run(commands_in(done.stderr)[0]).stdout == "1 task resumed\n"
 
 
