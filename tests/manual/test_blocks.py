@@ -189,6 +189,14 @@ def test_the_blocks_commands_and_requests_of_a_page_fit_the_api(page):
             raise
 
 
+def test_no_handler_of_a_guide_is_a_stub():
+    """A worker would not serve it, so the reader's tasks would wait."""
+    guides = [page for page in PAGES if page.startswith(("docs/guide/", "docs/workflows/"))]
+    texts = [block.text for page in guides for block in blocks(page)]
+
+    assert re.findall(r"(?m)^(?:async )?def .*:\s+\.\.\.(?:  #.*)?$(?!\n )", "\n".join(texts)) == []
+
+
 @pytest.mark.parametrize(
     ("language", "text", "error"),
     [
