@@ -141,7 +141,7 @@ class Task(_TaskIdentity, ReturnedOptions, OptionalTaskFields):
     exceptions: Annotated[
         list[AttemptException],
         "The exceptions of the last ten failed attempts, oldest first, if their workers reported "
-        "them. A manual retry clears this list.",
+        "them. A resume clears this list.",
     ]
     cancel_requested: bool
     waiting_for: WaitingFor | None
