@@ -130,6 +130,7 @@ class _LastSeen:
     spec: TaskSpec
     payload: bytes = field(repr=False)
     meta: tuple[tuple[str, str], ...] = ()
+    key: str | None = None  # Its ordering key.
     has_steps: bool = False
     is_cancelling: bool = False  # Whether it has steps, and was ever asked to cancel.
     arrival: int = 0  # `State.newest_arrival` after the entry in which it last failed.
@@ -280,6 +281,7 @@ class Promises:
                 spec=spec,
                 payload=payload,
                 meta=meta,
+                key=task.extras.key if task and task.extras else None,
             )
         elif event.task_id in self._tasks:
             seen = self._tasks[event.task_id]
@@ -327,9 +329,12 @@ class Promises:
             if record is not None and record.digest and record.skipped < self._running(begun):
                 yield SKIPS, f"{id_} has counted {record.skipped} of {self._running(begun)}"
             spares_children = record is None or record.skipped > 0 or record.unfinished > 0
+            has_overtaken = record is not None and record.overtaken > 0
             for task_id, seen in self._tasks.items():
-                if spares_children and self._descendants.is_child(task_id):
+                if (spares_children or has_overtaken) and self._descendants.is_child(task_id):
                     continue
+                if has_overtaken and seen.key is not None:
+                    continue  # The later task of its key may have gone since.
                 if seen.has_steps and seen.status in WAITING and begun.removes:
                     continue  # Under the newest rules, it must be cancelled first.
                 if seen.moved < begun.began and begun.selects(seen, seen.spec.queue):
