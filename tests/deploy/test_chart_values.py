@@ -166,6 +166,7 @@ def test_the_values_of_the_last_release_give_the_same_objects(render, tmp_path):
     chart = shutil.copytree(CHART, tmp_path / "chart")
     shutil.copy(tmp_path / "deploy/helm/quorate/values.yaml", chart)
     values = {"tokensSecret": "t", "httpsSecret": "h", "autoscaling": {"enabled": True}}
+    values["workers"] = {"env": {"QUORATE_SLOTS": "4"}}  # The upgrade steps name this change.
 
     assert render(values, chart=chart) == render(values)
 

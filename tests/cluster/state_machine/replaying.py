@@ -16,7 +16,7 @@ from quorate.cluster import codec
 from quorate.cluster.state_machine.machine import Applied, Deadline, StateMachine
 from tests.cluster.state_machine.workload import entries
 
-SEED = 6
+SEED = 7
 ENTRIES = 500
 DUMPED_EVERY = 25
 

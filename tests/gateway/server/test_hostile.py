@@ -245,7 +245,8 @@ async def test_a_wrong_type_is_told_of_its_field(
     http: aiohttp.ClientSession, route: Route, field: Field[Any]
 ) -> None:
     path = route.path.format(id=new_id(), task_id=new_id(), name="q", bucket="b", key="k")
-    async with http.request(route.method, path, json={field.name: {"x": [[]]}}) as answer:
+    wrong = [[]] if field.name == "results" else {"x": [[]]}  # A step's result may be anything.
+    async with http.request(route.method, path, json={field.name: wrong}) as answer:
         problem = await answer.json(content_type=None)
 
     assert (answer.status, problem["code"]) == (422, "invalid")
