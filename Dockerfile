@@ -24,7 +24,7 @@ RUN ["/opt/quorate/bin/python", "-m", "pip", "uninstall", "--yes", "setuptools",
 FROM ${BASE_IMAGE}
 COPY --from=build /opt/quorate /opt/quorate
 # The container cannot write to its own file system, so modules are compiled to bytecode here.
-RUN ["/opt/quorate/bin/python", "-c", "import quorate.node.commands.node, quorate.node.commands.worker, quorate.chaos.lab.bug_injection, quorate.chaos.lab.disk_corruption, quorate.worker.builtin_tasks"]
+RUN ["/opt/quorate/bin/python", "-c", "import quorate.cli.commands.node, quorate.cli.commands.worker, quorate.chaos.lab.bug_injection, quorate.chaos.lab.disk_corruption, quorate.worker.builtin_tasks"]
 # A new volume takes its owner from the directory that it is mounted on.
 RUN ["python", "-c", "import os\nfor name in ('/backups', '/data', '/secret'):\n    os.makedirs(name)\n    os.chown(name, 10001, 10001)"]
 ENV PATH=/opt/quorate/bin:/usr/local/bin:/usr/bin:/bin PYTHONUNBUFFERED=1

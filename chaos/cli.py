@@ -31,7 +31,7 @@ from quorate.chaos.simulation.replay.recording import Recording
 from quorate.chaos.simulation.runner import Report, Simulation, Verdict, simulate
 from quorate.chaos.simulation.trace import Narrator, Recorder
 from quorate.chaos.soak.commands import soak_command
-from quorate.node.commands.options import FILE, SECONDS_MAX, Number
+from quorate.cli.commands.options import FILE, SECONDS_MAX, Number
 from quorate.runtime.terminal import echo, echo_heading, echo_progress, echo_text
 
 BROKEN, INCONCLUSIVE = 1, 2

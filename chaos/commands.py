@@ -21,8 +21,8 @@ from quorate.chaos.report import Record, page
 from quorate.chaos.report.record import of_experiment
 from quorate.chaos.report.wording import format_witness
 from quorate.chaos.targets.target import Unsupported
+from quorate.cli.commands.options import FILE
 from quorate.cluster.errors import QuorateError
-from quorate.node.commands.options import FILE
 from quorate.runtime.terminal import echo, echo_text
 
 

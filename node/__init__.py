@@ -1,1 +1,1 @@
-"""The node's process, the command line, and the QueueSync request queue."""
+"""A node's process, several of them on one host, and the QueueSync request queue."""

@@ -1,5 +1,5 @@
 """Makes `python -m quorate` the same as the command `quorate`."""
 
-from quorate.node.cli import main
+from quorate.cli.main import main
 
 main()

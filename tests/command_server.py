@@ -133,14 +133,14 @@ def _become(
 
 def load() -> Any:
     """Import every command, and return the function that runs the command line."""
-    from quorate.node import cli, commands  # noqa: PLC0415 - Only the server needs them.
+    from quorate.cli import commands, main  # noqa: PLC0415 - Only the server needs them.
 
     for home in commands.COMMANDS.values():
         importlib.import_module(f"{commands.__name__}.{home.module}")
     for entry in importlib.metadata.entry_points(group=commands.ENTRY_POINTS):
         entry.load()
     gc.freeze()  # Garbage collections in the forks skip the imported objects.
-    return cli.main
+    return main.main
 
 
 def _exit_early(statuses: list[int]) -> None:

@@ -111,7 +111,7 @@ INTEGRATIONS = Check(
         "worker": ["tests/worker"],
         "runbooks": ["tests/runbooks"],
         "rest": ["tests", "examples"],
-        "node": ["tests/node"],
+        "node": ["tests/node", "tests/cli"],
         "gateway": ["tests/gateway"],
         "chaos": ["tests/chaos"],
         "libraries": ["tests/pydantic_ai", "tests/sqlalchemy"],

@@ -20,7 +20,7 @@ ROOT = Path(__file__).resolve().parent.parent
 # Each package may import only the ones before it.
 PACKAGES = (
     "cluster", "runtime", "protocol", "conversion", "tracing", "logs", "client", "gateway",
-    "worker", "node", "testing", "chaos",
+    "worker", "node", "cli", "testing", "chaos",
 )  # fmt: skip
 # These are for programs, and no package imports them.
 INTEGRATIONS = ("types", "queuesync", "celery", "django", "pydantic_ai", "sentry", "sqlalchemy")
@@ -125,7 +125,7 @@ SEAMS_OF_TIME = {
     "quorate/protocol/wire/ages.py": "an age in a filter counts from now",
     "cluster/system/clocks.py": "timers must run in tests that freeze the time",
     "cluster/system/processes.py": "on macOS, a thread looks whether the parent has died",
-    "node/local/demo.py": "prints how many seconds each step took",
+    "quorate/cli/up/demo.py": "prints how many seconds each step took",
     "quorate/worker/retry.py": "turns the time that a handler has chosen into a delay",
     "quorate/worker/builtin_tasks.py": "the built-in types put a timestamp into their results",
     "quorate/worker/steps/running/staying.py": "measures the CPU time that a replay would take",
@@ -136,7 +136,7 @@ SEAMS_OF_TIME = {
     "quorate/worker/session/heartbeat_process.py": "sends heartbeats on time, without a loop",
     "quorate/worker/session/watchdog.py": "watches an event loop from another process",
     "node/queuesync/frames.py": "limits how long a frame and a worker's wait may take",
-    "node/local/up.py": "prints how long the cluster took to start",
+    "quorate/cli/up/running.py": "prints how long the cluster took to start",
 }
 SEAMS_OF_RANDOMNESS = {
     "cluster/host.py": "election timeouts and incarnations are random",
@@ -164,10 +164,10 @@ PRINTING = re.compile(
 SEAMS_OF_PRINTING = {
     "quorate/runtime/terminal.py": "escapes and prints",
     "quorate/logs.py": "its formatters escape each record",
-    "node/local/narration.py": "adds colours to escaped text",
-    "node/commands/__init__.py": "replaces a closed standard output",
-    "node/commands/calls.py": "asks an escaped question",
-    "node/commands/login.py": "asks a constant question",
+    "quorate/cli/up/narration.py": "adds colours to escaped text",
+    "quorate/cli/commands/__init__.py": "replaces a closed standard output",
+    "quorate/cli/commands/calls.py": "asks an escaped question",
+    "quorate/cli/commands/login.py": "asks a constant question",
     "chaos/commands.py": "asks a constant question",
 }
 

@@ -17,9 +17,9 @@ from quorate import (
     WorkerSettings,
     task,
 )
+from quorate.cli.commands import whole_workflows
 from quorate.cluster import codec
 from quorate.node.backup_storage.places import read_backup
-from quorate.node.commands import whole_workflows
 from quorate.node.local.cluster import LocalCluster, LocalSettings
 from tests.ports import next_base
 from tests.waiting import wait_until

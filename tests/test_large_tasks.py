@@ -10,9 +10,9 @@ import pytest
 from quorate.client.client import Client
 from quorate.node.local.cluster import LocalCluster, LocalSettings
 from tests.encryption.judge import KEY, VARIABLE
-from tests.node.working import working
 from tests.waiting import wait_until
 from tests.worker.large_handlers import gallery
+from tests.worker.working import working
 
 TEXT = random.Random(0).randbytes(8 << 20).hex()
 

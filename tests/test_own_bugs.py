@@ -21,7 +21,7 @@ pytestmark = pytest.mark.slow
 # A bug outside of any entry and of the leader's upkeep, which a node cannot survive.
 FATAL = """
 from quorate.cluster.snapshots.compaction import Snapshots
-from quorate.node.cli import main
+from quorate.cli.main import main
 
 def planted_bug(_self):
     raise KeyError(4711)

@@ -18,8 +18,8 @@ from quorate.chaos.lab.observer import Observer
 from quorate.chaos.lab.tcp_proxy import Relay
 from quorate.chaos.targets.local import LocalTarget
 from quorate.chaos.targets.target import alone
-from quorate.node.doctor.checks import examine
-from quorate.node.doctor.survey import survey
+from quorate.cli.doctor.checks import examine
+from quorate.cli.doctor.survey import survey
 from quorate.node.local.cluster import LocalSettings
 from tests.served_nodes import ServedNodes
 from tests.waiting import wait_until

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-from quorate.node import cli
+from quorate.cli.main import main as run_command
 
 METHODS = {
     "request": ("gateway.server.listener:_Connection", "data_received"),
@@ -56,7 +56,7 @@ def main() -> None:
     for number, (owner, name) in enumerate(METHODS.values(), start=1):
         kind = pkgutil.resolve_name(f"quorate.{owner}")
         setattr(kind, name, marked(number, getattr(kind, name)))
-    cli.main()
+    run_command()
 
 
 if __name__ == "__main__":

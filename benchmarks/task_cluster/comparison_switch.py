@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import signal
 
-from quorate.node.cli import main
+from quorate.cli.main import main
 
 if __name__ == "__main__":
     from quorate.cluster.agreement.marks import Marks

@@ -35,7 +35,7 @@ def _name(handle: asyncio.events.Handle) -> str:
 
 
 if __name__ == "__main__":
-    from quorate.node.cli import main
+    from quorate.cli.main import main
 
     asyncio.events.Handle._run = _timed  # type: ignore[method-assign]
     main()

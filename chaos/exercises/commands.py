@@ -17,7 +17,7 @@ from quorate.chaos.exercises import starters
 from quorate.chaos.exercises.grading import EXERCISES, Trial, UnusableSolution, load
 from quorate.chaos.exercises.runs import random_run
 from quorate.chaos.simulation.replay.page import page
-from quorate.node.commands.options import FILE
+from quorate.cli.commands.options import FILE
 from quorate.runtime.terminal import echo, echo_text
 
 _name_argument = click.argument("name", type=click.Choice(list(EXERCISES)), metavar="NAME")

@@ -27,6 +27,8 @@ from quorate.chaos.simulation.bugs.patching import (
     wrap,
     wrap_command,
 )
+from quorate.cli.commands import node
+from quorate.cli.main import main
 from quorate.cluster.agreement.watchdog import Watchdog
 from quorate.cluster.raft import storage
 from quorate.cluster.state_machine.archive.records import ArchiveSettings
@@ -35,8 +37,6 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.submitting import adding
 from quorate.cluster.state_machine.tasks import transitions
 from quorate.cluster.state_machine.tasks.commands import Submit
-from quorate.node.cli import main
-from quorate.node.commands import node
 
 BUFFER_BYTES = 64 * 1024  # A common buffer size for files.
 APPLY_SECONDS = 0.02

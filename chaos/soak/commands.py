@@ -20,8 +20,8 @@ from quorate.chaos.report.record import of_soak
 from quorate.chaos.soak.artifacts import save_artifacts
 from quorate.chaos.soak.runner import SoakResult, soak
 from quorate.chaos.soak.schedule import draw
+from quorate.cli.commands.options import FILE, Number
 from quorate.cluster.errors import QuorateError
-from quorate.node.commands.options import FILE, Number
 from quorate.runtime.terminal import echo, echo_text
 
 SEEDS = 1_000_000

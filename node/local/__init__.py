@@ -1,1 +1,1 @@
-"""A local cluster: nodes and workers as child processes on this host (`quorate up`)."""
+"""A local cluster: nodes and workers as child processes on this host."""

@@ -9,7 +9,7 @@ from quorate.cluster.state_machine.searches import queries
 from quorate.gateway.resources import searches
 from tests.browser.test_dashboard import PAGES
 from tests.browser.visits import take_picture
-from tests.node.commands.test_incidents import BANK, break_bank, work
+from tests.cli.commands.test_incidents import BANK, break_bank, work
 
 pytestmark = pytest.mark.skipif(
     not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"

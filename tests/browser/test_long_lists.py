@@ -6,7 +6,7 @@ import pytest
 from playwright.sync_api import expect
 
 from quorate import Submission
-from tests.node.commands.test_listings import block, fail, lease
+from tests.cli.commands.test_listings import block, fail, lease
 
 pytestmark = [
     pytest.mark.integration,

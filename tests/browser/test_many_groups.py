@@ -13,8 +13,8 @@ from playwright.sync_api import expect
 from quorate import BlockingClient, Client
 from quorate.cluster.errors import ConfigurationError
 from quorate.testing.cluster import MemoryCluster
+from tests.cli.commands.test_login import log_in
 from tests.gateway.access.issuer import Issuer
-from tests.node.commands.test_login import log_in
 from tests.node.test_behind_nginx import NGINX
 from tests.ports import HOST, next_port
 from tests.served_nodes import certificate

@@ -6,7 +6,7 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.browser.visits import take_picture
-from tests.node.commands import test_resume
+from tests.cli.commands import test_resume
 from tests.waiting import until
 from tests.worker.steps.test_kept_keys import Shop
 

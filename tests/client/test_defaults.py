@@ -12,8 +12,8 @@ from quorate.client.defaults import cluster_of_test, cluster_of_worker, default_
 from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.access.tokens import digest_of, format_token, new_token, token_of
 from quorate.testing import MemoryCluster
-from tests.node.working import working
 from tests.testing import shop
+from tests.worker.working import working
 
 request_id = ContextVar("request_id")
 

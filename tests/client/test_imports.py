@@ -41,7 +41,7 @@ def test_declaring_and_submitting_tasks_loads_no_module_of_a_node(quorate_cluste
 
     assert parts_of("cluster") <= OF_CLUSTER
     assert "quorate.client" in loaded
-    assert not loaded & {"quorate.gateway", "quorate.node"}
+    assert not loaded & {"quorate.gateway", "quorate.node", "quorate.cli"}
     assert not loaded & {"pysyncobj", "aiohttp.web", "quorate.worker.worker"}
 
 
@@ -54,7 +54,7 @@ def test_declaring_and_submitting_tasks_loads_no_module_of_a_node(quorate_cluste
     ],
 )
 def test_a_command_does_not_load_the_other_side(command, unwanted):
-    program = f"import sys, quorate.node.commands.{command}; print(*sys.modules)"
+    program = f"import sys, quorate.cli.commands.{command}; print(*sys.modules)"
 
     loaded = subprocess.check_output([sys.executable, "-c", program], text=True, timeout=60)
 

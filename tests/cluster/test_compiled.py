@@ -113,7 +113,7 @@ def test_the_tests_themselves_run_the_sources() -> None:
 @pytest.mark.slow
 def test_the_chaos_command_runs_the_sources() -> None:
     program = (
-        "import quorate.node.cli, quorate.node.commands, quorate.chaos.cli; "
+        "import quorate.cli.main, quorate.cli.commands, quorate.chaos.cli; "
         "from quorate.cluster import compiled; assert not compiled.is_compiled()"
     )
 

@@ -18,6 +18,9 @@ from typing import NamedTuple
 
 import pytest
 
+from quorate.cli.doctor.checks import examine
+from quorate.cli.doctor.findings import Level
+from quorate.cli.doctor.survey import survey
 from quorate.cluster import host
 from quorate.cluster.errors import QuorateError
 from quorate.cluster.replication.upgrade import Upgrade
@@ -29,9 +32,6 @@ from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.tokens import digest_of, format_token, new_token, token_of
 from quorate.node.backups import BackupSettings
-from quorate.node.doctor.checks import examine
-from quorate.node.doctor.findings import Level
-from quorate.node.doctor.survey import survey
 from quorate.testing.clock import Clock
 from quorate.testing.memory_host import MemoryHost
 from tests.cluster.agreement.test_watchdog import forgets, odd, plant, raises

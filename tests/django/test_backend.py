@@ -347,7 +347,7 @@ def test_a_worker_refuses_an_asgiref_that_lacks_the_private_function(monkeypatch
 @pytest.mark.slow
 def test_quorate_does_not_import_django() -> None:
     program = """
-import json, sys, quorate, quorate.node.commands.worker
+import json, sys, quorate, quorate.cli.commands.worker
 all(getattr(quorate, name) for name in quorate.__all__)
 print(json.dumps([name for name in sys.modules if name.startswith(("django", "asgiref"))]))
 """

@@ -8,8 +8,8 @@ import pytest
 from pydantic import BaseModel
 
 from quorate import Context, Encrypted, EncryptionError, TaskFailed, decrypt, task
-from quorate.node.checking.judging import judge_data
-from quorate.node.checking.local_run import Program
+from quorate.cli.checking.judging import judge_data
+from quorate.cli.checking.local_run import Program
 from tests.encryption import bank
 from tests.encryption.judge import KEY, MARKER, WRONG_KEY, opened, shows
 from tests.encryption.test_tasks import refusal_of

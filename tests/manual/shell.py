@@ -10,10 +10,10 @@ from urllib.parse import parse_qsl, urlsplit
 
 import click
 
+from quorate.cli.commands import quorate
 from quorate.gateway.pages.catalogue import STREAMS
 from quorate.gateway.resources.catalogue import route_of
 from quorate.gateway.schema import problems
-from quorate.node.commands import quorate
 from quorate.protocol.validation.fields import Shape
 from tests.manual.containers import check_docker, check_helm, check_kubectl
 from tests.manual.pages import ROOT

@@ -86,7 +86,7 @@ def test_the_example_of_several_clusters(quorate_cluster):
 
 @pytest.mark.scan
 def test_the_sections_that_messages_and_the_chart_name_exist():
-    patterns = ("cluster/**/*.py", "node/**/*.py", "deploy/**/*.yaml")
+    patterns = ("cluster/**/*.py", "node/**/*.py", "quorate/cli/**/*.py", "deploy/**/*.yaml")
     source = "".join(file.read_text() for pattern in patterns for file in ROOT.glob(pattern))
 
     named = re.findall(r"(docs/operating/[\w-]+\.md)#([\w-]+)", source)

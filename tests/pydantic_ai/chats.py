@@ -5,10 +5,10 @@ import asyncio
 from pydantic_ai import AgentRunError
 
 from quorate import Client, Context, task
-from quorate.node.checking.findings import LEVELS
-from quorate.node.checking.judging import judge_steps
-from quorate.node.checking.local_run import Program
-from quorate.node.checking.saved_tasks import read_task
+from quorate.cli.checking.findings import LEVELS
+from quorate.cli.checking.judging import judge_steps
+from quorate.cli.checking.local_run import Program
+from quorate.cli.checking.saved_tasks import read_task
 from quorate.pydantic_ai import Output
 
 

@@ -8,12 +8,12 @@ from datetime import UTC, datetime
 import pytest
 
 from quorate import Client, Context, task
-from tests.node.working import working
 from tests.ports import next_base
 from tests.runbooks.installation import SECONDS, end
 from tests.runbooks.restoring import end_maintenance, restore
 from tests.shared_list import SharedList
 from tests.waiting import wait_until
+from tests.worker.working import working
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 

@@ -26,7 +26,7 @@ uvloop==0.21.0 watchfiles==1.0.5
 WITH_LOWEST = (
     "protocol/wire", "conversion", "client", "gateway/test_app.py",
     "gateway/test_websocket.py", "cluster/test_codec.py", "fixtures/test_recordings.py",
-    "testing", "node/local", "node/commands/test_tasks.py", "worker/test_webhooks.py",
+    "testing", "node/local", "cli/commands/test_tasks.py", "worker/test_webhooks.py",
 )  # fmt: skip
 NEEDS_NEW_NODE = "test_a_large_batch_arrives_over_a_slow_uplink"  # A node warns about this.
 NEEDS_NEW_PYDANTIC = (

@@ -12,8 +12,8 @@ import pydantic as p
 import pytest
 
 from quorate import Encrypted
-from quorate.node.codegen.catalogue import catalogue_of
-from quorate.node.codegen.typescript import typescript_of
+from quorate.cli.codegen.catalogue import catalogue_of
+from quorate.cli.codegen.typescript import typescript_of
 from tests.conversion.test_union_members import MISTAKEN, PLAIN, Full, Partial, Whole
 from tests.typescript.test_samples import handler_of
 

@@ -11,9 +11,9 @@ import pytest
 from jsonschema_rs import Draft202012Validator
 
 from quorate import task
+from quorate.cli.codegen.catalogue import catalogue_of
+from quorate.cli.codegen.typescript import typescript_of
 from quorate.conversion.values import plain, to_text
-from quorate.node.codegen.catalogue import catalogue_of
-from quorate.node.codegen.typescript import typescript_of
 from quorate.worker.kept_values import kept_result
 from tests.conversion.samples import SAMPLES, cases_of
 from tests.typescript import misread

@@ -18,10 +18,10 @@ import pytest
 from opentelemetry.sdk.trace import TracerProvider
 
 from quorate import Client
+from quorate.cli.applying import ApplyOptions, apply_declarations
 from quorate.client.declarations import Limit
 from quorate.client.errors import TaskFailed
 from quorate.client.submissions import Submission
-from quorate.node.applying import ApplyOptions, apply_declarations
 from quorate.protocol.wire.ids import new_id
 from quorate.runtime.child_process import Child
 from quorate.tracing import active
@@ -30,7 +30,6 @@ from quorate.worker.context import Context
 from quorate.worker.session.session import STALL_SECONDS
 from quorate.worker.tasks import task
 from tests.conftest import StartCluster
-from tests.node.working import working
 from tests.typescript import node_handlers
 from tests.typescript.conftest import project
 from tests.typescript.project import Runtime
@@ -39,6 +38,7 @@ from tests.upgrade.released import REPOSITORY, program
 from tests.waiting import wait_until
 from tests.worker.patch_handlers import rename
 from tests.worker.test_doubts import WRAPPED, plain
+from tests.worker.working import working
 
 __all__ = ["project"]
 

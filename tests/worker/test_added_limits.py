@@ -3,7 +3,7 @@
 import pytest
 
 from quorate import BlockingClient, Context, Limit, task
-from quorate.node.commands.checked_tasks import Application
+from quorate.cli.commands.checked_tasks import Application
 
 crm = Limit("crm", concurrency=9)
 plan = Limit("plan", concurrency=9)

@@ -7,10 +7,10 @@ from dependency_injector import containers, providers
 from dependency_injector.wiring import Provide, inject
 
 from quorate import BlockingClient, Context, task
-from quorate.node.checking.judging import judge_data
-from quorate.node.checking.local_run import Program
-from quorate.node.commands.cells import Notation
-from quorate.node.commands.rows import Rows
+from quorate.cli.checking.judging import judge_data
+from quorate.cli.checking.local_run import Program
+from quorate.cli.commands.cells import Notation
+from quorate.cli.commands.rows import Rows
 from quorate.worker.context import NotStarted
 
 

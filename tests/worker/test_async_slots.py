@@ -11,9 +11,9 @@ from quorate import Client, WorkerSettings, batch_task, task, webhook
 from quorate.worker.processes.programs import Program
 from quorate.worker.session import session
 from quorate.worker.settings import describe
-from tests.node.working import working
 from tests.waiting import wait_until
 from tests.worker import process_handlers
+from tests.worker.working import working
 
 
 async def test_a_hundred_async_tasks_run_beside_four_plain_ones(quorate_cluster):

@@ -15,7 +15,7 @@ import pytest
 from asgiref.sync import async_to_sync
 
 from quorate import Context, batch_task, schedule, task
-from quorate.node.codegen.catalogue import catalogue_of
+from quorate.cli.codegen.catalogue import catalogue_of
 from quorate.worker.context import NotStarted
 from quorate.worker.kept_values import kept
 from quorate.worker.schedules import schedules_of

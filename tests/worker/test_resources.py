@@ -13,7 +13,6 @@ from quorate import Client, Context, TaskFailed, Worker, WorkerSettings, middlew
 from quorate.cluster.errors import ConfigurationError, ResourceFailed
 from quorate.worker.loading.handlers import load_handlers, surroundings_in
 from quorate.worker.runs import open_resources
-from tests.node.working import working
 from tests.worker import surrounded_handlers
 from tests.worker.surrounded_handlers import (
     database,
@@ -24,6 +23,7 @@ from tests.worker.surrounded_handlers import (
     translate,
 )
 from tests.worker.test_executor import Begun, broken, double
+from tests.worker.working import working
 
 SEEN = {
     "pool is local": True,

@@ -18,9 +18,9 @@ from quorate.worker import retry
 from quorate.worker.outcomes import failure
 from quorate.worker.progress import Progress
 from tests.gateway.conftest import serve_replica
-from tests.node.working import working
 from tests.waiting import wait_until
 from tests.worker.retrying_handlers import crm, in_process, on_loop, on_thread
+from tests.worker.working import working
 
 HANDLERS = (on_loop, on_thread, in_process)
 each_kind = pytest.mark.parametrize("handler", HANDLERS, ids=lambda each: each.function.__name__)

@@ -13,7 +13,7 @@ from quorate.protocol.wire.ids import new_id
 from quorate.testing.cluster import MemoryCluster
 from quorate.worker.context import Context
 from quorate.worker.tasks import task
-from tests.node.working import working
+from tests.worker.working import working
 
 
 @task(

@@ -14,9 +14,9 @@ from quorate.worker.steps.core.journal import Saved
 from quorate.worker.steps.core.saved_results import converted
 from quorate.worker.steps.versions import Rules
 from tests.encryption.judge import KEY, MARKER, VARIABLE, shows
-from tests.node.working import working
 from tests.worker import patch_handlers as handlers
 from tests.worker.patch_handlers import Address, Patch, rename
+from tests.worker.working import working
 
 KINDS = pytest.mark.parametrize(
     "kind", ["on_thread", "on_loop", "in_process", "encrypted", "in_batch"]

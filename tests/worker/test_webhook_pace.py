@@ -13,8 +13,8 @@ from quorate import Client, Context, TaskFailed, task, webhook
 from quorate.protocol.wire.ids import new_id
 from quorate.worker import webhook_pace, webhooks
 from quorate.worker.webhook_pace import Pace
-from tests.node.working import working
 from tests.waiting import wait_until
+from tests.worker.working import working
 
 SOON = {"initial": 0.01, "multiplier": 1}
 ACCEPTED, SILENCE = (204, None), None

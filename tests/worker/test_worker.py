@@ -23,9 +23,9 @@ from quorate.worker.runs.handler_threads import HandlerThread
 from quorate.worker.settings import WorkerSettings
 from quorate.worker.tasks import task
 from quorate.worker.worker import Worker
-from tests.node.working import working
 from tests.waiting import wait_until
 from tests.worker import process_handlers
+from tests.worker.working import working
 
 DOCS = Path(__file__).resolve().parents[2] / "docs/reference/workers.md"
 END_SECONDS = 15.0

@@ -8,9 +8,9 @@ from typing import Any
 
 from django.conf import settings
 
+from quorate.cli.applying import StoredCheck
 from quorate.cluster.errors import ConfigurationError
 from quorate.django.handlers import project_tasks
-from quorate.node.applying import StoredCheck
 
 
 def zone_check() -> StoredCheck:

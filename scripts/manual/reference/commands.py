@@ -11,11 +11,11 @@ from functools import cache
 
 import click
 
-from quorate.node.commands import GROUPS, quorate
-from quorate.node.commands.calls import ListGroup
-from quorate.node.commands.filters import filter_options
-from quorate.node.commands.options import Size, client_options
-from quorate.node.commands.task_flags import task_flags
+from quorate.cli.commands import GROUPS, quorate
+from quorate.cli.commands.calls import ListGroup
+from quorate.cli.commands.filters import filter_options
+from quorate.cli.commands.options import Size, client_options
+from quorate.cli.commands.task_flags import task_flags
 from scripts.manual.reference.markup import ALIAS, escaped, names, number, size, table
 
 COLUMNS = ("option", "description")

@@ -4,6 +4,7 @@ import io
 
 import pytest
 
+from quorate.cli.commands.resubmit import _tasks_of
 from quorate.cluster import codec
 from quorate.cluster.errors import BodyUnavailable
 from quorate.cluster.replication import archive_lookups
@@ -17,7 +18,6 @@ from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.tasks.commands import Cancel, Retry, Submit
-from quorate.node.commands.resubmit import _tasks_of
 from tests.cluster.bodies.test_store import (
     DATA,
     SMALL,

@@ -4,8 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from quorate.cli.doctor import host_checks
 from quorate.gateway.access.authenticator import Authenticator
-from quorate.node.doctor import host_checks
 
 FILE = """
 [[token]]

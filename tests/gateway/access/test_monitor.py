@@ -9,6 +9,7 @@ import jsonschema_rs
 import pytest
 import pytest_asyncio
 
+from quorate.cli.checking.saved_tasks import read_task
 from quorate.client.client import Client
 from quorate.client.connection import Connection
 from quorate.client.credentials import Credentials
@@ -16,7 +17,6 @@ from quorate.client.errors import RequestRefused
 from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.access.redaction import redactor
 from quorate.gateway.resources.catalogue import CALLS
-from quorate.node.checking.saved_tasks import read_task
 from tests.gateway.access.conftest import bearer
 from tests.marked_cluster import Marked, marker, places_in
 

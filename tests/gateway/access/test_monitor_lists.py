@@ -7,12 +7,12 @@ import pytest
 import pytest_asyncio
 from click.testing import CliRunner
 
+from quorate.cli.commands import node
+from quorate.cli.commands.shared_options import shared_options
+from quorate.cli.commands.tasks import list_tasks
 from quorate.client.client import Client
 from quorate.client.errors import Forbidden
 from quorate.gateway.access.shared_settings import SharedSettings
-from quorate.node.commands import node
-from quorate.node.commands.shared_options import shared_options
-from quorate.node.commands.tasks import list_tasks
 from tests.gateway.access.conftest import bearer
 from tests.gateway.access.test_monitor import NAMES, document, places_over_http
 from tests.marked_cluster import Marked, marker

@@ -7,6 +7,7 @@ import pytest
 import pytest_asyncio
 from click.testing import CliRunner
 
+from quorate.cli.commands import node
 from quorate.client.client import Client
 from quorate.client.connection import Connection
 from quorate.client.credentials import Credentials
@@ -15,7 +16,6 @@ from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.shared_settings import SharedSettings
 from quorate.gateway.resources.catalogue import CALLS
 from quorate.gateway.server import recorded_reads
-from quorate.node.commands import node
 from quorate.protocol.wire.ids import new_id, wall_ms
 from tests.gateway.access.conftest import bearer
 from tests.gateway.access.test_monitor import NAMES, arguments

@@ -9,9 +9,9 @@ from quorate import Client, Context, task
 from quorate.cluster.errors import StorageError
 from quorate.cluster.replication import lingering
 from quorate.cluster.state_machine.model import TaskStatus
-from tests.node.working import working
 from tests.served_nodes import ServedNodes
 from tests.waiting import wait_until
+from tests.worker.working import working
 
 pytestmark = pytest.mark.integration
 

@@ -158,7 +158,7 @@ async def test_a_write_that_fails_at_the_very_end_fails_the_backup():
 )
 @pytest.mark.integration
 def test_a_node_that_lacks_an_extra_says_so_at_its_start(command_line, library, option, extra):
-    code = f"import sys; sys.modules[{library!r}] = None; from quorate.node.cli import main; main()"
+    code = f"import sys; sys.modules[{library!r}] = None; from quorate.cli.main import main; main()"
 
     done = subprocess.run(
         [sys.executable, "-c", code, "node", option],

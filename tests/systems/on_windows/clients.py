@@ -91,7 +91,7 @@ def test_the_doctor_writes_a_bundle():
 
 
 def test_every_command_can_be_loaded():
-    from quorate.node import commands  # noqa: PLC0415 - This import is tested too.
+    from quorate.cli import commands  # noqa: PLC0415 - This import is tested too.
 
     for name in commands.COMMANDS:
         assert commands.quorate.main([name, "--help"], standalone_mode=False) == 0

@@ -21,7 +21,6 @@ from quorate.worker.outcomes import ProcessFailedError
 from quorate.worker.processes.process_pool import Processes
 from quorate.worker.retry import Retry
 from quorate.worker.tasks import task
-from tests.node.working import working
 from tests.processes import is_running
 from tests.waiting import wait_until
 from tests.worker.process_handlers import (
@@ -41,6 +40,7 @@ from tests.worker.process_handlers import (
     vanishes,
     where,
 )
+from tests.worker.working import working
 
 
 @contextlib.asynccontextmanager

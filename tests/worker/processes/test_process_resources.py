@@ -8,11 +8,11 @@ from quorate import Client, Worker, WorkerSettings
 from quorate.cluster.errors import ResourceFailed
 from quorate.cluster.system.process_status import status_of
 from quorate.worker.resources import Resource
-from tests.node.working import working
 from tests.worker.model_handlers import download, model, monitor, predict
 from tests.worker.surrounded_handlers import note
 from tests.worker.test_executor import double
 from tests.worker.test_resources import notes  # noqa: F401 - A fixture.
+from tests.worker.working import working
 
 # ruff: noqa: F811 - The tests name that fixture.
 

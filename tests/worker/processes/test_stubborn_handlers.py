@@ -15,8 +15,8 @@ import pytest
 
 from quorate.client.client import Client
 from quorate.node.local.cluster import LocalCluster
-from tests.node.working import heartbeat_processes
 from tests.waiting import wait_until
+from tests.worker.working import heartbeat_processes
 
 LEASE_SECONDS = 1.5  # Heartbeats each 0.5 s.
 FIRST_LEASE_SECONDS = 15.0  # In a new cluster, no lease expires before this time has passed.

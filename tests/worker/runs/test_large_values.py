@@ -5,9 +5,9 @@ import pytest
 from quorate import BlockingClient, Context, task
 from quorate.client.client import Client
 from quorate.cluster.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
-from tests.node.working import working
 from tests.worker.large_handlers import album, longer
 from tests.worker.steps.trail import started
+from tests.worker.working import working
 
 PHOTO = bytes(range(256)) * 4_200
 

@@ -20,7 +20,7 @@ import pytest
 
 from quorate import BlockingClient, Client, TaskFailed, task
 from quorate.logs import JsonFormatter, LineFormatter, TerminalFormatter
-from tests.node.working import working
+from tests.worker.working import working
 
 END_SECONDS = 60
 RUN = {"task_id": "a1", "task_type": "pay", "attempt": 2}

@@ -12,7 +12,7 @@ from quorate import BlockingClient, Client
 from quorate.worker.context import Context
 from quorate.worker.runs import waits
 from quorate.worker.tasks import task
-from tests.node.working import working
+from tests.worker.working import working
 
 
 @task("child", queue="families")

@@ -25,8 +25,8 @@ from quorate.cluster.state_machine.registry import Traffic
 from quorate.testing.cluster import MemoryCluster
 from quorate.worker.session.heartbeat import Beat, HeartbeatSender
 from tests.cluster.state_machine.forms import sources_only
-from tests.node.working import heartbeat_processes
 from tests.waiting import wait_until
+from tests.worker.working import heartbeat_processes
 
 NOBODY = "http://127.0.0.1:1"
 INTERVAL_SECONDS = 0.05

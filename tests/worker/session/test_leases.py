@@ -15,9 +15,9 @@ from quorate.node.local.cluster import LocalCluster
 from quorate.worker.context import Context
 from quorate.worker.session.connection import WorkerConnection
 from quorate.worker.tasks import task
-from tests.node.working import working
 from tests.suites import others_in_search
 from tests.waiting import wait_until
+from tests.worker.working import working
 
 LEASE_SECONDS = 1.5  # Heartbeats each 0.5 s.
 LONG_LEASE_SECONDS = 60.0  # Long enough that no lease expires during a test.

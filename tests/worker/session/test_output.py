@@ -24,9 +24,9 @@ from quorate.cluster.state_machine.output.commands import OUTPUT_BYTES_MAX
 from quorate.testing.cluster import MemoryCluster
 from quorate.worker.runs import kept_logs
 from quorate.worker.session.output import UNSENT_BYTES_MAX, OutputSender, RunOutput
-from tests.node.working import working
 from tests.ports import next_port
 from tests.worker.emitting_handlers import stall, tell_async, tell_plain, tell_process
+from tests.worker.working import working
 
 LARGE = "x" * 100_000
 SOON = {"initial": 0.001}

@@ -9,9 +9,9 @@ from quorate.client.credentials import Credentials
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.worker.session.heartbeat import Beat, HeartbeatSender
 from tests.gateway.access.conftest import Guarded
-from tests.node.working import working
 from tests.served_nodes import ServedNodes
 from tests.worker.session.test_heartbeat import Ear
+from tests.worker.working import working
 
 pytestmark = pytest.mark.slow
 

@@ -9,10 +9,10 @@ import threading
 import pytest
 
 from quorate import BlockingClient, Client, GiveUp, Worker, WorkerSettings, task
+from quorate.cli.checking.judging import judge_steps
+from quorate.cli.checking.local_run import Program
+from quorate.cli.checking.saved_tasks import read_task
 from quorate.client.read_only import read_only
-from quorate.node.checking.judging import judge_steps
-from quorate.node.checking.local_run import Program
-from quorate.node.checking.saved_tasks import read_task
 from tests.shared_list import SharedList
 from tests.waiting import until
 from tests.worker.steps.test_changed_code import answers, deployed

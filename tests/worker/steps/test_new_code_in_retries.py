@@ -9,10 +9,10 @@ from types import SimpleNamespace
 import pytest
 
 from quorate import Client, GiveUp, StepFailed, task
+from quorate.cli.checking.local_run import Program
+from quorate.cli.checking.survey import Survey
 from quorate.client.read_only import read_only
-from quorate.node.checking.local_run import Program
-from quorate.node.checking.survey import Survey
-from tests.node.checking.checks import all_but_notes
+from tests.cli.checking.checks import all_but_notes
 from tests.worker.steps.test_added_fields import Item, Longer, Model
 from tests.worker.steps.test_changed_code import answers, deployed
 from tests.worker.steps.trail import settle, started

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from quorate import BlockingClient, Client, GiveUp, task
+from quorate.cli.checking.local_run import LocalRun, Program
+from quorate.cli.checking.saved_tasks import read_task
 from quorate.client.read_only import read_only
-from quorate.node.checking.local_run import LocalRun, Program
-from quorate.node.checking.saved_tasks import read_task
 from tests.manual.pages import block
 from tests.worker.steps.test_changed_code import answers, deployed
 from tests.worker.steps.trail import settle, started

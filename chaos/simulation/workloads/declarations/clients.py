@@ -13,6 +13,7 @@ from typing import Any, cast
 
 from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.history import Attempt, Outcome
+from quorate.cli.declaring import Declarer
 from quorate.client.failover import Object
 from quorate.cluster.errors import OutcomeUnknown
 from quorate.cluster.state_machine.commands import Command, Refused
@@ -24,7 +25,6 @@ from quorate.cluster.state_machine.schedules.commands import PutSchedule
 from quorate.cluster.state_machine.schedules.queries import ListSchedules, ScheduleView
 from quorate.cluster.state_machine.schedules.records import Definition, Overlap, Timing
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Leave, Register
-from quorate.node.declaring import Declarer
 from quorate.worker.loading.declared import Modules
 from quorate.worker.schedules import schedule
 from quorate.worker.tasks import task

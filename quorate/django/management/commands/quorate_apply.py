@@ -9,14 +9,14 @@ from typing import Any
 
 from django.core.management.base import BaseCommand, CommandError
 
+from quorate.cli.applying import ApplyOptions
+from quorate.cli.commands.apply import apply_and_print
 from quorate.client.client import Client
 from quorate.cluster.errors import QuorateError
 from quorate.django.backend import QuorateBackend
 from quorate.django.handlers import project_objects
 from quorate.django.management.backends import add_backend_option, backend_of
 from quorate.django.management.zones import zone_check
-from quorate.node.applying import ApplyOptions
-from quorate.node.commands.apply import apply_and_print
 
 
 class Command(BaseCommand):

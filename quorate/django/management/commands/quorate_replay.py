@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from quorate.cli.commands.replay import replay, replay_code
 from quorate.django.management.parameters import Parameters
 from quorate.django.management.trying import OF_SETTINGS, TryingCommand
-from quorate.node.commands.replay import replay, replay_code
 
 
 class Command(TryingCommand):

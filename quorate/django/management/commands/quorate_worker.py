@@ -13,6 +13,8 @@ from django.core.management.base import BaseCommand, CommandError
 from django.db import DEFAULT_DB_ALIAS, connections
 from django.db.migrations.executor import MigrationExecutor
 
+from quorate.cli.commands.worker import ProcessOptions, serve, settings_of, start_processes, worker
+from quorate.cli.declaring import Declarer
 from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.cluster.errors import QuorateError
 from quorate.django.any_queue import FurtherQueues
@@ -31,8 +33,6 @@ from quorate.django.management.parameters import Parameters
 from quorate.django.management.zones import zone_check
 from quorate.django.reuse import reuse_connections
 from quorate.logs import configure_logging
-from quorate.node.commands.worker import ProcessOptions, serve, settings_of, start_processes, worker
-from quorate.node.declaring import Declarer
 from quorate.worker.handler import Handler
 from quorate.worker.loading.declared import declared_in
 from quorate.worker.loading.deferred import Home

@@ -92,7 +92,7 @@ class Shared:
     uses_steps: dict[str, bool] = field(default_factory=dict)
     has_free_slot: Callable[[], bool] = bool  # Only a worker knows. The default returns False.
     has_stalled: Callable[[], bool] | None = None  # Set if the worker has slots for async handlers.
-    new_replay: Callable[..., Replay] = Replay  # `node/checking` has one that starts no steps.
+    new_replay: Callable[..., Replay] = Replay  # `cli/checking` has one that starts no steps.
 
 
 class _Exchange:

@@ -20,7 +20,7 @@ from contextvars import ContextVar
 from functools import partial
 
 from quorate import TaskUnknown
-from quorate.node.commands import dead_letters, resume, task_actions
+from quorate.cli.commands import dead_letters, resume, task_actions
 from tests.worker.steps.generated import billing
 from tests.worker.steps.generated.mending import Operator
 from tests.worker.steps.generated.mending_rules import lineage

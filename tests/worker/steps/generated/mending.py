@@ -135,7 +135,7 @@ class Operator(User):
 
     async def _back_up(self):
         """A backup of all workflows for each one would be slow, so this reads the node's state."""
-        from quorate.node.commands import whole_workflows  # noqa: PLC0415 - Transcripts run 0.5.0.
+        from quorate.cli.commands import whole_workflows  # noqa: PLC0415 - Transcripts run 0.5.0.
 
         async def back_up():
             state = self._cluster._replica.machine.state

@@ -1,0 +1,1 @@
+"""The command line `quorate`, and what only its commands need."""

@@ -1,0 +1,1 @@
+"""`quorate up`: runs a local cluster and an application, and tells what happens."""
