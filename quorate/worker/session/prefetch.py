@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from quorate.cluster.constants import ASYNC_SLOTS
 from quorate.worker.session.slots import Slots
 
 # The worker asks for as many tasks as it can start in this time. The results of half of them share
@@ -15,7 +16,8 @@ from quorate.worker.session.slots import Slots
 WORK_SECONDS: Final = 0.2
 # If a prefetched task has waited this long, all prefetched tasks go back to the cluster.
 WAIT_SECONDS_MAX: Final = 0.4
-RUN_SECONDS_MAX: Final = 0.1  # The longest average run.
+# The longest average run. From `ASYNC_SLOTS` on, some slot is soon free, and it is `WORK_SECONDS`.
+RUN_SECONDS_MAX: Final = 0.1
 # The cluster takes longer to replace a batch than a task, so the time of a batch counts less.
 BATCH_WEIGHT: Final = 0.6
 # A worker prefetches only after this many measured runs. A type that has been too slow needs as
@@ -84,7 +86,7 @@ class Prefetcher:
 
     def _tasks_for(self, runs: _RunTimes, before: int, slots: int) -> int:
         mean_seconds = max(runs.seconds / runs.count, 1e-6)  # Never 0, which it divides by.
-        if mean_seconds > RUN_SECONDS_MAX:
+        if mean_seconds > (RUN_SECONDS_MAX if slots < ASYNC_SLOTS else WORK_SECONDS):
             return 0
         fitting = int(WORK_SECONDS * slots / mean_seconds)
         # `fitting` is how many tasks the worker can start in that time. Each change of the

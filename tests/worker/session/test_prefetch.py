@@ -29,8 +29,14 @@ def test_a_worker_asks_for_up_to_200_ms_of_work(seconds):
     assert 0.09 <= tasks * seconds / 4 <= 0.2
 
 
+def test_longer_tasks_are_prefetched_only_for_many_slots():
+    assert measured(Prefetcher(Slots(4)), 0.15) == 0
+    assert measured(Prefetcher(Slots(4, ["t"])), 0.15) > 100
+    assert measured(Prefetcher(Slots(4, ["t"])), 0.21) == 0
+
+
 def test_a_worker_asks_for_no_long_or_hardly_known_tasks() -> None:
-    assert measured(Prefetcher(Slots(1_000)), 0.11) == 0
+    assert measured(Prefetcher(Slots(1_000)), 0.21) == 0
     assert measured(Prefetcher(Slots(4)), 0.0, RUNS_MIN - 1) == 0
 
 
