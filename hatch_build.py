@@ -5,7 +5,7 @@ build fails if they cannot be compiled. With `auto`, it leaves them interpreted 
 
 The compiled modules are installed in a separate folder, with a hash of their sources and of all
 sources that they import. They are used only while this hash matches the installed sources
-(`cluster/compiled.py`).
+(`quorate/base/compiled.py`).
 """
 
 from __future__ import annotations
@@ -251,13 +251,13 @@ def _run(program: str, root: Path, site: Path, **environment: str) -> str:
 
 
 def _compiled() -> ModuleType:
-    """Load `cluster/compiled.py` from its path: Quorate is not installed yet."""
-    if (there := sys.modules.get("cluster_compiled")) is not None:
+    """Load `quorate/base/compiled.py` from its path: Quorate is not installed yet."""
+    if (there := sys.modules.get("quorate_base_compiled")) is not None:
         return there
-    path = ROOT / "cluster/compiled.py"
-    spec = importlib.util.spec_from_file_location("cluster_compiled", path)
+    path = ROOT / "quorate/base/compiled.py"
+    spec = importlib.util.spec_from_file_location("quorate_base_compiled", path)
     assert spec is not None
     assert spec.loader is not None
-    module = sys.modules["cluster_compiled"] = importlib.util.module_from_spec(spec)
+    module = sys.modules["quorate_base_compiled"] = importlib.util.module_from_spec(spec)
     spec.loader.exec_module(module)
     return module

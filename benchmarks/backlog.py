@@ -30,9 +30,9 @@ import uvloop
 
 from benchmarks.host import children_of, free_ports, scratch_directory
 from benchmarks.results import Result, Results, say
+from quorate.base.errors import ChangeRefused, OutcomeUnknown
 from quorate.client.client import Client
 from quorate.client.errors import RequestRefused
-from quorate.cluster.errors import ChangeRefused, OutcomeUnknown
 from quorate.runtime.child_process import Child
 
 TASK_BYTES = 100_000

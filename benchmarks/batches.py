@@ -18,7 +18,7 @@ from comparison.servers import start_quorate, start_redis
 
 from benchmarks.results import Result, say
 from quorate import BlockingClient, Handler
-from quorate.cluster import compiled
+from quorate.base import compiled
 
 QUORATE = (sys.executable, "-m", "quorate")
 SINGLE_ITEMS = 250

@@ -23,7 +23,7 @@ from typing import Any
 from benchmarks.machine_parts.measures import measure_flow_control, measure_million, measure_speed
 from benchmarks.machine_parts.submissions import measure_submissions
 from benchmarks.results import Results, say
-from quorate.cluster import compiled
+from quorate.base import compiled
 
 MEASUREMENTS: tuple[tuple[tuple[str, ...], Callable[[int], Results]], ...] = (
     (("apply_us_per_task", "apply_growth"), measure_speed),

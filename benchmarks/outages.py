@@ -28,8 +28,8 @@ from benchmarks.program import Measurement
 from benchmarks.results import Result, Results, rounded, say
 from benchmarks.task_cluster.client import DATA, WAITING
 from quorate import Client, Submission
+from quorate.base.errors import QuorateError
 from quorate.chaos.targets.local import LocalTarget
-from quorate.cluster.errors import QuorateError
 from quorate.node.local.cluster import LocalCluster, LocalSettings
 
 POLL_SECONDS = 0.005

@@ -25,7 +25,7 @@ from comparison.servers import Node, start_quorate
 from benchmarks.host import cpu_seconds_of
 from benchmarks.results import Result, Results, rounded, say
 from quorate import Client, Context, Worker, WorkerSettings, task
-from quorate.cluster.compiled import INTERPRETED
+from quorate.base.compiled import INTERPRETED
 from tests.upgrade import released
 
 TYPES = {"submit": "benchmark.waiting", "task": "benchmark.echo"}

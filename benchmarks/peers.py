@@ -32,7 +32,7 @@ from comparison.workloads import WORKLOADS, Figures
 
 from benchmarks import postgres
 from benchmarks.results import say
-from quorate.cluster.compiled import INTERPRETED
+from quorate.base.compiled import INTERPRETED
 
 TURN_SECONDS_MAX = 180  # For the workloads of one system in one round.
 

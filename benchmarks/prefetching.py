@@ -24,7 +24,7 @@ from comparison.processes import (
 
 from benchmarks.results import say
 from quorate import BlockingClient, Submission
-from quorate.cluster.compiled import INTERPRETED
+from quorate.base.compiled import INTERPRETED
 
 BACKLOG = 10_000
 BATCH = 500

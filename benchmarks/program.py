@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 import uvloop
 
 from benchmarks.results import Results, say
-from quorate.cluster import compiled
+from quorate.base import compiled
 
 SECONDS_MAX = 1_800.0  # A measurement that takes longer is considered hung.
 

@@ -17,7 +17,7 @@ from comparison import marks, quorate_queue, servers, task_log
 from comparison.processes import clean_up_on_sigterm, in_new_directory
 from comparison.workloads import START_INTERVAL_SECONDS, Workloads
 
-from quorate.cluster.compiled import INTERPRETED
+from quorate.base.compiled import INTERPRETED
 
 PROGRAM = [sys.executable, "-m", marks.__name__]
 # Each stage ends at the next mark of this name in this role.

@@ -19,7 +19,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from statistics import median
 
-from quorate.cluster.compiled import INTERPRETED
+from quorate.base.compiled import INTERPRETED
 from tests.upgrade.released import LAST, NotInHistory, unpack
 from tests.upgrade.rolling import TODAY, rolling
 

@@ -4,7 +4,7 @@ A promise is a guarantee that Quorate gives its users, for example that no ackno
 lost. Each checker tests one promise against the record of a run.
 """
 
-from quorate.cluster import compiled
+from quorate.base import compiled
 
 # To plant a bug, this package replaces functions of the product at run time. Compiled modules
 # cannot be patched, so use the Python sources instead.

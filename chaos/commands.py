@@ -12,6 +12,7 @@ from pathlib import Path
 
 import click
 
+from quorate.base.errors import QuorateError
 from quorate.chaos.experiments import SHEETS, Sheet
 from quorate.chaos.lab.cluster import OutputLine
 from quorate.chaos.lab.healing import heal, run_to_the_end
@@ -22,7 +23,6 @@ from quorate.chaos.report.record import of_experiment
 from quorate.chaos.report.wording import format_witness
 from quorate.chaos.targets.target import Unsupported
 from quorate.cli.commands.options import FILE
-from quorate.cluster.errors import QuorateError
 from quorate.runtime.terminal import echo, echo_text
 
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from itertools import islice
 
-from quorate.cluster.errors import StorageDamaged
+from quorate.base.errors import StorageDamaged
 from quorate.cluster.state_machine import packing
 from quorate.cluster.state_machine.packing import REFERENCE, Manifest, pack_reference
 from quorate.cluster.state_machine.parts import batches

@@ -30,9 +30,9 @@ from typing import Any, Final, NamedTuple
 import msgpack
 import msgspec
 
+from quorate.base.errors import StorageDamaged, UnsupportedVersion, WireError
 from quorate.cluster import body_frames
 from quorate.cluster.bodies.manifests import ManifestIndex
-from quorate.cluster.errors import StorageDamaged, UnsupportedVersion, WireError
 from quorate.cluster.field_conversions import (
     NEW_TASKS,
     Conversions,

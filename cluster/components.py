@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
+from quorate.base.errors import OutOfService
 from quorate.cluster.agreement.watchdog import Watchdog
 from quorate.cluster.clock import MajorityClock
-from quorate.cluster.errors import OutOfService
 from quorate.cluster.host import Host
 from quorate.cluster.raft import disk_records
 from quorate.cluster.raft.driver import Driver, DriverHooks

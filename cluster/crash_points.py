@@ -11,7 +11,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Mapping
 
-from quorate.cluster.system.signals import SIGKILL, send
+from quorate.base.system.signals import SIGKILL, send
 
 _armed: Callable[[str], None] | None = None
 

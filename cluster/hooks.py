@@ -7,10 +7,10 @@ import math
 from collections.abc import Callable
 from typing import Any
 
+from quorate.base.errors import UnsupportedVersion, WireError
 from quorate.cluster.components import Components
 from quorate.cluster.crash_points import reach
 from quorate.cluster.entries import apply_entry
-from quorate.cluster.errors import UnsupportedVersion, WireError
 from quorate.cluster.host import Host
 from quorate.cluster.raft import retirement
 from quorate.cluster.replication.sequencer import NOBODY

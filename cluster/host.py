@@ -14,12 +14,12 @@ from concurrent.futures import Executor
 from pathlib import Path
 from typing import Protocol
 
+from quorate.base.system import fork
+from quorate.base.system.clocks import uptime_ms
+from quorate.base.system.files import sync_data
 from quorate.cluster.histogram import Distribution
 from quorate.cluster.raft.log_thread import LogThread
 from quorate.cluster.raft.storage import Directory, Storage
-from quorate.cluster.system import fork
-from quorate.cluster.system.clocks import uptime_ms
-from quorate.cluster.system.files import sync_data
 
 Frames = Callable[[], Iterable[bytes]]
 

@@ -12,7 +12,7 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from typing import Self, TypeVar
 
-from quorate.cluster.errors import ChangeRefused, ConfigurationError
+from quorate.base.errors import ChangeRefused, ConfigurationError
 from quorate.cluster.hooks import Hooks
 from quorate.cluster.host import Host, RealHost
 from quorate.cluster.raft.membership import Configuration

@@ -14,8 +14,8 @@ import re
 from collections.abc import AsyncIterator, Callable
 from typing import NamedTuple
 
+from quorate.base.errors import BackupDiscarded, BackupIncomplete, QuorateError, StorageError
 from quorate.cluster.daemon_thread import DaemonThread
-from quorate.cluster.errors import BackupDiscarded, BackupIncomplete, QuorateError, StorageError
 from quorate.cluster.replica import Replica
 from quorate.cluster.snapshots import copies
 from quorate.cluster.snapshots.targets import Target

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorate.cluster.system.limits import memory_bytes, raise_file_limit
+from quorate.base.system.limits import memory_bytes, raise_file_limit
 from quorate.gateway.server.admission import ConnectionLimit
 
 # File descriptors reserved for the log, snapshots, connections to other nodes, and new client

@@ -15,10 +15,10 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
+from quorate.base.errors import ConfigurationError
+from quorate.base.system.sockets import ignore_closed_connections
+from quorate.base.system.volumes import describe_error
 from quorate.client.urls import is_host, is_url
-from quorate.cluster.errors import ConfigurationError
-from quorate.cluster.system.sockets import ignore_closed_connections
-from quorate.cluster.system.volumes import describe_error
 from quorate.cluster.transport.auth import Security, TlsFiles
 from quorate.runtime.paths import user_path
 

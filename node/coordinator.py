@@ -16,11 +16,8 @@ from pathlib import Path
 
 import aiohttp
 
-from quorate.client.client_socket import NOTICES_PARTS
-from quorate.client.credentials import Credentials
-from quorate.client.urls import without_password
-from quorate.cluster import compiled
-from quorate.cluster.errors import (
+from quorate.base import compiled
+from quorate.base.errors import (
     ClusterReplaced,
     ConfigurationError,
     NotCaughtUp,
@@ -30,10 +27,13 @@ from quorate.cluster.errors import (
     StorageError,
     UnsupportedVersion,
 )
+from quorate.base.system.support import FOR_DEVELOPMENT, IS_POSIX
+from quorate.client.client_socket import NOTICES_PARTS
+from quorate.client.credentials import Credentials
+from quorate.client.urls import without_password
 from quorate.cluster.raft import identity
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
-from quorate.cluster.system.support import FOR_DEVELOPMENT, IS_POSIX
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.shared_settings import DEFAULT_SHARED, SharedSettings
 from quorate.gateway.access.tls import ServerTls

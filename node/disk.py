@@ -12,11 +12,11 @@ import shutil
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from quorate.cluster.errors import ConfigurationError, StorageError
+from quorate.base.errors import ConfigurationError, StorageError
+from quorate.base.system.volumes import describe_error
 from quorate.cluster.raft.storage import Directory, body_of, with_checksum
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.state_machine.records.disk_use import RESERVED_BYTES
-from quorate.cluster.system.volumes import describe_error
 from quorate.node import sizes
 
 VARIABLE = "QUORATE_DISK_BYTES_MAX"

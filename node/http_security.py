@@ -8,8 +8,8 @@ from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 
+from quorate.base.errors import ConfigurationError
 from quorate.client.credentials import Credentials
-from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.access import tokens
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.peers import Peers

@@ -9,10 +9,10 @@ from __future__ import annotations
 import os
 from dataclasses import replace
 
+from quorate.base.system.limits import memory_bytes
 from quorate.cluster import settings as full
 from quorate.cluster.raft.log import SEGMENT_BYTES
 from quorate.cluster.settings import ReplicaSettings
-from quorate.cluster.system.limits import memory_bytes
 
 DEFAULT_BYTES_CAP = 4 << 30  # Enough for about seven million tasks.
 NODES_VARIABLE = "QUORATE_NODES_ON_HOST"  # `quorate up` sets it for its nodes.

@@ -15,11 +15,11 @@ import sys
 from collections.abc import AsyncIterator
 from pathlib import Path
 
-from quorate.cluster.errors import QuorateError
+from quorate.base.errors import QuorateError
+from quorate.base.system.files import allocate, open_append
 from quorate.cluster.raft.storage import RESERVE_FILE
 from quorate.cluster.replica import Replica
 from quorate.cluster.replication.status import Usage
-from quorate.cluster.system.files import allocate, open_append
 
 POLL_SECONDS = 1.0
 STEP_BYTES = 4 << 20  # The reserve grows in such steps.

@@ -33,10 +33,17 @@ import importlib as _importlib
 import typing as _typing
 
 from quorate import exports as _exports
-from quorate.cluster import compiled as _compiled
+from quorate.base import compiled as _compiled
 
 if _typing.TYPE_CHECKING:
     from quorate import types as types
+    from quorate.base.errors import EncryptionError as EncryptionError
+    from quorate.base.errors import NoQuorum as NoQuorum
+    from quorate.base.errors import NotCommitted as NotCommitted
+    from quorate.base.errors import OutcomeUnknown as OutcomeUnknown
+    from quorate.base.errors import Overloaded as Overloaded
+    from quorate.base.errors import QuorateError as QuorateError
+    from quorate.base.errors import ResourceFailed as ResourceFailed
     from quorate.client.blocking import BlockingClient as BlockingClient
     from quorate.client.blocking import BlockingHandle as BlockingHandle
     from quorate.client.client import Client as Client
@@ -71,13 +78,6 @@ if _typing.TYPE_CHECKING:
     from quorate.client.store import Entry as Entry
     from quorate.client.store import Written as Written
     from quorate.client.submissions import Submission as Submission
-    from quorate.cluster.errors import EncryptionError as EncryptionError
-    from quorate.cluster.errors import NoQuorum as NoQuorum
-    from quorate.cluster.errors import NotCommitted as NotCommitted
-    from quorate.cluster.errors import OutcomeUnknown as OutcomeUnknown
-    from quorate.cluster.errors import Overloaded as Overloaded
-    from quorate.cluster.errors import QuorateError as QuorateError
-    from quorate.cluster.errors import ResourceFailed as ResourceFailed
     from quorate.conversion.encryption.annotation import Encrypted as Encrypted
     from quorate.conversion.encryption.envelopes import decrypt as decrypt
     from quorate.worker.batch_item import BatchItem as BatchItem

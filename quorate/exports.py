@@ -11,7 +11,7 @@ import importlib
 from typing import Any
 
 _TABLE = {
-    "cluster.errors": (
+    "base.errors": (
         "NoQuorum", "NotCommitted", "OutcomeUnknown", "Overloaded", "QuorateError",
         "ResourceFailed", "EncryptionError",
     ),

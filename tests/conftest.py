@@ -19,7 +19,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
-from quorate.cluster import compiled
+from quorate.base import compiled
 
 # The test process imports the Python sources instead of the compiled modules, so that tests can
 # patch functions and measure coverage. Subprocesses use whichever form is installed, as users do.

@@ -6,7 +6,7 @@ Run a part of `make extended` after a change to what it tests:
 
 - `python-*`: the worker, the compiled modules or the compiler;
 - `oldest-*` and `newest-*`: a bound of that library or extra, or its use;
-- `windows` and `macos`: processes, signals or `cluster/system`;
+- `windows` and `macos`: processes, signals or `quorate/base/system`;
 - `kubelet`, `chart-workers` and `pods`: `deploy/` or its runbooks;
 - `airflow` and `wagtail`: the integration of Celery or of Django;
 - `course` and `experiments`: `chaos/` or the course;

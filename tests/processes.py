@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorate.cluster.system.process_status import children_by_parent, status_of
+from quorate.base.system.process_status import children_by_parent, status_of
 
 
 def is_running(pid: int) -> bool:

@@ -18,8 +18,8 @@ from datetime import date
 LIBRARIES = (
     "aiohttp", "msgpack", "msgspec", "multiprocessing", "pydantic.type_adapter", "ssl",
     "subprocess", "tempfile", "uuid", "zoneinfo", "sentry_sdk", "sqlalchemy.orm",
-    "sqlalchemy.ext.asyncio", "opentelemetry.sdk.trace", "quorate.cluster.system.files",
-    "quorate.cluster.system.signals", "quorate.cluster.system.outputs",
+    "sqlalchemy.ext.asyncio", "opentelemetry.sdk.trace", "quorate.base.system.files",
+    "quorate.base.system.signals", "quorate.base.system.outputs",
 )  # fmt: skip
 MODULES = ("fcntl", "grp", "pwd", "resource", "syslog", "termios", "tty", "pty", "uvloop")
 NAMES = {

@@ -19,7 +19,7 @@ pytestmark = pytest.mark.scan
 ROOT = Path(__file__).resolve().parent.parent
 # Each package may import only the ones before it.
 PACKAGES = (
-    "cluster", "runtime", "protocol", "conversion", "tracing", "logs", "client", "gateway",
+    "base", "cluster", "runtime", "protocol", "conversion", "tracing", "logs", "client", "gateway",
     "worker", "node", "cli", "testing", "chaos",
 )  # fmt: skip
 # These are for programs, and no package imports them.
@@ -119,12 +119,12 @@ CLOCKS = re.compile(r"time\b|datetime\.\w+\.(now|utcnow|today)\b")
 RANDOMNESS = re.compile(r"(random|secrets|uuid\.uuid[14678]|os\.(urandom|getrandom))\b")
 SEAMS_OF_TIME = {
     "cluster/host.py": "the calendar from which the leader takes wall time",
-    "cluster/system/files.py": "Windows gets time to release a file",
+    "quorate/base/system/files.py": "Windows gets time to release a file",
     "cluster/snapshots/fork.py": "the process that writes a snapshot pauses",
     "quorate/protocol/wire/ids.py": "a UUIDv7 begins with the time when it was made",
     "quorate/protocol/wire/ages.py": "an age in a filter counts from now",
-    "cluster/system/clocks.py": "timers must run in tests that freeze the time",
-    "cluster/system/processes.py": "on macOS, a thread looks whether the parent has died",
+    "quorate/base/system/clocks.py": "timers must run in tests that freeze the time",
+    "quorate/base/system/processes.py": "on macOS, a thread looks whether the parent has died",
     "quorate/cli/up/demo.py": "prints how many seconds each step took",
     "quorate/worker/retry.py": "turns the time that a handler has chosen into a delay",
     "quorate/worker/builtin_tasks.py": "the built-in types put a timestamp into their results",

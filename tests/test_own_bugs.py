@@ -12,8 +12,8 @@ from datetime import UTC, datetime
 import aiohttp
 import pytest
 
+from quorate.base.errors import QuorateError
 from quorate.client.client import Client
-from quorate.cluster.errors import QuorateError
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.slow

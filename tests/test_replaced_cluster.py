@@ -10,12 +10,12 @@ import sqlalchemy as sa
 from click.testing import CliRunner
 
 from quorate import BlockingClient, Client, NoQuorum, Submission, Worker, WorkerSettings, task
+from quorate.base.errors import ClusterReplaced, StorageError
+from quorate.base.lineage import replaces, successor_id
 from quorate.cli.commands.backup import restore as restore_command
 from quorate.cli.doctor.checks import examine
 from quorate.cli.doctor.survey import survey
 from quorate.client.outbox.relays import stop_relays
-from quorate.cluster.errors import ClusterReplaced, StorageError
-from quorate.cluster.lineage import replaces, successor_id
 from quorate.cluster.raft.retirement import reinstate
 from quorate.cluster.snapshots.offline import read_directory
 from quorate.cluster.snapshots.restore import restore

@@ -68,7 +68,7 @@ jobs:
           CIBW_BUILD: ${{ matrix.python }}-manylinux_*
           CIBW_ENVIRONMENT: QUORATE_COMPILED=1
           CIBW_TEST_COMMAND: >-
-            python -c "from quorate.cluster import compiled; assert compiled.is_compiled()"
+            python -c "from quorate.base import compiled; assert compiled.is_compiled()"
             && quorate up --nodes 3 --workers 2 --demo --exit
       - uses: actions/upload-artifact@v6
         with:
@@ -95,7 +95,7 @@ jobs:
             wheels=(dist/*"${pair#*:}".whl)
             docker build --platform "linux/${pair%:*}" --build-arg WHEEL="${wheels[0]}" --tag "built:${pair%:*}" .
             docker run --rm --platform "linux/${pair%:*}" --entrypoint python "built:${pair%:*}" \
-              -c "from quorate.cluster import compiled; assert compiled.is_compiled()"
+              -c "from quorate.base import compiled; assert compiled.is_compiled()"
           done
       - name: Push the image
         if: env.PUSH == 'true'

@@ -18,7 +18,11 @@ from comparison.queues import BaseQueue
 from comparison.task_log import Invoice, Order
 
 from quorate import BlockingClient, task
-from quorate.cluster import compiled
+
+try:
+    from quorate.base import compiled
+except ImportError:  # `--released` runs this file with Quorate 0.10.0.
+    from quorate.cluster import compiled
 
 
 @task

@@ -16,7 +16,7 @@ from comparison.task_log import TEXT
 from dramatiq.brokers.redis import RedisBroker
 
 from quorate import BlockingClient, Submission
-from quorate.cluster.compiled import INTERPRETED
+from quorate.base.compiled import INTERPRETED
 
 CONCURRENCY = 4
 BATCH = 500

@@ -14,11 +14,11 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from quorate.base.errors import QuorateError
 from quorate.chaos.exercises import adapters, follower_log, runs
 from quorate.chaos.simulation.invariants.raft import engine_of
 from quorate.chaos.simulation.replay.recording import Detail, Recording, Step
 from quorate.chaos.simulation.runner import CONVERGES, RECOVERS, Report, Simulation
-from quorate.cluster.errors import QuorateError
 
 Rule = Callable[[Any, Any], object]
 PROGRESS = "a connected majority commits entries"

@@ -13,13 +13,13 @@ from functools import partial
 from typing import Any
 from urllib.parse import urlsplit
 
+from quorate.base.errors import QuorateError
 from quorate.chaos.checkers.evidence import ENDED, EVERYONE, REPLACED, STOPPED, Fault
 from quorate.chaos.lab import rescue
 from quorate.chaos.lab.cluster import TestCluster
 from quorate.chaos.lab.recording_client import RecordingClient
 from quorate.chaos.lab.tcp_proxy import Direction, Relay
 from quorate.chaos.targets.target import Kind, NetworkLink, Unsupported
-from quorate.cluster.errors import QuorateError
 
 
 class NotInjected(QuorateError):

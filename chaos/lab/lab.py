@@ -14,6 +14,7 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Any, ClassVar
 
+from quorate.base.errors import QuorateError
 from quorate.chaos.checkers.accounting import FINAL, account
 from quorate.chaos.checkers.evidence import Evidence, Workflows
 from quorate.chaos.checkers.serving import IN_A_ROW, PROBE
@@ -22,7 +23,6 @@ from quorate.chaos.lab.faults import FaultInjector
 from quorate.chaos.lab.history import Row, Type
 from quorate.chaos.lab.recording_client import Process
 from quorate.chaos.lab.worker_runs import worker_runs
-from quorate.cluster.errors import QuorateError
 from quorate.node.local.cluster import wait_until
 from quorate.protocol.wire.ids import new_id
 

@@ -12,8 +12,8 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
+from quorate.base.errors import QuorateError, StorageError
 from quorate.chaos.lab.disk_corruption import put_aside
-from quorate.cluster.errors import QuorateError, StorageError
 from quorate.runtime.child_process import PYTHON
 from quorate.runtime.terminal import echo
 

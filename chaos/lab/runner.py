@@ -11,6 +11,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import NamedTuple
 
+from quorate.base.errors import QuorateError
 from quorate.chaos.checkers import Evidence, check
 from quorate.chaos.checkers.verdicts import Status, Verdict, inconclusive, worst
 from quorate.chaos.experiments import Setting, Sheet
@@ -18,7 +19,6 @@ from quorate.chaos.lab.cluster import Expectation, OutputLine
 from quorate.chaos.lab.lab import Lab
 from quorate.chaos.targets.local import LocalTarget
 from quorate.chaos.targets.target import Target
-from quorate.cluster.errors import QuorateError
 from quorate.cluster.settings import ELECTION_SECONDS
 from quorate.node.local.cluster import LocalSettings
 

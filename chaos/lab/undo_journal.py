@@ -18,10 +18,10 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from quorate.cluster.errors import ConfigurationError
-from quorate.cluster.system.files import state_home
-from quorate.cluster.system.process_status import status_of
-from quorate.cluster.system.processes import signal_sender
+from quorate.base.errors import ConfigurationError
+from quorate.base.system.files import state_home
+from quorate.base.system.process_status import status_of
+from quorate.base.system.processes import signal_sender
 
 _POLL_SECONDS = 0.02
 

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 
 import click
 
+from quorate.base.errors import ConfigurationError
 from quorate.chaos.lab.healing import run_to_the_end
 from quorate.chaos.lab.setting import TEACHING_PACE
 from quorate.chaos.lab_command.connection import send, single_lab_lock, wait_for_end
@@ -14,7 +15,6 @@ from quorate.chaos.lab_command.orders import DOWN, Order, Rows
 from quorate.chaos.lab_command.session import run_lab
 from quorate.cli.commands.options import LEASE_SECONDS_MIN, SECONDS_MAX, Number, json_option
 from quorate.cli.commands.output import print_table
-from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.settings import ELECTION_SECONDS
 from quorate.node.local.cluster import HTTP_PORT
 from quorate.runtime.terminal import echo, echo_text

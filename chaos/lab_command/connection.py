@@ -15,10 +15,10 @@ from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 from typing import Any
 
+from quorate.base.errors import ConfigurationError, QuorateError
+from quorate.base.system import files
 from quorate.chaos.lab.undo_journal import STATE_VARIABLE, state_directory
 from quorate.chaos.lab_command.orders import Order
-from quorate.cluster.errors import ConfigurationError, QuorateError
-from quorate.cluster.system import files
 
 # This timeout is long because `restart` answers only when the process is ready.
 REPLY_SECONDS = 120.0

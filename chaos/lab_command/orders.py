@@ -9,11 +9,11 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
+from quorate.base.errors import ConfigurationError
 from quorate.chaos.checkers.evidence import Observation
 from quorate.chaos.lab.observer import format_role
 from quorate.chaos.targets.local import LocalTarget
 from quorate.chaos.targets.target import apart
-from quorate.cluster.errors import ConfigurationError
 from quorate.node.local.cluster import READY_TIMEOUT_SECONDS, wait_until
 
 DOWN = "down"

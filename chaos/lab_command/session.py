@@ -9,12 +9,12 @@ from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from quorate.base.errors import QuorateError
 from quorate.chaos.lab import observer
 from quorate.chaos.lab.observer import Observer
 from quorate.chaos.lab_command.connection import Reply, listening
 from quorate.chaos.lab_command.orders import Order, Playground
 from quorate.chaos.targets.local import LocalTarget
-from quorate.cluster.errors import QuorateError
 from quorate.node.local.cluster import LocalSettings
 
 URL_VARIABLE = "QUORATE_URL"

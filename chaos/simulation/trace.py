@@ -9,10 +9,10 @@ from __future__ import annotations
 import textwrap
 from collections.abc import Callable
 
+from quorate.base.errors import QuorateError
 from quorate.chaos.simulation.history import Outcome
 from quorate.chaos.simulation.message_diagram import Arrow, Mark, draw
 from quorate.chaos.simulation.runner import Simulation
-from quorate.cluster.errors import QuorateError
 from quorate.cluster.transport.wire import FRAME_BYTES_MAX, FrameReader
 
 LINE_MAX = 110  # The characters that fit into a drawing of three nodes.

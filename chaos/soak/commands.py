@@ -9,6 +9,7 @@ from pathlib import Path
 
 import click
 
+from quorate.base.errors import QuorateError
 from quorate.chaos import commands
 from quorate.chaos.checkers.verdicts import Status
 from quorate.chaos.commands import port_option, print_start_error, target_option
@@ -21,7 +22,6 @@ from quorate.chaos.soak.artifacts import save_artifacts
 from quorate.chaos.soak.runner import SoakResult, soak
 from quorate.chaos.soak.schedule import draw
 from quorate.cli.commands.options import FILE, Number
-from quorate.cluster.errors import QuorateError
 from quorate.runtime.terminal import echo, echo_text
 
 SEEDS = 1_000_000

@@ -15,6 +15,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from typing import Any, ClassVar
 
+from quorate.base.errors import QuorateError
 from quorate.chaos.checkers import CHECKERS, Evidence, check
 from quorate.chaos.checkers.accounting import FINAL, account
 from quorate.chaos.checkers.verdicts import Status, Verdict, worst
@@ -30,7 +31,6 @@ from quorate.chaos.soak.injector import Injector
 from quorate.chaos.soak.schedule import PlannedFault, draw
 from quorate.chaos.soak.workers import RecordedWorker
 from quorate.client.client import Client as Reader
-from quorate.cluster.errors import QuorateError
 
 PROMISES = tuple(checker.name for checker in CHECKERS if checker.name != "witness")
 CLIENTS, WORKERS = 10, 3

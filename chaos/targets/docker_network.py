@@ -15,10 +15,10 @@ from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import replace
 
+from quorate.base.errors import QuorateError
 from quorate.chaos.targets.engine import Engine, State
 from quorate.chaos.targets.network_namespaces import Interfaces, interfaces_of
 from quorate.chaos.targets.target import Condition, NetworkLink
-from quorate.cluster.errors import QuorateError
 
 
 class NetworkLinks:

@@ -15,9 +15,9 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from quorate.base.errors import QuorateError, how_to_install
 from quorate.chaos.targets import compose
 from quorate.chaos.targets.target import Unsupported
-from quorate.cluster.errors import QuorateError, how_to_install
 
 PROJECT, SERVICE, NUMBER = (
     f"com.docker.compose.{name}" for name in ("project", "service", "container-number")

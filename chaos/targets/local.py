@@ -16,11 +16,11 @@ from dataclasses import replace
 from itertools import permutations
 from pathlib import Path
 
+from quorate.base.system.process_status import is_suspended
 from quorate.chaos.lab import disk_corruption, rescue, undo_journal
 from quorate.chaos.lab.tcp_proxy import BOTH, Direction, Fault, Relay
 from quorate.chaos.lab.undo_journal import Identity, Journal, JournalState
 from quorate.chaos.targets.target import BaseTarget, Condition, Kind, NetworkLink, Unsupported
-from quorate.cluster.system.process_status import is_suspended
 from quorate.node.local.cluster import (
     STOP_TIMEOUT_SECONDS,
     LocalCluster,

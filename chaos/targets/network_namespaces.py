@@ -13,10 +13,10 @@ import subprocess
 from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
 
+from quorate.base.errors import QuorateError
 from quorate.chaos.targets import packets
 from quorate.chaos.targets.engine import Engine
 from quorate.chaos.targets.target import Condition, KernelUnsupported, Unsupported
-from quorate.cluster.errors import QuorateError
 
 IMAGE_VARIABLE = "QUORATE_CHAOS_NETWORK_IMAGE"
 TIMEOUT = "30"  # The time limit for a program, in seconds.

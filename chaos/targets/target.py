@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from itertools import permutations, product
 from typing import Literal, Protocol
 
-from quorate.cluster.errors import ConfigurationError
+from quorate.base.errors import ConfigurationError
 
 NetworkLink = tuple[str, str]  # (source node, destination node); one direction.
 Kind = Literal["log", "snapshot"]  # The kinds of a node's files.

@@ -9,9 +9,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import StrEnum
 
+from quorate.base.errors import QuorateError
 from quorate.cluster import codec
 from quorate.cluster.agreement.verdicts import Comparison
-from quorate.cluster.errors import QuorateError
 from quorate.cluster.state_machine.commands import Command, Tick, innermost
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.machine import StateMachine

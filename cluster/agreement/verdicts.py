@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any, NamedTuple
 
-from quorate.cluster.errors import WireError
+from quorate.base.errors import WireError
 
 RUNNING, WHOLE = "running hash", "whole state"  # The two kinds of marks.
 

@@ -17,11 +17,11 @@ from dataclasses import replace
 from importlib.metadata import version
 from typing import Any
 
+from quorate.base.errors import StorageError
 from quorate.cluster.agreement import evidence, trouble
 from quorate.cluster.agreement.marks import Marks
 from quorate.cluster.agreement.trouble import MANUAL, Kind, Trouble
 from quorate.cluster.agreement.verdicts import Report, Verdict, parse_report
-from quorate.cluster.errors import StorageError
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.snapshots.compaction import Snapshots

@@ -13,10 +13,10 @@ from collections import defaultdict
 from pathlib import Path
 from typing import IO
 
+from quorate.base.errors import StorageDamaged
 from quorate.cluster import body_frames
 from quorate.cluster.bodies.pack import is_intact
 from quorate.cluster.bodies.packs import PackReader
-from quorate.cluster.errors import StorageDamaged
 from quorate.cluster.raft.storage import Files
 from quorate.cluster.state_machine.bodies import Bodies
 from quorate.cluster.state_machine.packing import REFERENCE, pack_reference

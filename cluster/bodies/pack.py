@@ -17,7 +17,7 @@ from itertools import accumulate, starmap
 from operator import itemgetter
 from typing import NamedTuple
 
-from quorate.cluster.errors import StorageDamaged
+from quorate.base.errors import StorageDamaged
 from quorate.cluster.raft.storage import Files
 from quorate.cluster.state_machine.packing import REFERENCE, pack_reference
 from quorate.cluster.state_machine.payloads import Stored, digest_of

@@ -15,10 +15,10 @@ from functools import lru_cache, partial
 from io import BytesIO
 from operator import attrgetter
 
+from quorate.base.errors import StorageDamaged
 from quorate.cluster.bodies import pack as format_
 from quorate.cluster.bodies.pack import Pack, References, Table
 from quorate.cluster.crash_points import reach
-from quorate.cluster.errors import StorageDamaged
 from quorate.cluster.raft.storage import Files, Storage
 from quorate.cluster.state_machine.payloads import Stored, digest_of
 

@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from typing import Any, NamedTuple
 
+from quorate.base.errors import WireError
 from quorate.cluster.bodies import pack
 from quorate.cluster.bodies.pack import References
-from quorate.cluster.errors import WireError
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.packing import REFERENCE, pack_reference

@@ -14,13 +14,13 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterat
 from concurrent.futures import Executor
 from typing import NamedTuple, TypeVar
 
+from quorate.base.errors import StorageError
 from quorate.cluster.bodies.live_list import LiveList
 from quorate.cluster.bodies.manifests import Read
 from quorate.cluster.bodies.memory import RecentBodies
 from quorate.cluster.bodies.pack import References, batches
 from quorate.cluster.bodies.packs import Packs
 from quorate.cluster.bodies.peers import Peers, RunInBackground
-from quorate.cluster.errors import StorageError
 from quorate.cluster.host import Host
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.state_machine.machine import StateMachine

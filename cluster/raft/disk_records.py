@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 
 import msgpack
 
-from quorate.cluster.errors import WireError
+from quorate.base.errors import WireError
 from quorate.cluster.raft.storage import Storage, body_of, with_checksum, write_file
 
 logger = logging.getLogger(__name__)

@@ -18,7 +18,7 @@ from __future__ import annotations
 import logging
 import math
 
-from quorate.cluster.errors import StorageError
+from quorate.base.errors import StorageError
 from quorate.cluster.raft.follower import Follower
 from quorate.cluster.raft.interfaces import EngineSettings, Message
 from quorate.cluster.raft.membership import Stage

@@ -19,7 +19,7 @@ from io import RawIOBase
 from queue import SimpleQueue
 from typing import Any
 
-from quorate.cluster.system import pipes
+from quorate.base.system import pipes
 
 # Gets a job's exception, or None if the job succeeded. It is called on the event loop.
 Done = Callable[[BaseException | None], None]

@@ -21,7 +21,7 @@ from typing import NamedTuple
 
 import msgpack
 
-from quorate.cluster.errors import UnsupportedVersion
+from quorate.base.errors import UnsupportedVersion
 
 CONFIGURATION = b"\x04"  # The first byte of a configuration entry; pysyncobj uses 0 to 3.
 LOST_MAJORITY = "docs/operating/disaster-recovery.md#a-majority-is-lost"

@@ -12,9 +12,9 @@ from __future__ import annotations
 import logging
 from pathlib import Path
 
-from quorate.cluster.errors import ClusterReplaced, StorageError
+from quorate.base.errors import ClusterReplaced, StorageError
+from quorate.base.system.volumes import describe_error
 from quorate.cluster.raft.storage import Directory, Files, ReadOnlyDirectory, Storage, write_file
-from quorate.cluster.system.volumes import describe_error
 
 logger = logging.getLogger(__name__)
 

@@ -15,10 +15,10 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Protocol, Self
 
+from quorate.base.errors import StorageError
+from quorate.base.system import files
+from quorate.base.system.volumes import describe_error
 from quorate.cluster.crash_points import reach
-from quorate.cluster.errors import StorageError
-from quorate.cluster.system import files
-from quorate.cluster.system.volumes import describe_error
 
 # Holds disk space for a node whose disk is full (`node/reserve.py`). It is named like a draft,
 # so it is removed at each start.

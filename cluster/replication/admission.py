@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from types import MappingProxyType
 
-from quorate.cluster.errors import Overloaded
+from quorate.base.errors import Overloaded
 from quorate.cluster.state_machine.registry import Traffic
 
 # Requests of each traffic class are refused once the backlog is this many quarters full.

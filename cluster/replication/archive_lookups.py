@@ -11,9 +11,9 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
+from quorate.base.errors import NoQuorum, Overloaded, QuorateError
 from quorate.cluster import codec
 from quorate.cluster.bodies.peers import RunInBackground
-from quorate.cluster.errors import NoQuorum, Overloaded, QuorateError
 from quorate.cluster.replication.body_reads import BodyReads
 from quorate.cluster.replication.proposals import Proposal
 from quorate.cluster.replication.sequencer import pack_checked

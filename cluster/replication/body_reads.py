@@ -11,7 +11,7 @@ import logging
 from collections.abc import Callable, Collection
 from typing import Protocol, TypeVar
 
-from quorate.cluster.errors import BodyUnavailable
+from quorate.base.errors import BodyUnavailable
 from quorate.cluster.state_machine.bodies import BodiesMissing
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.payloads import Stored

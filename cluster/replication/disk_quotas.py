@@ -16,7 +16,7 @@ import logging
 from collections.abc import Callable
 from typing import Any
 
-from quorate.cluster.errors import NotCommitted
+from quorate.base.errors import NotCommitted
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.replication.proposals import Proposals
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS

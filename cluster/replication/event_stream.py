@@ -15,7 +15,7 @@ from enum import Enum
 from itertools import dropwhile
 from typing import NamedTuple, Protocol, Self
 
-from quorate.cluster.errors import EventsLost
+from quorate.base.errors import EventsLost
 from quorate.cluster.replication.recent_events import History
 from quorate.cluster.settings import KEPT_EVENTS
 from quorate.cluster.state_machine.event_queries import (

@@ -12,7 +12,7 @@ import contextlib
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from typing import Any
 
-from quorate.cluster.errors import (
+from quorate.base.errors import (
     ChangeRefused,
     MemberUnknown,
     NoQuorum,

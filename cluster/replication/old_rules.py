@@ -8,14 +8,14 @@ from __future__ import annotations
 
 import asyncio
 
-from quorate.cluster.bodies.peers import RunInBackground
-from quorate.cluster.errors import (
+from quorate.base.errors import (
     NoQuorum,
     NotCaughtUp,
     OutOfService,
     Overloaded,
     UnsupportedVersion,
 )
+from quorate.cluster.bodies.peers import RunInBackground
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.replication.read_index import AppliedWaiters, ReadIndex
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS

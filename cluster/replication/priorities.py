@@ -14,8 +14,8 @@ import asyncio
 import logging
 from typing import Any, NamedTuple
 
+from quorate.base.errors import WireError
 from quorate.cluster.clock import MajorityClock
-from quorate.cluster.errors import WireError
 from quorate.cluster.raft.driver import Driver
 
 logger = logging.getLogger(__name__)

@@ -29,8 +29,8 @@ import math
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 
+from quorate.base.errors import NoQuorum, OutcomeUnknown, Overloaded, WireError
 from quorate.cluster.crash_points import reach
-from quorate.cluster.errors import NoQuorum, OutcomeUnknown, Overloaded, WireError
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.replication.admission import Backlog
 from quorate.cluster.replication.lingering import Lingering

@@ -15,7 +15,7 @@ import heapq
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
-from quorate.cluster.errors import NoQuorum, NotCaughtUp, OutOfService, Overloaded, WireError
+from quorate.base.errors import NoQuorum, NotCaughtUp, OutOfService, Overloaded, WireError
 from quorate.cluster.raft.driver import Driver
 
 WAITING_MAX = 20_000

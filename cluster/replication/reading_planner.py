@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection
 from functools import partial
 from typing import Any, NamedTuple
 
-from quorate.cluster.errors import BodyUnavailable
+from quorate.base.errors import BodyUnavailable
 from quorate.cluster.replication.body_reads import BodyReads
 from quorate.cluster.replication.sequencer import Duty, Sequencer
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS

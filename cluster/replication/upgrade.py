@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 
-from quorate.cluster.errors import ChangeRefused, UnsupportedVersion
+from quorate.base.errors import ChangeRefused, UnsupportedVersion
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.machine import StateMachine

@@ -14,12 +14,12 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
+from quorate.base.errors import BackupDiscarded, BackupIncomplete, StorageDamaged, StorageError
 from quorate.cluster import body_frames
 from quorate.cluster.bodies.live_list import LiveList
 from quorate.cluster.bodies.pack import batches
 from quorate.cluster.bodies.store import FETCH_SECONDS, BodyStore
 from quorate.cluster.daemon_thread import DaemonThread
-from quorate.cluster.errors import BackupDiscarded, BackupIncomplete, StorageDamaged, StorageError
 from quorate.cluster.snapshots.file import (
     END,
     MAGIC,

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 import msgpack
 
-from quorate.cluster.errors import StorageDamaged, UnsupportedVersion
+from quorate.base.errors import StorageDamaged, UnsupportedVersion
 from quorate.cluster.raft.membership import Configuration, unpack
 from quorate.cluster.raft.storage import Files
 

@@ -12,10 +12,10 @@ import logging
 from collections.abc import Iterator
 from pathlib import Path
 
+from quorate.base.errors import StorageError
 from quorate.cluster import codec
 from quorate.cluster.bodies.offline import DirectoryBodies
 from quorate.cluster.bodies.store import BodyStore
-from quorate.cluster.errors import StorageError
 from quorate.cluster.host import Host
 from quorate.cluster.raft.disk_records import Held
 from quorate.cluster.raft.engine import Engine

@@ -13,11 +13,12 @@ from itertools import takewhile
 from pathlib import Path
 from typing import NamedTuple
 
+from quorate.base.errors import EntryRaised, StorageDamaged, StorageError, UnsupportedVersion
+from quorate.base.system.volumes import describe_error
 from quorate.cluster import codec
 from quorate.cluster.agreement import trouble
 from quorate.cluster.bodies.offline import DirectoryBodies
 from quorate.cluster.entries import apply_entry
-from quorate.cluster.errors import EntryRaised, StorageDamaged, StorageError, UnsupportedVersion
 from quorate.cluster.raft import retirement, segments
 from quorate.cluster.raft.log import REGULAR
 from quorate.cluster.raft.membership import CONFIGURATION, unformed, unpack
@@ -28,7 +29,6 @@ from quorate.cluster.snapshots import file
 from quorate.cluster.snapshots.file import SnapshotPoint
 from quorate.cluster.snapshots.restore import Backup
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.system.volumes import describe_error
 
 
 class Until(NamedTuple):

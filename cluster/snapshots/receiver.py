@@ -14,11 +14,11 @@ from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import Executor
 from typing import Any
 
+from quorate.base.errors import QuorateError, StorageError, WireError
 from quorate.cluster import codec
 from quorate.cluster.bodies.live_list import LiveList
 from quorate.cluster.bodies.store import BodyStore
 from quorate.cluster.crash_points import reach
-from quorate.cluster.errors import QuorateError, StorageError, WireError
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.raft.storage import RESERVE_FILE, Draft, Storage
 from quorate.cluster.snapshots import file

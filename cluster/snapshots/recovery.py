@@ -9,10 +9,11 @@ from __future__ import annotations
 import asyncio
 from typing import NamedTuple
 
+from quorate.base.errors import ConfigurationError, StorageError
+from quorate.base.system.volumes import describe_error
 from quorate.cluster import codec
 from quorate.cluster.bodies.memory import RecentBodies
 from quorate.cluster.bodies.packs import Packs
-from quorate.cluster.errors import ConfigurationError, StorageError
 from quorate.cluster.host import Host
 from quorate.cluster.raft.disk_records import Memory, load
 from quorate.cluster.raft.identity import claim
@@ -26,7 +27,6 @@ from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.snapshots import file
 from quorate.cluster.snapshots.file import SnapshotPoint
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.system.volumes import describe_error
 
 _SLICE_SECONDS = 0.005  # While a snapshot is loading, yield to the event loop this often.
 

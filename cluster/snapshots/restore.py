@@ -14,10 +14,11 @@ from functools import partial
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
+from quorate.base.errors import StorageDamaged, StorageError, UnsupportedVersion
+from quorate.base.system.volumes import describe_error
 from quorate.cluster import body_frames, codec
 from quorate.cluster.bodies.offline import BackupBodies
 from quorate.cluster.bodies.packs import Packs
-from quorate.cluster.errors import StorageDamaged, StorageError, UnsupportedVersion
 from quorate.cluster.raft import identity
 from quorate.cluster.raft.log import Log
 from quorate.cluster.raft.membership import Configuration, Stage
@@ -31,7 +32,6 @@ from quorate.cluster.state_machine.audit.recording import record_restore
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
-from quorate.cluster.system.volumes import describe_error
 
 # A directory with only these entries counts as empty. A new disk or an unused node can have them.
 _HARMLESS = frozenset({"lock", "lost+found"})

@@ -16,8 +16,8 @@ from contextlib import AbstractAsyncContextManager
 from functools import partial
 from typing import Any, Protocol
 
+from quorate.base.errors import StorageError
 from quorate.cluster.bodies.store import BodyStore
-from quorate.cluster.errors import StorageError
 from quorate.cluster.raft import disk_records, identity
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.raft.segments import Checksum

@@ -15,10 +15,10 @@ from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 from typing import BinaryIO, Protocol
 
-from quorate.cluster.errors import StorageError
+from quorate.base.errors import StorageError
+from quorate.base.system.files import open_device
+from quorate.base.system.volumes import describe_error
 from quorate.cluster.raft.storage import open_draft
-from quorate.cluster.system.files import open_device
-from quorate.cluster.system.volumes import describe_error
 
 _READER_SECONDS = 0.05  # How often to check whether a named pipe has a reader.
 _DRAFT_NAME_BYTES = 200  # File systems allow 255, and a draft's name has a random end.

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from quorate.cluster.errors import WireError
+from quorate.base.errors import WireError
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.transport.wire import Channel
 

@@ -10,7 +10,7 @@ from collections import defaultdict
 from dataclasses import dataclass, field
 from typing import Any
 
-from quorate.cluster.errors import WireError
+from quorate.base.errors import WireError
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.topics.buffer import GAP, OVERHEAD_BYTES, Message, MessageBuffer
 from quorate.cluster.transport.wire import Channel, FrameReader, pack_frame

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, NamedTuple, Self
 
-from quorate.cluster.errors import WireError
+from quorate.base.errors import WireError
 
 _WRONG_PURPOSE = 26  # X509_V_ERR_INVALID_PURPOSE in OpenSSL.
 

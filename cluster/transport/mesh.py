@@ -17,9 +17,9 @@ import logging
 import ssl
 from collections.abc import Callable, Mapping
 
+from quorate.base.errors import WireError
+from quorate.base.lineage import VALID_ID, replaces
 from quorate.cluster.crash_points import reach
-from quorate.cluster.errors import WireError
-from quorate.cluster.lineage import VALID_ID, replaces
 from quorate.cluster.raft.peer_clock import Measured
 from quorate.cluster.state_machine.rule_versions import OLDEST_SERVED_RELEASE, OLDEST_SERVED_VERSION
 from quorate.cluster.transport.accepting import finish_accepting

@@ -12,7 +12,7 @@ import math
 from collections import deque
 from collections.abc import Callable
 
-from quorate.cluster.errors import WireError
+from quorate.base.errors import WireError
 from quorate.cluster.transport.remains import HEADER_BYTES, Remains
 from quorate.cluster.transport.wire import Channel, channel_of, pack_frame
 

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 import msgpack
 import msgspec
 
-from quorate.cluster.errors import UnsupportedVersion, WireError
+from quorate.base.errors import UnsupportedVersion, WireError
 
 WIRE_VERSION = 1
 FRAME_BYTES_MAX = 64 * 1024 * 1024  # The current rules need no more.

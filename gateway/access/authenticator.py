@@ -14,9 +14,9 @@ from typing import NamedTuple
 
 from aiohttp import web
 
-from quorate.cluster.errors import ConfigurationError
+from quorate.base.errors import ConfigurationError
+from quorate.base.system.volumes import describe_error
 from quorate.cluster.state_machine.queue_patterns import matches
-from quorate.cluster.system.volumes import describe_error
 from quorate.gateway.access import tokens
 from quorate.gateway.access.callers import REALM, Caller, caller_of, invalid_token
 from quorate.gateway.access.issuers import Issuer

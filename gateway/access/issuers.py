@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import quote, unquote, urlsplit
 
-from quorate.cluster.errors import ConfigurationError
+from quorate.base.errors import ConfigurationError
 from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.gateway.access import grants
 from quorate.gateway.access.grants import Grant, check_fields, grant_of, tables, within

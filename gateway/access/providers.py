@@ -19,9 +19,9 @@ from urllib.parse import quote_plus, urlencode, urlsplit
 
 import aiohttp
 
+from quorate.base.errors import ConfigurationError
 from quorate.client.credentials import CA_FILE, Credentials
 from quorate.client.send_once import SentOnce, why_not
-from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.access.callers import REALM
 from quorate.gateway.access.issuers import Issuer, Login, Source, as_list, checked_url
 from quorate.gateway.schema.problems import Problem

@@ -19,7 +19,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, TypeVar, cast
 
-from quorate.cluster.errors import BodyUnavailable
+from quorate.base.errors import BodyUnavailable
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import Consistency, QueryResult
 from quorate.cluster.state_machine.commands import Command, Refused

@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping, Sequence
 from importlib.util import find_spec
 from typing import TYPE_CHECKING
 
-from quorate.cluster.errors import ConfigurationError, how_to_install
+from quorate.base.errors import ConfigurationError, how_to_install
 from quorate.gateway.access.callers import Caller
 from quorate.gateway.access.claims import TokenRefused, caller_from, format_claim, serialize_claims
 from quorate.gateway.access.issuers import Issuer, Login

@@ -6,7 +6,7 @@ import ssl
 from pathlib import Path
 from typing import NamedTuple
 
-from quorate.cluster.errors import ConfigurationError
+from quorate.base.errors import ConfigurationError
 from quorate.gateway.access.certificates import authority_expiry_ms, chain_expiry_ms
 from quorate.gateway.access.watched_files import WatchedFiles
 

@@ -16,7 +16,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from quorate.cluster.errors import ConfigurationError
+from quorate.base.errors import ConfigurationError
 from quorate.gateway.access import issuers
 from quorate.gateway.access.grants import FIELDS as GRANT_FIELDS
 from quorate.gateway.access.grants import Grant, check_fields, grant_of, tables, to_toml, within

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Generic, TypeVar
 
-from quorate.cluster.errors import ConfigurationError
+from quorate.base.errors import ConfigurationError
 
 T = TypeVar("T")
 

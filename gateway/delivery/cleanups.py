@@ -11,7 +11,7 @@ import logging
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, TypeVar
 
-from quorate.cluster.errors import QuorateError
+from quorate.base.errors import QuorateError
 
 T = TypeVar("T")
 

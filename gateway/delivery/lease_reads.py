@@ -11,8 +11,8 @@ import logging
 from collections.abc import Iterator
 from dataclasses import replace
 
+from quorate.base.errors import BodyUnavailable, QuorateError
 from quorate.cluster.constants import OVERRUN_SECONDS_MAX
-from quorate.cluster.errors import BodyUnavailable, QuorateError
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.bodies import BodiesMissing
 from quorate.cluster.state_machine.machine import StateMachine

@@ -28,7 +28,7 @@ from functools import partial
 from typing import NamedTuple
 from weakref import WeakValueDictionary
 
-from quorate.cluster.errors import NoQuorum, NotCommitted, OutcomeUnknown, QuorateError
+from quorate.base.errors import NoQuorum, NotCommitted, OutcomeUnknown, QuorateError
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Committed
 from quorate.cluster.state_machine.model import HeldLease, Lease, WorkerStatus

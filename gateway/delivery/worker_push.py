@@ -23,7 +23,7 @@ import math
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple, TypeVar
 
-from quorate.cluster.errors import NotCommitted, OutcomeUnknown
+from quorate.base.errors import NotCommitted, OutcomeUnknown
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Consistency
 from quorate.cluster.state_machine.commands import Command, Refusal, Refused

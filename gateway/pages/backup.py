@@ -11,7 +11,7 @@ import logging
 
 from aiohttp import web
 
-from quorate.cluster.errors import StorageError
+from quorate.base.errors import StorageError
 from quorate.gateway.access.permits import while_allowed
 from quorate.gateway.access.roles import ADMIN
 from quorate.gateway.routing.resource import ALL_QUEUES, stream

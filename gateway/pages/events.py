@@ -16,8 +16,8 @@ from typing import NamedTuple
 
 from aiohttp import web
 
+from quorate.base.errors import EventsLost
 from quorate.cluster.constants import EVENT_KINDS
-from quorate.cluster.errors import EventsLost
 from quorate.cluster.replication.event_stream import From, Watch
 from quorate.cluster.state_machine import event_dates
 from quorate.cluster.state_machine.event_queries import GetEventSpan

@@ -10,7 +10,7 @@ from typing import Any
 
 from aiohttp import web
 
-from quorate.cluster.errors import QuorateError
+from quorate.base.errors import QuorateError
 from quorate.cluster.state_machine.uploads.queries import Chunk, GetChunk
 from quorate.gateway.resources.tasks import TASK_ID
 from quorate.gateway.resources.uploads import READERS, STEP, read_large, read_unless_large

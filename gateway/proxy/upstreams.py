@@ -18,11 +18,11 @@ from typing import Literal
 import aiohttp
 from aiohttp import web
 
+from quorate.base.errors import ConfigurationError
 from quorate.client.credentials import Credentials
 from quorate.client.known_cluster import OtherCluster, known_cluster
 from quorate.client.rotation import Rotation
 from quorate.client.urls import without_password
-from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.access import tokens
 from quorate.gateway.schema.problems import Problem
 from quorate.protocol.wire.headers import CLUSTER_ID

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 from aiohttp import web
 from prometheus_client.core import Metric
 
-from quorate.cluster.errors import QuorateError
+from quorate.base.errors import QuorateError
 from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.output.commands import (
     BATCH_VALUES_MAX,

@@ -9,7 +9,7 @@ from collections import Counter
 from contextlib import nullcontext, suppress
 from dataclasses import replace
 
-from quorate.cluster.errors import QuorateError
+from quorate.base.errors import QuorateError
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.searches.reach import CountReach, Figure
 from quorate.cluster.state_machine.tasks.commands import DeleteTask, RemoveDead

@@ -13,9 +13,9 @@ from typing import Any
 
 import msgspec
 
+from quorate.base.errors import QuorateError
 from quorate.cluster import codec
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
-from quorate.cluster.errors import QuorateError
 from quorate.cluster.state_machine.model import COMPLETED, FAILED, FINAL
 from quorate.cluster.state_machine.new_task import (
     DEFAULT_NAMESPACE,

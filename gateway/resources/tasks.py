@@ -12,7 +12,7 @@ from typing import cast
 
 from prometheus_client.core import Metric
 
-from quorate.cluster.errors import EntriesGone
+from quorate.base.errors import EntriesGone
 from quorate.cluster.results import Consistency, QueryResult
 from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.commands import Command, Refused

@@ -12,7 +12,7 @@ from typing import TypeVar
 
 from prometheus_client.core import Metric
 
-from quorate.cluster.errors import QuorateError
+from quorate.base.errors import QuorateError
 from quorate.cluster.state_machine.event_queries import GetEventSpan
 from quorate.cluster.state_machine.problems.census import Census, Tally
 from quorate.cluster.state_machine.problems.queries import CountTroubles, CountWaiting, Waits

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import TypeVar
 
-from quorate.cluster.errors import BodyUnavailable, NotCaughtUp, NotCommitted, OutcomeUnknown
+from quorate.base.errors import BodyUnavailable, NotCaughtUp, NotCommitted, OutcomeUnknown
 from quorate.cluster.results import Committed, Consistency, QueryResult
 from quorate.cluster.state_machine.commands import Refused
 from quorate.gateway.schema.problems import Problem, of_refusal

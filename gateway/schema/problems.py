@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from aiohttp import web
 
-from quorate.cluster.errors import (
+from quorate.base.errors import (
     BodyUnavailable,
     ChangeRefused,
     CommandTooLarge,

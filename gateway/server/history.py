@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Mapping
 from operator import sub
 from typing import Any, NamedTuple
 
-from quorate.cluster.errors import NotCaughtUp
+from quorate.base.errors import NotCaughtUp
 from quorate.cluster.histogram import Distribution
 from quorate.cluster.replica import Replica
 from quorate.cluster.replication.status import ClusterStatus

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 
-from quorate.cluster.errors import NoQuorum, NotCaughtUp, Overloaded
+from quorate.base.errors import NoQuorum, NotCaughtUp, Overloaded
 from quorate.cluster.raft.membership import LOST_MAJORITY, majority_is_lost
 from quorate.cluster.replica import Replica
 from quorate.gateway.delivery.notifier import Notifier

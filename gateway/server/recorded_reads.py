@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from itertools import takewhile
 from typing import Any, NamedTuple
 
-from quorate.cluster.errors import NotCommitted, QuorateError
+from quorate.base.errors import NotCommitted, QuorateError
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.audit.recording import Announce, Audited, Subject
 from quorate.cluster.state_machine.audit.trail import Trail

@@ -14,7 +14,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Any, Protocol, TypeVar
 
-from quorate.cluster.errors import QuorateError
+from quorate.base.errors import QuorateError
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Committed, Consistency, QueryResult
 from quorate.cluster.state_machine.audit.recording import Announce

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Mapping
 from typing import NamedTuple, TypeVar
 
-from quorate.cluster.errors import ConfigurationError
+from quorate.base.errors import ConfigurationError
 from quorate.cluster.state_machine.new_task import Backoff, Policy
 from quorate.protocol.validation.field_types import (
     Check,

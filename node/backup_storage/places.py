@@ -14,11 +14,11 @@ from functools import partial
 from pathlib import Path
 from typing import IO, BinaryIO, Protocol
 
+from quorate.base.errors import ConfigurationError, StorageError
+from quorate.base.system.volumes import describe_error
 from quorate.cluster.bodies.offline import BackupBodies
-from quorate.cluster.errors import ConfigurationError, StorageError
 from quorate.cluster.snapshots import restore, targets
 from quorate.cluster.snapshots.file import READ_BYTES
-from quorate.cluster.system.volumes import describe_error
 from quorate.node.backup_storage import age, s3
 from quorate.node.backup_storage.s3 import S3Path
 from quorate.runtime.paths import user_path

@@ -15,10 +15,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol, Self, TypeVar
 
+from quorate.base.errors import ConfigurationError, QuorateError
+from quorate.base.system.volumes import describe_error
 from quorate.client.client import Client
-from quorate.cluster.errors import ConfigurationError, QuorateError
 from quorate.cluster.settings import ELECTION_SECONDS
-from quorate.cluster.system.volumes import describe_error
 from quorate.node import disk
 from quorate.node.local.ports import HOST, PassedOver, passed_over, reserve_places
 from quorate.node.memory import NODES_VARIABLE

@@ -14,7 +14,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Self
 
-from quorate.cluster.errors import ConfigurationError
+from quorate.base.errors import ConfigurationError
 from quorate.node.config import Address as Place
 from quorate.node.queuesync import frames
 from quorate.node.queuesync.frames import DATA_BYTES_MAX, Frame, FrameError, FrameKind

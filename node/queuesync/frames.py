@@ -12,7 +12,7 @@ from enum import IntEnum
 from struct import Struct
 from typing import NamedTuple
 
-from quorate.cluster.errors import QuorateError
+from quorate.base.errors import QuorateError
 
 PROTOCOL = b"quorate-queuesync 1"
 DATA_BYTES_MAX = 1 << 20  # The maximum size of a request or a response.

@@ -13,7 +13,7 @@ import contextlib
 import logging
 from collections.abc import Callable
 
-from quorate.cluster.errors import QuorateError
+from quorate.base.errors import QuorateError
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.model import PROCESSING, Lease, WorkerStatus
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Leave, Offer, Register

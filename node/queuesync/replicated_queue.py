@@ -17,7 +17,7 @@ from concurrent.futures import CancelledError, Executor, Future
 from pathlib import Path
 from typing import Any, NamedTuple, ParamSpec, TypeVar
 
-from quorate.cluster.errors import ConfigurationError
+from quorate.base.errors import ConfigurationError
 from quorate.cluster.host import RealHost
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings

@@ -10,7 +10,7 @@ from concurrent.futures import Future
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol
 
-from quorate.cluster.errors import QuorateError
+from quorate.base.errors import QuorateError
 
 Address = tuple[str, int]  # A client's host and port.
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from quorate.cluster.errors import BodyUnavailable, NotCommitted, OutcomeUnknown
+from quorate.base.errors import BodyUnavailable, NotCommitted, OutcomeUnknown
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.model import Lease

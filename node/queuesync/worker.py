@@ -11,8 +11,8 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable
 from typing import Self, TypeVar
 
+from quorate.base.errors import ConfigurationError, QuorateError
 from quorate.client.rotation import Rotation
-from quorate.cluster.errors import ConfigurationError, QuorateError
 from quorate.node.config import Address as Place
 from quorate.node.config import parse_address
 from quorate.node.queuesync import frames

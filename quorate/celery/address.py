@@ -8,9 +8,9 @@ from functools import lru_cache
 from hashlib import blake2b
 from urllib.parse import parse_qsl, unquote
 
+from quorate.base.errors import ConfigurationError
 from quorate.celery.scheme import SCHEMES, sanitize_url
 from quorate.client.urls import parse_urls
-from quorate.cluster.errors import ConfigurationError
 
 NAME_CHARACTERS_MAX = 128
 PORT = 5000

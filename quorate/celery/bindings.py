@@ -10,9 +10,9 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import NamedTuple
 
+from quorate.base.errors import QuorateError
 from quorate.celery.address import valid_name
 from quorate.celery.link import Link
-from quorate.cluster.errors import QuorateError
 from quorate.protocol.wire.ids import new_id
 
 HELD_SECONDS = 120.0  # A temporary binding expires this long after its last renewal.

@@ -8,10 +8,10 @@ from typing import Any
 import msgpack
 from celery._state import _get_active_apps
 
+from quorate.base.errors import OutcomeUnknown
 from quorate.celery.link import Link
 from quorate.celery.messages import Envelope
 from quorate.celery.values import PART_BYTES, Values
-from quorate.cluster.errors import OutcomeUnknown
 from quorate.protocol.wire.ids import new_id
 
 CONTROL = ".pidbox"  # The suffix of the exchanges and queues for Celery's remote control.

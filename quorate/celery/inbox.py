@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 
-from quorate.cluster.system.sockets import socket_pair
+from quorate.base.system.sockets import socket_pair
 
 Work = Callable[[], object]
 

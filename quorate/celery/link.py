@@ -18,6 +18,7 @@ from celery._state import get_current_worker_task
 from kombu.exceptions import OperationalError
 from kombu.utils.functional import retry_over_time
 
+from quorate.base.errors import NotCommitted, OutcomeUnknown
 from quorate.celery.address import Address
 from quorate.celery.messages import Object
 from quorate.celery.patience import Timeouts, Watchdog, call_options
@@ -28,7 +29,6 @@ from quorate.client.credentials import Credentials
 from quorate.client.errors import RequestRefused
 from quorate.client.portal import Portal
 from quorate.client.store import Bucket
-from quorate.cluster.errors import NotCommitted, OutcomeUnknown
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -8,13 +8,13 @@ from collections import deque
 from collections.abc import Callable
 from functools import partial
 
+from quorate.base.errors import QuorateError
 from quorate.celery.bindings import Binding
 from quorate.celery.broadcasts import decode_broadcast
 from quorate.celery.inbox import Inbox
 from quorate.celery.link import Link
 from quorate.celery.messages import Envelope
 from quorate.client.topics import Subscription
-from quorate.cluster.errors import QuorateError
 from quorate.logs import Rarely
 
 UNREAD_MAX = 10_000

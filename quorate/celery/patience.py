@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 
 from kombu import Producer
 
-from quorate.cluster.errors import OutcomeUnknown
+from quorate.base.errors import OutcomeUnknown
 
 T = TypeVar("T")
 

@@ -11,6 +11,7 @@ from uuid import UUID, uuid5
 
 from celery._state import get_current_worker_task
 
+from quorate.base.errors import QuorateError
 from quorate.celery.bindings import Bindings
 from quorate.celery.broadcasts import CONTROL, broadcast, is_for_events
 from quorate.celery.groups import open_pipeline
@@ -20,7 +21,6 @@ from quorate.celery.revocations import Revocations, revoked_by
 from quorate.client.blocking_submissions import DirectCall
 from quorate.client.current_run import begin_effect
 from quorate.client.errors import RequestRefused
-from quorate.cluster.errors import QuorateError
 from quorate.logs import Rarely
 from quorate.protocol.wire.preferences import MINIMAL
 from quorate.runtime import forks

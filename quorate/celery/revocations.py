@@ -16,12 +16,12 @@ from datetime import timedelta
 from celery.worker.state import REVOKE_EXPIRES
 from kombu.utils import json
 
+from quorate.base.errors import QuorateError
 from quorate.celery.address import valid_name
 from quorate.celery.link import Link
 from quorate.celery.messages import SENT, Envelope
 from quorate.celery.values import Values
 from quorate.client.errors import RequestRefused
-from quorate.cluster.errors import QuorateError
 from quorate.protocol.wire.ids import new_id, unix_ms_of, wall_ms
 
 KEPT = timedelta(days=30)

@@ -17,7 +17,7 @@ from typing import Any
 from kombu.transport import TRANSPORT_ALIASES
 from kombu.utils import url as kombu_url
 
-from quorate.cluster.system.support import before_fork
+from quorate.base.system.support import before_fork
 
 SCHEMES = {"quorate": "http", "quorates": "https"}
 SERIALIZER = (None, None, "application/x-quorate")

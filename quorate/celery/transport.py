@@ -12,6 +12,7 @@ from amqp.protocol import queue_declare_ok_t
 from kombu.exceptions import OperationalError
 from kombu.transport import base
 
+from quorate.base.errors import ConfigurationError
 from quorate.celery.address import parse_address, without_token
 from quorate.celery.bindings import Binding, Bindings
 from quorate.celery.broadcasts import CONTROL, is_for_events
@@ -24,7 +25,6 @@ from quorate.celery.patience import broker_timeouts, call_options
 from quorate.celery.publisher import Publisher
 from quorate.celery.settings import report_for_broker
 from quorate.client.errors import RequestRefused
-from quorate.cluster.errors import ConfigurationError
 from quorate.protocol.wire.ids import new_id
 
 PURGE_POLL_SECONDS = 0.05

@@ -19,11 +19,11 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from quorate.base.errors import NoQuorum, QuorateError
+from quorate.base.system import files
 from quorate.client.credentials import TOKEN, TOKEN_FILE, Credentials
 from quorate.client.errors import RequestRefused, refusal
 from quorate.client.urls import parse_urls, without_password
-from quorate.cluster.errors import NoQuorum, QuorateError
-from quorate.cluster.system import files
 from quorate.protocol.wire.ids import wall_ms
 from quorate.runtime.terminal import echo
 

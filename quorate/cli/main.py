@@ -10,8 +10,8 @@ import importlib
 import sys
 from pathlib import Path
 
-from quorate.cluster.system.init import run_under_init
-from quorate.cluster.system.shells import read_single_quotes
+from quorate.base.system.init import run_under_init
+from quorate.base.system.shells import read_single_quotes
 
 INTERRUPTED = 130  # 128 + SIGINT, as in shells.
 _SERVERS = {"worker", "node", "gateway", "up"}  # Other commands may need their terminal.

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import asyncio
 
-from quorate.cluster.errors import QuorateError
-from quorate.cluster.system.processes import kill_tree
+from quorate.base.errors import QuorateError
+from quorate.base.system.processes import kill_tree
 
 
 class CommandFailed(QuorateError):

@@ -14,10 +14,10 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
+from quorate.base.errors import ConfigurationError
 from quorate.client.client import Client
 from quorate.client.errors import ClusterFull, Forbidden, InvalidRequest
 from quorate.client.failover import Object
-from quorate.cluster.errors import ConfigurationError
 from quorate.worker.handler import Handler
 from quorate.worker.loading.encryption_rules import apply_encryption_rules
 from quorate.worker.loading.modules import covers, is_pattern

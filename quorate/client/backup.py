@@ -11,13 +11,13 @@ from typing import BinaryIO, TypeVar
 
 import aiohttp
 
+from quorate.base.errors import NoQuorum, StorageDamaged, StorageError
 from quorate.client.credentials import Credentials
 from quorate.client.errors import refusal_in
 from quorate.client.known_cluster import KnownCluster, OtherCluster, known_cluster
 from quorate.client.rotation import Rotation
 from quorate.client.send_once import SentOnce, why_not
 from quorate.client.urls import without_password
-from quorate.cluster.errors import NoQuorum, StorageDamaged, StorageError
 from quorate.cluster.snapshots.copies import save
 from quorate.cluster.snapshots.targets import Target, opened
 from quorate.protocol.wire.headers import CLUSTER_ID

@@ -23,10 +23,10 @@ from urllib.parse import urlsplit
 import msgpack
 import msgspec
 
+from quorate.base.errors import ConfigurationError
+from quorate.base.system.clocks import monotonic_seconds
 from quorate.client.connection import Connection, Reply, ReplyLost
 from quorate.client.credentials import Credentials
-from quorate.cluster.errors import ConfigurationError
-from quorate.cluster.system.clocks import monotonic_seconds
 from quorate.conversion.sizes import check_size
 from quorate.conversion.values import simplified
 

@@ -16,7 +16,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from quorate.cluster.system.clocks import uptime_seconds
+from quorate.base.system.clocks import uptime_seconds
 from quorate.protocol.wire.ids import Sequence, wall_us
 from quorate.protocol.wire.timestamps import format_us
 from quorate.runtime import forks

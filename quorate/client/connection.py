@@ -18,6 +18,7 @@ import aiohttp
 import msgpack
 from msgspec import Struct
 
+from quorate.base.errors import NotCommitted, OutcomeUnknown
 from quorate.client import open_connections
 from quorate.client.addresses import Address, addresses_of, first_to_open
 from quorate.client.client_socket import ClientSocket
@@ -25,7 +26,6 @@ from quorate.client.credentials import Credentials
 from quorate.client.known_cluster import KnownCluster, OtherCluster
 from quorate.client.send_once import AnswerNotReceived, SentOnce, is_unauthorized, why_not
 from quorate.client.urls import without_password
-from quorate.cluster.errors import NotCommitted, OutcomeUnknown
 from quorate.conversion.sizes import Oversized
 from quorate.conversion.values import simplified
 from quorate.protocol.wire import frames

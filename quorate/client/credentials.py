@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Literal, Self
 from urllib.parse import urlsplit
 
-from quorate.cluster.errors import ConfigurationError
+from quorate.base.errors import ConfigurationError
 from quorate.conversion.encryption.keys import secrets_of_keys
 from quorate.conversion.scrubbing import OWN
 from quorate.protocol.wire.headers import TOKEN_BYTES_MAX

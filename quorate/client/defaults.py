@@ -16,10 +16,10 @@ from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypedDict, Unpack, cast
 
+from quorate.base.errors import ConfigurationError
 from quorate.client.credentials import Credentials
 from quorate.client.local_address import local_url
 from quorate.client.urls import parse_urls
-from quorate.cluster.errors import ConfigurationError
 from quorate.protocol.wire.timestamps import Duration
 from quorate.runtime.mistakes import suggestion
 

@@ -36,7 +36,7 @@ import json
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, cast
 
-from quorate.cluster.errors import QuorateError
+from quorate.base.errors import QuorateError
 from quorate.protocol.wire.encoding import Undecodable
 from quorate.protocol.wire.unreadable import why_unreadable
 

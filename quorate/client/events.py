@@ -13,13 +13,13 @@ from typing import NamedTuple
 
 import aiohttp
 
+from quorate.base.errors import NoQuorum
 from quorate.client.credentials import Credentials
 from quorate.client.errors import refusal, refusal_in
 from quorate.client.known_cluster import OtherCluster, known_cluster
 from quorate.client.rotation import Rotation
 from quorate.client.send_once import SentOnce, why_not
 from quorate.client.urls import without_password
-from quorate.cluster.errors import NoQuorum
 from quorate.protocol import types
 from quorate.protocol.wire.headers import CLUSTER_ID
 

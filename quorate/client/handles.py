@@ -10,12 +10,12 @@ from contextlib import aclosing
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, NoReturn, TypeVar, Unpack, cast, overload
 
+from quorate.base.errors import NotCommitted, OutcomeUnknown
 from quorate.client.current_run import waits
 from quorate.client.errors import NO_RESULTS, TaskEnded, readable
 from quorate.client.filters import ResumeOptions
 from quorate.client.following import FINAL, OnGap, OnRestart, OnRewind, Page, changes, output_pages
 from quorate.client.signals import Signal
-from quorate.cluster.errors import NotCommitted, OutcomeUnknown
 from quorate.conversion.annotations import Annotation, Misfit
 from quorate.conversion.encryption.envelopes import decrypt, opened
 from quorate.conversion.reports import UNDECLARED, Report, ReportTypes

@@ -10,9 +10,9 @@ import logging
 from collections.abc import Callable, Iterable
 from weakref import WeakValueDictionary
 
+from quorate.base.lineage import random_part, replaced_by, replaces
 from quorate.client.change_times import forget_offset
 from quorate.client.urls import without_password
-from quorate.cluster.lineage import random_part, replaced_by, replaces
 
 _log = logging.getLogger(__name__)
 

@@ -16,7 +16,7 @@ from functools import cache
 from http import HTTPStatus
 from pathlib import Path
 
-from quorate.cluster.system import files
+from quorate.base.system import files
 
 HOST, PORT = "127.0.0.1", 5000
 DEFAULT_URL = f"http://{HOST}:{PORT}"
@@ -85,7 +85,7 @@ def _is_held_here(path: Path) -> bool:
 
 def _identity(pid: int) -> str:
     """A process's id and start time, because ids are reused. Empty if there is no such process."""
-    from quorate.cluster.system import process_status  # noqa: PLC0415 - Few programs need it.
+    from quorate.base.system import process_status  # noqa: PLC0415 - Few programs need it.
 
     status = process_status.status_of(pid)
     return "" if status is None else f"{pid} {status.started}"

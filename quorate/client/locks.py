@@ -19,13 +19,13 @@ from collections.abc import Coroutine
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
+from quorate.base.errors import OutcomeUnknown
+from quorate.base.system.clocks import uptime_seconds
 from quorate.client.calls import Calls
 from quorate.client.current_run import current_run
 from quorate.client.errors import LockLost
 from quorate.client.read_only import check_call
 from quorate.client.store import Bucket, Written
-from quorate.cluster.errors import OutcomeUnknown
-from quorate.cluster.system.clocks import uptime_seconds
 from quorate.protocol.wire.ids import new_id
 from quorate.protocol.wire.timestamps import Duration, in_seconds, seconds_to_wait
 

@@ -12,13 +12,13 @@ from contextlib import asynccontextmanager, nullcontext, suppress
 from itertools import takewhile
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from quorate.base.errors import QuorateError
 from quorate.client.current_run import waits
 from quorate.client.errors import NO_RESULTS, RequestRefused
 from quorate.client.following import FINAL
 from quorate.client.handles import WAIT_SECONDS, Handle, warn_if_stuck
 from quorate.client.middleware import Outgoing
 from quorate.client.submissions import MapOptions
-from quorate.cluster.errors import QuorateError
 from quorate.protocol.wire.timestamps import Duration, seconds_to_wait
 
 if TYPE_CHECKING:

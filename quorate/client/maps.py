@@ -11,13 +11,13 @@ from collections.abc import AsyncGenerator, Callable, Generator, Iterator
 from contextlib import aclosing, contextmanager
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
+from quorate.base.errors import NotCommitted
 from quorate.client.current_run import current_run
 from quorate.client.errors import RequestRefused
 from quorate.client.items import AsyncItems, Items
 from quorate.client.map_window import Outcome, Window
 from quorate.client.middleware import Outgoing
 from quorate.client.notebooks import stop_if_cell_fails
-from quorate.cluster.errors import NotCommitted
 from quorate.conversion.refusals import UNSENDABLE
 from quorate.runtime.mistakes import warn
 

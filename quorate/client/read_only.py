@@ -10,8 +10,8 @@ from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
 from typing import Any
 
+from quorate.base.errors import NotCommitted
 from quorate.client.repeatable_calls import READS
-from quorate.cluster.errors import NotCommitted
 
 Check = Callable[[str, Mapping[str, Any]], None]  # Gets a call's name and body, and may raise.
 

@@ -13,8 +13,8 @@ from urllib.parse import unquote
 import aiohttp
 from aiohttp.connector import Connection
 
+from quorate.base.system.sockets import reason_of
 from quorate.client.credentials import CA_FILE, TOKEN
-from quorate.cluster.system.sockets import reason_of
 
 _UNAUTHORIZED = 401
 _FORBIDDEN = 403

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable
 from urllib.parse import urlsplit
 
-from quorate.cluster.errors import ConfigurationError
+from quorate.base.errors import ConfigurationError
 
 _SCHEMES = frozenset({"http", "https"})
 # Matches up to the last @, because a password that is not percent-encoded may contain one.

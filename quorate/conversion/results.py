@@ -12,7 +12,7 @@ from functools import cached_property, lru_cache, partial
 from types import FunctionType, MethodType, NoneType, UnionType
 from typing import Any, Union, get_args, get_origin
 
-from quorate.cluster.errors import EncryptionError
+from quorate.base.errors import EncryptionError
 from quorate.conversion.annotations import (
     Annotation,
     Misfit,

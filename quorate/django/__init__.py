@@ -8,7 +8,7 @@ this package.
 import os as _os
 import sys as _sys
 
-from quorate.cluster.system import init as _init
+from quorate.base.system import init as _init
 
 # Django imports this package before any models, and the module of a command only after them.
 if _sys.argv[1:2] == ["quorate_worker"]:

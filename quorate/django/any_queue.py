@@ -12,9 +12,9 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace
 from typing import Any
 
+from quorate.base.errors import QuorateError
 from quorate.client.client import Client
 from quorate.client.errors import Forbidden
-from quorate.cluster.errors import QuorateError
 from quorate.worker.handler import Handler
 from quorate.worker.loading.handlers import Surroundings
 from quorate.worker.resources import Resource

@@ -10,10 +10,10 @@ from django.conf import settings
 from django.core import checks
 from django.db import Error, connections
 
+from quorate.base.errors import ConfigurationError
 from quorate.client.defaults import default_settings
 from quorate.client.outbox.rows import TABLE
 from quorate.client.urls import parse_urls
-from quorate.cluster.errors import ConfigurationError
 from quorate.django.task import BACKEND_OPTIONS, mistakes_in
 from quorate.protocol.validation.task_options import SECONDS_MAX
 from quorate.runtime.django_tests import is_under_test

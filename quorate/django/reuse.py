@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 
 from django.db import Error, connections
 
-from quorate.cluster.system.support import after_fork
+from quorate.base.system.support import after_fork
 from quorate.django import sessions
 from quorate.django.open_transactions import is_in_transaction, transaction_status
 

@@ -14,11 +14,11 @@ from typing import Any
 from asgiref.sync import sync_to_async
 from django.utils import timezone
 
+from quorate.base.errors import QuorateError
 from quorate.client import read_only
 from quorate.client.blocking import BlockingClient
 from quorate.client.current_run import around_handler
 from quorate.client.errors import Forbidden
-from quorate.cluster.errors import QuorateError
 from quorate.conversion.shapes.losses import Loss
 from quorate.django import results, reuse
 from quorate.django.backend import QuorateBackend, check_arguments

@@ -19,7 +19,7 @@ from asgiref.sync import AsyncToSync, SyncToAsync, ThreadSensitiveContext
 from django.core.cache import caches, close_caches
 from django.db import connections
 
-from quorate.cluster.errors import ConfigurationError
+from quorate.base.errors import ConfigurationError
 from quorate.django import reuse, sessions
 from quorate.django.leftovers import close_broken, close_cursors
 from quorate.django.open_transactions import check_committed, mistake_of_step

@@ -18,9 +18,9 @@ import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from quorate.cluster.system import files, pipes, signals
-from quorate.cluster.system.children import Process, start_python
-from quorate.cluster.system.processes import end_with_parent
+from quorate.base.system import files, pipes, signals
+from quorate.base.system.children import Process, start_python
+from quorate.base.system.processes import end_with_parent
 
 PARENT_VARIABLE = "QUORATE_PARENT"  # The parent's process id. Set by `Child.start` only.
 ANNOUNCE_VARIABLE = "QUORATE_ANNOUNCE"  # The pipe's file descriptor. Set by `Child` only.

@@ -15,7 +15,7 @@ from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from typing import Any, TypeVar
 
-from quorate.cluster.system.loops import new_internal_loop
+from quorate.base.system.loops import new_internal_loop
 
 T = TypeVar("T")
 

@@ -11,7 +11,7 @@ import sys
 import threading
 from collections.abc import Callable
 
-from quorate.cluster.system.support import after_fork
+from quorate.base.system.support import after_fork
 
 _resets: list[Callable[[], None]] = []
 _pid = os.getpid()

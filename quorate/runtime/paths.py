@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os.path
 
-from quorate.cluster.errors import ConfigurationError
+from quorate.base.errors import ConfigurationError
 
 
 def user_path(text: str) -> str:

@@ -13,8 +13,8 @@ from collections.abc import Callable
 from functools import partial
 from types import FrameType
 
-from quorate.cluster.system import signals
-from quorate.cluster.system.signals import STOP_SIGNALS, keep_from_forks, leave_terminal
+from quorate.base.system import signals
+from quorate.base.system.signals import STOP_SIGNALS, keep_from_forks, leave_terminal
 
 # One Ctrl-C may arrive twice: from the terminal, and up to 0.2 s later from a wrapper such as uv.
 SAME_STOP_SECONDS = 0.5

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import watchfiles
 
-from quorate.cluster.errors import ConfigurationError
+from quorate.base.errors import ConfigurationError
 
 _FIRST_REPORT_MS = 100  # How soon watchfiles first reports, which shows that it is watching.
 _INSTALLED = "site-packages"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 
-from quorate.cluster.system.sockets import send_local_datagram
+from quorate.base.system.sockets import send_local_datagram
 
 
 def is_listening() -> bool:

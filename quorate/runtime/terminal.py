@@ -14,8 +14,8 @@ import sys
 from collections.abc import Callable
 from typing import Any, TextIO
 
-from quorate.cluster.system import outputs
-from quorate.cluster.system.support import IS_POSIX
+from quorate.base.system import outputs
+from quorate.base.system.support import IS_POSIX
 
 # The control characters except line feeds and tabs; the characters that reorder or break lines of
 # text; and lone surrogates, which some streams write as raw bytes.

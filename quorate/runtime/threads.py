@@ -19,8 +19,8 @@ from concurrent.futures import Future
 from types import SimpleNamespace
 from typing import Any, TypeVar
 
-from quorate.cluster.system import loops
-from quorate.cluster.system.clocks import monotonic_seconds
+from quorate.base.system import loops
+from quorate.base.system.clocks import monotonic_seconds
 from quorate.runtime import forks
 
 T = TypeVar("T")

@@ -9,10 +9,10 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any
 
+from quorate.base.errors import ConfigurationError
 from quorate.client.client import Client
 from quorate.client.declarations import Declaration
 from quorate.client.errors import Forbidden, RequestRefused
-from quorate.cluster.errors import ConfigurationError
 from quorate.worker.handler import Handler
 from quorate.worker.loading.encryption_rules import apply_encryption_rules
 from quorate.worker.loading.handlers import by_type

@@ -10,7 +10,7 @@ import contextlib
 import logging
 from collections.abc import Collection
 
-from quorate.cluster.errors import NotCaughtUp
+from quorate.base.errors import NotCaughtUp
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.model import PENDING, PROCESSING, WorkerStatus
 from quorate.cluster.state_machine.records.workers import Worker

@@ -16,7 +16,7 @@ from collections.abc import Mapping
 from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING, Any
 
-from quorate.cluster.errors import how_to_install
+from quorate.base.errors import how_to_install
 
 if TYPE_CHECKING:
     from quorate.tracing.spans import Spans

@@ -10,7 +10,7 @@ from opentelemetry.sdk.resources import SERVICE_INSTANCE_ID, SERVICE_NAME, Resou
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SpanExporter
 
-from quorate.cluster.errors import how_to_install
+from quorate.base.errors import how_to_install
 from quorate.tracing.export import Export
 from quorate.tracing.spans import Spans
 

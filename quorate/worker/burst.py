@@ -9,10 +9,10 @@ import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict
 
+from quorate.base.errors import NoQuorum, QuorateError
 from quorate.client.client import Client
 from quorate.client.credentials import Credentials
 from quorate.client.errors import WorkerUnknown
-from quorate.cluster.errors import NoQuorum, QuorateError
 from quorate.protocol import types
 
 POLL_SECONDS = 0.5

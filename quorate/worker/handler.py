@@ -27,6 +27,7 @@ from typing import (
     get_args,
 )
 
+from quorate.base.errors import EncryptionError
 from quorate.client.current_run import begin_effect
 from quorate.client.declarations import with_limits
 from quorate.client.other_options import our_options
@@ -38,7 +39,6 @@ from quorate.client.submissions import (
     warn_of_unknown,
     without_none,
 )
-from quorate.cluster.errors import EncryptionError
 from quorate.conversion.annotations import Annotation, Misfit, signature_of
 from quorate.conversion.copies import copied
 from quorate.conversion.dropped_fields import dropped_fields

@@ -12,7 +12,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 from functools import update_wrapper
 from typing import Any
 
-from quorate.cluster.errors import ConfigurationError
+from quorate.base.errors import ConfigurationError
 from quorate.worker.context import Context
 from quorate.worker.resources import name_of
 

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
-from quorate.cluster.errors import EncryptionError
+from quorate.base.errors import EncryptionError
 from quorate.conversion import unset_fields
 
 _KEYS = frozenset({"id", "status", "finished_at", "result", "result_unset"})

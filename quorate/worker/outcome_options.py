@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Coroutine
 from types import CoroutineType
 from typing import Any
 
-from quorate.cluster.errors import ResourceFailed
+from quorate.base.errors import ResourceFailed
 from quorate.conversion.annotations import short_repr
 from quorate.worker.context import Context
 

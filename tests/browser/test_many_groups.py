@@ -11,7 +11,7 @@ import pytest
 from playwright.sync_api import expect
 
 from quorate import BlockingClient, Client
-from quorate.cluster.errors import ConfigurationError
+from quorate.base.errors import ConfigurationError
 from quorate.testing.cluster import MemoryCluster
 from tests.cli.commands.test_login import log_in
 from tests.gateway.access.issuer import Issuer

@@ -8,9 +8,9 @@ import pytest
 from celery.app.defaults import DEFAULTS
 from kombu import Connection
 
+from quorate.base.errors import ConfigurationError
 from quorate.celery.settings import OF_BACKEND, OF_BROKER
 from quorate.celery.transport import Transport
-from quorate.cluster.errors import ConfigurationError
 from tests.celery.conftest import WAIT
 
 OTHER_BACKENDS = """

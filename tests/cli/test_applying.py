@@ -7,8 +7,8 @@ import json
 import pytest
 
 from quorate import Client, Limit, Queue, Submission, schedule, task
+from quorate.base.errors import ConfigurationError
 from quorate.cli.applying import ApplyOptions, apply_declarations, apply_types
-from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.state_machine.new_task import TypeOptions
 from tests.intervals import DECADE
 

@@ -18,11 +18,11 @@ from quorate import (
     schedule,
     task,
 )
+from quorate.base.errors import ConfigurationError
 from quorate.cli import declaring
 from quorate.cli.applying import ApplyOptions, apply_declarations, apply_turn
 from quorate.cli.declaring import Declarer
 from quorate.client.errors import InvalidRequest, WorkerLost
-from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.access.tokens import digest_of, format_token, new_token, token_of
 from quorate.testing.cluster import MemoryCluster
 from tests.waiting import until

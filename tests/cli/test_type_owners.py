@@ -5,8 +5,8 @@ from functools import partial
 import pytest
 
 from quorate import Client, ClusterFull, Encrypted, Limit, task
+from quorate.base.errors import ConfigurationError
 from quorate.cli.applying import ApplyOptions, apply_declarations, apply_types
-from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.settings import ReplicaSettings
 
 pytestmark = pytest.mark.slow

@@ -13,6 +13,7 @@ import pytest_asyncio
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
+from quorate.base.errors import NoQuorum, OutcomeUnknown, Overloaded
 from quorate.client import failover
 from quorate.client.client import Client
 from quorate.client.errors import (
@@ -24,7 +25,6 @@ from quorate.client.errors import (
     TaskUnknown,
     WorkerUnknown,
 )
-from quorate.cluster.errors import NoQuorum, OutcomeUnknown, Overloaded
 from quorate.gateway.schema.problems import Problem
 from quorate.protocol.wire.ids import new_id
 from tests.gateway.strangers import stranger

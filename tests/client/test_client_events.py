@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 import pytest_asyncio
 
+from quorate.base.errors import NoQuorum
 from quorate.client import events
 from quorate.client.events import EventSource
-from quorate.cluster.errors import NoQuorum
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -6,10 +6,10 @@ from contextvars import ContextVar
 import pytest
 
 from quorate import BlockingClient, Client, Context, Submission, configure, task
+from quorate.base.errors import ConfigurationError
 from quorate.client.before_submit import prepared
 from quorate.client.credentials import Credentials
 from quorate.client.defaults import cluster_of_test, cluster_of_worker, default_settings
-from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.access.tokens import digest_of, format_token, new_token, token_of
 from quorate.testing import MemoryCluster
 from tests.testing import shop

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from quorate import GiveUp
+from quorate.base import errors
 from quorate.client import errors as client_errors
 from quorate.client.errors import NoResult, RequestRefused
-from quorate.cluster import errors
 
 PROBLEM = {
     "code": "any",

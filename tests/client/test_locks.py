@@ -26,11 +26,11 @@ from quorate import (
     OutcomeUnknown,
     task,
 )
+from quorate.base.system.clocks import uptime_seconds
 from quorate.chaos.lab.tcp_proxy import Direction, Relay
 from quorate.client import locks
 from quorate.client.errors import Forbidden
 from quorate.client.read_only import checking, read_only
-from quorate.cluster.system.clocks import uptime_seconds
 from quorate.testing import MemoryCluster
 from tests.tokens import write_tokens
 from tests.waiting import until, wait_until

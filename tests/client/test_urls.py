@@ -6,9 +6,9 @@ import re
 
 import pytest
 
+from quorate.base.errors import ConfigurationError, NoQuorum
 from quorate.client.client import Client
 from quorate.client.urls import parse_urls, without_password
-from quorate.cluster.errors import ConfigurationError, NoQuorum
 
 
 def test_a_url_without_a_scheme_is_http() -> None:

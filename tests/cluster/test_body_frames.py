@@ -2,9 +2,9 @@
 
 import pytest
 
+from quorate.base.errors import StorageDamaged
 from quorate.cluster import body_frames
 from quorate.cluster.bodies.pack import References
-from quorate.cluster.errors import StorageDamaged
 from quorate.cluster.state_machine.payloads import Stored, digest_of
 
 

@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 import pytest
 
-from quorate.cluster.errors import ChangeRefused
+from quorate.base.errors import ChangeRefused
 from quorate.cluster.host import RealHost
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.model import TaskStatus

@@ -3,8 +3,8 @@
 import msgpack
 import pytest
 
+from quorate.base.errors import StorageDamaged, UnsupportedVersion, WireError
 from quorate.cluster import codec
-from quorate.cluster.errors import StorageDamaged, UnsupportedVersion, WireError
 from quorate.cluster.replication.log_reader import describe
 from quorate.cluster.state_machine.archive.blocks import PackedBlock
 from quorate.cluster.state_machine.archive.commands import WithRows

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.cluster import compiled
+from quorate.base import compiled
 from quorate.cluster.state_machine.machine import StateMachine
 
 ROOT = Path(__file__).parents[2]
@@ -114,7 +114,7 @@ def test_the_tests_themselves_run_the_sources() -> None:
 def test_the_chaos_command_runs_the_sources() -> None:
     program = (
         "import quorate.cli.main, quorate.cli.commands, quorate.chaos.cli; "
-        "from quorate.cluster import compiled; assert not compiled.is_compiled()"
+        "from quorate.base import compiled; assert not compiled.is_compiled()"
     )
 
     subprocess.run([sys.executable, "-c", program], cwd=ROOT, check=True)

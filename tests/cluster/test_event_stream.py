@@ -6,8 +6,8 @@ import asyncio
 
 import pytest
 
+from quorate.base.errors import EventsLost
 from quorate.cluster import codec
-from quorate.cluster.errors import EventsLost
 from quorate.cluster.replication.event_stream import From, Watch, Watches
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.event_history import START

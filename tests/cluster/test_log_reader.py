@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from quorate.cluster.errors import EntriesGone
+from quorate.base.errors import EntriesGone
 from quorate.cluster.replica import Replica
 from quorate.cluster.replication import log_reader
 from quorate.cluster.results import Consistency

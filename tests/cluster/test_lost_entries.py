@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from quorate.cluster.errors import BrokenPromise
+from quorate.base.errors import BrokenPromise
 from quorate.cluster.raft.disk_copies import SKIPPED_TERMS
 from quorate.cluster.results import Consistency
 from quorate.cluster.snapshots.offline import read_directory

@@ -8,8 +8,8 @@ import shutil
 
 import pytest
 
+from quorate.base.errors import ChangeRefused, MemberUnknown, NoQuorum, OutcomeUnknown
 from quorate.chaos.lab.tcp_proxy import Relay
-from quorate.cluster.errors import ChangeRefused, MemberUnknown, NoQuorum, OutcomeUnknown
 from quorate.cluster.replication import membership_changes
 from quorate.cluster.replication.status import MemberStatus, Role
 from quorate.cluster.results import Consistency

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from quorate.cluster.errors import NoQuorum, OutcomeUnknown, Overloaded
+from quorate.base.errors import NoQuorum, OutcomeUnknown, Overloaded
 from quorate.cluster.replica import Replica
 from quorate.cluster.replication.admission import Backlog
 from quorate.cluster.state_machine.registry import Traffic

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from quorate.cluster.errors import NotCaughtUp, Overloaded
+from quorate.base.errors import NotCaughtUp, Overloaded
 from quorate.cluster.replication import read_index
 from quorate.cluster.replication.read_index import AppliedWaiters
 

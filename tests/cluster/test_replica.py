@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from quorate.cluster.errors import (
+from quorate.base.errors import (
     ConfigurationError,
     NoQuorum,
     NotCaughtUp,

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from quorate.cluster.errors import StorageDamaged
+from quorate.base.errors import StorageDamaged
 from quorate.cluster.results import Consistency
 from quorate.cluster.snapshots.offline import read_directory
 from quorate.cluster.state_machine.searches.queries import GetTask

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.cluster.errors import StorageDamaged
+from quorate.base.errors import StorageDamaged
 from quorate.cluster.host import RealHost
 from quorate.cluster.raft.storage import Directory, Draft
 from quorate.cluster.replica import Replica

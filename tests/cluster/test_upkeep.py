@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.cluster.errors import ChangeRefused, UnsupportedVersion
+from quorate.base.errors import ChangeRefused, UnsupportedVersion
 from quorate.cluster.replica import Replica
 from quorate.cluster.snapshots.file import index_of
 from quorate.cluster.state_machine.model import TaskStatus

@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.cluster.errors import CommandTooLarge
+from quorate.base.errors import CommandTooLarge
 from quorate.cluster.replication import schedule_planner, sequencer, upkeep_failures
 from quorate.cluster.replication.disk_quotas import DiskQuotas
 from quorate.cluster.replication.upgrade import Upgrade

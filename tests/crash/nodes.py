@@ -18,8 +18,8 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any, TypeVar
 
+from quorate.base.compiled import INTERPRETED
 from quorate.cluster import codec
-from quorate.cluster.compiled import INTERPRETED
 from quorate.cluster.state_machine.commands import Command
 from quorate.runtime.child_process import PARENT_VARIABLE
 from tests.crash.runner import LINE_BYTES_MAX

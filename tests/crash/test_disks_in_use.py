@@ -8,8 +8,8 @@ import shutil
 import pytest
 
 from quorate import Client, Submission
+from quorate.base.errors import NoQuorum
 from quorate.chaos.lab.tcp_proxy import Relay
-from quorate.cluster.errors import NoQuorum
 from quorate.node.local.cluster import LocalCluster, LocalSettings
 from tests.ports import next_base
 from tests.waiting import wait_until

@@ -18,11 +18,11 @@ from typing import NamedTuple
 
 import pytest
 
+from quorate.base.errors import QuorateError
 from quorate.cli.doctor.checks import examine
 from quorate.cli.doctor.findings import Level
 from quorate.cli.doctor.survey import survey
 from quorate.cluster import host
-from quorate.cluster.errors import QuorateError
 from quorate.cluster.replication.upgrade import Upgrade
 from quorate.cluster.state_machine.archive.records import Archive, ArchiveSettings
 from quorate.cluster.state_machine.commands import Tick

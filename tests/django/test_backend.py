@@ -21,7 +21,7 @@ from django.utils import timezone
 from shop import tasks
 
 from quorate import BlockingClient, NotCommitted, RequestRefused
-from quorate.cluster.errors import ConfigurationError
+from quorate.base.errors import ConfigurationError
 from quorate.django import interface, options, schedule, threads
 from quorate.django.handlers import project_handlers
 from quorate.django.interface import (

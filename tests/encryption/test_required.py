@@ -16,8 +16,8 @@ from quorate import (
     batch_task,
     task,
 )
+from quorate.base.errors import ConfigurationError
 from quorate.cli.applying import ApplyOptions, apply_declarations
-from quorate.cluster.errors import ConfigurationError
 from tests.encryption.bank import Customer, strict
 from tests.encryption.judge import MARKER, sealed, shows
 from tests.waiting import until

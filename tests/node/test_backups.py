@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.cluster.errors import BackupDiscarded, BodyUnavailable
+from quorate.base.errors import BackupDiscarded, BodyUnavailable
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.snapshots.copies import save

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import trustme
 
-from quorate.cluster.errors import ConfigurationError
+from quorate.base.errors import ConfigurationError
 from quorate.node.config import (
     Address,
     parse_address,

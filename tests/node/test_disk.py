@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from quorate.cluster.errors import ConfigurationError
+from quorate.base.errors import ConfigurationError
 from quorate.cluster.raft.storage import ReadOnlyDirectory
 from quorate.cluster.settings import LOG_BYTES, ReplicaSettings
 from quorate.node.disk import DEFAULT, DISK_BYTES_MIN, Percent, divided, parse_limit, with_quota

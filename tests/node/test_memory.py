@@ -13,9 +13,9 @@ from typing import Any
 
 import pytest
 
+from quorate.base.system.limits import memory_bytes
 from quorate.client.client import Client
 from quorate.cluster.settings import ReplicaSettings
-from quorate.cluster.system.limits import memory_bytes
 from quorate.node.memory import memory_bytes_default, needed_bytes, quota_within, with_buffers
 from quorate.node.sizes import parse_size
 from tests.conftest import StartCluster
@@ -158,7 +158,7 @@ async def test_a_node_with_a_small_quota_writes_its_bodies_early(
 
 ALLOCATING_THREAD = """
 import ctypes, threading
-from quorate.cluster.system.allocator import share_one_heap
+from quorate.base.system.allocator import share_one_heap
 
 share_one_heap()
 thread = threading.Thread(target=bytes, args=(10_000,))

@@ -9,7 +9,7 @@ import signal
 import sys
 
 from quorate import Client
-from quorate.cluster.errors import QuorateError
+from quorate.base.errors import QuorateError
 from tests.waiting import wait_until
 
 SECONDS = 90.0  # For one step, on a busy machine.

@@ -5,8 +5,8 @@ import shutil
 
 import pytest
 
+from quorate.base.errors import QuorateError
 from quorate.chaos.lab.tcp_proxy import Relay
-from quorate.cluster.errors import QuorateError
 from quorate.node.reserve import SPARE_BYTES
 from tests.runbooks.installation import SECONDS
 from tests.waiting import wait_until

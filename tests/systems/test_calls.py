@@ -1,4 +1,4 @@
-"""Calls that depend on the system stand in `cluster/system`."""
+"""Calls that depend on the system stand in `quorate/base/system`."""
 
 import re
 import subprocess
@@ -28,7 +28,7 @@ def test_no_other_module_asks_for_the_system():
         if DEPENDENT.search(path.read_text())
     }
 
-    assert {path for path in asking if not path.startswith("cluster/system/")} == ONLY_LINUX
+    assert {path for path in asking if not path.startswith("quorate/base/system/")} == ONLY_LINUX
 
 
 @pytest.mark.integration

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorate.cluster.system.shells import with_double_quotes
+from quorate.base.system.shells import with_double_quotes
 from tests.manual.pages import ROOT
 
 

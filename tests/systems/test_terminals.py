@@ -11,7 +11,7 @@ from quorate.runtime import terminal
 # The poll of macOS reports nothing about a terminal.
 PRINTS_AFTER_HANG_UP = """
 import os, select, sys, types
-from quorate.cluster.system.signals import leave_terminal
+from quorate.base.system.signals import leave_terminal
 select.poll = lambda: types.SimpleNamespace(register=lambda *_: None, poll=lambda _: [])
 leave_terminal()
 os.write(1, b"open")

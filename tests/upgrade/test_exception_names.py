@@ -1,8 +1,11 @@
 """Modules have moved since 0.6.0, but the stored names of our exceptions are the same."""
 
+import pytest
 from celery import Celery
 
 from quorate import Client, GiveUp
+from quorate.base import errors
+from quorate.exception_names import current_name, released_name
 from quorate.runtime.child_process import QUORATE
 from tests.upgrade import own_exceptions
 from tests.upgrade.conftest import install, with_releases
@@ -38,3 +41,14 @@ def test_celery_stores_and_reads_our_exceptions_under_their_released_names():
 
     assert f"{stored['exc_module']}.{stored['exc_type']}" == STORED[0]
     assert type(backend.exception_to_python(stored)) is GiveUp
+
+
+@pytest.mark.parametrize(("module", "released"), [(errors, "quorate.cluster.errors")])
+def test_the_exceptions_of_the_base_are_stored_under_their_released_names(module, released):
+    classes = [each for each in vars(module).values() if isinstance(each, type)]
+    names = [each.__name__ for each in classes if issubclass(each, Exception)]
+
+    stored = [released_name(f"{module.__name__}.{name}") for name in names]
+
+    assert stored == [f"{released}.{name}" for name in names] != []
+    assert [current_name(name) for name in stored] == [f"{module.__name__}.{n}" for n in names]

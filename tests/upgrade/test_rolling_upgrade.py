@@ -12,9 +12,9 @@ from typing import Any, NamedTuple
 
 import pytest
 
+from quorate.base.errors import QuorateError
 from quorate.chaos.checkers import Evidence, check
 from quorate.chaos.experiments.sheet import PROMISES
-from quorate.cluster.errors import QuorateError
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from tests.crash.conftest import Report
 from tests.ports import next_base

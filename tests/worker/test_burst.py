@@ -6,7 +6,7 @@ import logging
 import pytest
 
 from quorate import Client, Context, Worker, WorkerSettings, batch_task, task
-from quorate.cluster.errors import NoQuorum, QuorateError
+from quorate.base.errors import NoQuorum, QuorateError
 from tests.ports import next_port
 from tests.served_nodes import ServedNodes
 

@@ -10,7 +10,7 @@ from types import ModuleType
 import pytest
 
 from quorate import Client, Context, TaskFailed, Worker, WorkerSettings, middleware, resource, task
-from quorate.cluster.errors import ConfigurationError, ResourceFailed
+from quorate.base.errors import ConfigurationError, ResourceFailed
 from quorate.worker.loading.handlers import load_handlers, surroundings_in
 from quorate.worker.runs import open_resources
 from tests.worker import surrounded_handlers

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from quorate import BlockingClient, Context, Submission, schedule, task
-from quorate.cluster.errors import ConfigurationError
+from quorate.base.errors import ConfigurationError
 from quorate.testing.cluster import MemoryCluster
 from quorate.worker.loading.handlers import load_handlers
 from quorate.worker.schedules import schedules_of

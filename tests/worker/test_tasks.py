@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from quorate.cluster.errors import ConfigurationError
+from quorate.base.errors import ConfigurationError
 from quorate.worker.context import Context, GiveUp
 from quorate.worker.loading.handlers import handlers_in, load_handlers
 from quorate.worker.tasks import queues_of, task

@@ -5,8 +5,8 @@ from __future__ import annotations
 from contextlib import ExitStack
 from typing import Any
 
+from quorate.base.errors import StorageDamaged
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace, wrap
-from quorate.cluster.errors import StorageDamaged
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.raft.engine import Engine
 from quorate.cluster.raft.log import Log

@@ -11,7 +11,7 @@ from contextlib import ExitStack
 from functools import partial
 from typing import Any, NamedTuple
 
-from quorate.cluster.compiled import INTERPRETED, is_compiled
+from quorate.base.compiled import INTERPRETED, is_compiled
 from quorate.cluster.state_machine.all_parts import PARTS
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.snapshot.reader import Loader

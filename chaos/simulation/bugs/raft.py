@@ -5,9 +5,9 @@ from __future__ import annotations
 from contextlib import ExitStack
 from typing import Any
 
+from quorate.base.errors import StorageDamaged
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace, replace_entry, wrap
 from quorate.chaos.simulation.hosts.disk import Disk
-from quorate.cluster.errors import StorageDamaged
 from quorate.cluster.raft import segments
 from quorate.cluster.raft.driver import Driver, _deliver
 from quorate.cluster.raft.engine import _RULES, Engine

@@ -10,13 +10,13 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
+from quorate.base.errors import BodyUnavailable, NotCaughtUp, NotCommitted
 from quorate.chaos.simulation.clients.caller import Caller, NotServed
 from quorate.chaos.simulation.clients.padding import label_of, padded
 from quorate.chaos.simulation.history import Attempt, History, Outcome, RequestKind
 from quorate.chaos.simulation.hosts.clock import Rng
 from quorate.chaos.simulation.hosts.node import Operation, SimulatedNode
 from quorate.cluster.codec import pack_command
-from quorate.cluster.errors import BodyUnavailable, NotCaughtUp, NotCommitted
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import Consistency
 from quorate.cluster.state_machine.archive.records import Archive

@@ -12,11 +12,11 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
+from quorate.base.errors import ChangeRefused, NoQuorum
 from quorate.chaos.simulation.clients.caller import Caller, NotServed
 from quorate.chaos.simulation.history import Outcome
 from quorate.chaos.simulation.hosts.clock import World, seeded_rng
 from quorate.chaos.simulation.hosts.node import RAFT_PORT, Operation, SimulatedNode
-from quorate.cluster.errors import ChangeRefused, NoQuorum
 
 if TYPE_CHECKING:
     from quorate.chaos.simulation.hosts.cluster import Cluster

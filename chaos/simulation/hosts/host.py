@@ -11,9 +11,9 @@ from concurrent.futures import Executor, Future
 from pathlib import Path
 from typing import Any, TypeVar
 
+from quorate.base.errors import StorageError
 from quorate.chaos.simulation.hosts.clock import Rng, World
 from quorate.chaos.simulation.hosts.disk import Disk, SimulatedStorage
-from quorate.cluster.errors import StorageError
 from quorate.cluster.histogram import Distribution
 from quorate.cluster.raft.storage import Storage
 

@@ -11,12 +11,12 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Protocol, cast
 
+from quorate.base.errors import QuorateError, StorageDamaged, StorageMismatch
 from quorate.chaos.simulation.hosts.clock import World
 from quorate.chaos.simulation.hosts.event_loop import SimulatedLoop
 from quorate.chaos.simulation.hosts.host import SimulatedHost
 from quorate.chaos.simulation.hosts.network import Network
 from quorate.cluster.agreement.trouble import Trouble
-from quorate.cluster.errors import QuorateError, StorageDamaged, StorageMismatch
 from quorate.cluster.hooks import Hooks
 from quorate.cluster.host import Host
 from quorate.cluster.raft.engine import Engine

@@ -15,6 +15,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
+from quorate.base.errors import StorageError
 from quorate.chaos.checkers.evidence import Entry
 from quorate.chaos.simulation.hosts.clock import World
 from quorate.chaos.simulation.hosts.network import Network
@@ -26,7 +27,6 @@ from quorate.chaos.simulation.invariants.membership import Members
 from quorate.chaos.simulation.invariants.priorities import PreferredLeaders
 from quorate.chaos.simulation.invariants.slow_disks import SlowLeaders
 from quorate.chaos.simulation.observer import Observer
-from quorate.cluster.errors import StorageError
 from quorate.cluster.raft.engine import Engine
 from quorate.cluster.raft.log import EVICTED, Log
 from quorate.cluster.raft.membership import Configuration

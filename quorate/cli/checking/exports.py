@@ -12,9 +12,9 @@ from typing import Any, NotRequired, TypedDict, cast
 
 import msgspec
 
+from quorate.base.errors import ConfigurationError
+from quorate.base.system.volumes import describe_error
 from quorate.cli.checking.saved_tasks import SavedTask
-from quorate.cluster.errors import ConfigurationError
-from quorate.cluster.system.volumes import describe_error
 from quorate.protocol import types
 from quorate.protocol.wire.encoding import Format, Undecodable, decode, encode
 from quorate.protocol.wire.saved_text import text_of

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from typing import Any, NamedTuple
 
+from quorate.base.errors import ConfigurationError
 from quorate.client.client import Client
-from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.state_machine.step_values import (
     DEPENDENCY_PREFIX,
     FIRST_REPLAY,

@@ -18,12 +18,12 @@ from typing import NamedTuple
 import click
 from click.shell_completion import shell_complete
 
+from quorate.base.errors import ConfigurationError, QuorateError
+from quorate.base.system.support import IS_POSIX, require_posix
 from quorate.cli.commands.repeats import check_repeats
 from quorate.cli.main import INTERRUPTED
 from quorate.cli.tracebacks import traceback_text
 from quorate.client.errors import RequestRefused
-from quorate.cluster.errors import ConfigurationError, QuorateError
-from quorate.cluster.system.support import IS_POSIX, require_posix
 from quorate.runtime.terminal import echo, echo_text, escaped, prepare_command_output
 
 # Other packages, such as `chaos`, add commands through this entry point group.

@@ -14,6 +14,8 @@ from typing import IO, BinaryIO
 
 import click
 
+from quorate.base import lineage
+from quorate.base.errors import StorageError
 from quorate.cli.commands import restored_workflows
 from quorate.cli.commands.backup_options import BACKUP_FILE, encryption_option, identity_option
 from quorate.cli.commands.calls import number_of_tasks, with_client
@@ -22,8 +24,7 @@ from quorate.cli.commands.options import DIRECTORY, client_options
 from quorate.cli.commands.output import as_json
 from quorate.cli.commands.until import parse_until
 from quorate.client.client import Client
-from quorate.cluster import codec, lineage
-from quorate.cluster.errors import StorageError
+from quorate.cluster import codec
 from quorate.cluster.host import RealHost
 from quorate.cluster.raft import retirement
 from quorate.cluster.snapshots import copies, targets

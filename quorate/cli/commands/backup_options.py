@@ -9,6 +9,7 @@ from typing import Any
 
 import click
 
+from quorate.base.errors import ConfigurationError
 from quorate.cli.commands.options import (
     DIRECTORY,
     SECONDS_MAX,
@@ -17,7 +18,6 @@ from quorate.cli.commands.options import (
     option,
     protection_option,
 )
-from quorate.cluster.errors import ConfigurationError
 from quorate.node.backup_storage import age, places
 from quorate.node.backup_storage.s3 import S3Path
 from quorate.node.backups import BackupSettings

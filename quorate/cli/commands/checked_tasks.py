@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
+from quorate.base.errors import EncryptionError
 from quorate.cli.commands.batches import PlacedTask, task_of
 from quorate.cli.commands.cells import Notation
 from quorate.cli.commands.records import Unreadable, rows_or_json_records
 from quorate.cli.commands.rows import Rows
 from quorate.client.declarations import units_by_name
 from quorate.client.submissions import comparable
-from quorate.cluster.errors import EncryptionError
 from quorate.worker.context import NotStarted
 from quorate.worker.handler import Handler
 from quorate.worker.loading.handlers import load_handlers

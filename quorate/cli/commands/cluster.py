@@ -9,6 +9,8 @@ from pathlib import Path
 
 import click
 
+from quorate.base.errors import NoQuorum, QuorateError
+from quorate.base.lineage import describe_old, describe_other
 from quorate.cli.commands.calls import ListGroup, client_command, defer_to_subcommand, with_client
 from quorate.cli.commands.options import DIRECTORY, client_options
 from quorate.cli.commands.output import Row, as_json, print_object, print_table
@@ -18,8 +20,6 @@ from quorate.client.client import Client
 from quorate.client.errors import RequestRefused
 from quorate.client.failover import Object
 from quorate.cluster.agreement.trouble import MANUAL
-from quorate.cluster.errors import NoQuorum, QuorateError
-from quorate.cluster.lineage import describe_old, describe_other
 from quorate.cluster.raft import retirement
 from quorate.cluster.raft.membership import LOST_MAJORITY, majority_is_lost
 from quorate.node.local.cluster import wait_until

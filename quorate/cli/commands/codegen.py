@@ -8,10 +8,10 @@ from pathlib import Path
 
 import click
 
+from quorate.base.errors import QuorateError
+from quorate.base.system.volumes import describe_error
 from quorate.cli.codegen.catalogue import catalogue_of
 from quorate.cli.codegen.typescript import typescript_of
-from quorate.cluster.errors import QuorateError
-from quorate.cluster.system.volumes import describe_error
 from quorate.conversion.json_schemas import Schema
 from quorate.runtime.terminal import echo
 from quorate.worker.loading.handlers import load_handlers

@@ -13,6 +13,8 @@ from pathlib import Path
 
 import click
 
+from quorate.base.errors import StorageError
+from quorate.base.system.volumes import describe_error
 from quorate.cli.commands.options import FILE, Number, json_option, url_option
 from quorate.cli.commands.output import as_json
 from quorate.cli.doctor.bundle import bundle
@@ -20,8 +22,6 @@ from quorate.cli.doctor.checks import examine
 from quorate.cli.doctor.findings import Finding, Level
 from quorate.cli.doctor.survey import survey
 from quorate.client.urls import parse_urls
-from quorate.cluster.errors import StorageError
-from quorate.cluster.system.volumes import describe_error
 from quorate.runtime.terminal import echo
 
 _LEVEL_WIDTH = 9

@@ -15,12 +15,12 @@ from contextlib import suppress
 from datetime import datetime
 from itertools import chain, islice
 
+from quorate.base.errors import StorageDamaged
 from quorate.cli.commands.calls import LOOKUPS_MAX, number_of_tasks, task_if_known
 from quorate.cli.commands.output import as_json
 from quorate.cli.commands.twins import SETTLED, Twins
 from quorate.client.client import Client
 from quorate.client.errors import TaskUnknown
-from quorate.cluster.errors import StorageDamaged
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.archive.blocks import finished_ms
 from quorate.cluster.state_machine.model import COMPLETED, FAILED, FINAL

@@ -18,6 +18,7 @@ from urllib.parse import parse_qsl, quote, urlencode, urlsplit
 import click
 from aiohttp import web
 
+from quorate.base.errors import QuorateError
 from quorate.cli import logins
 from quorate.cli.commands.calls import client_command
 from quorate.cli.commands.options import url_option_without_login
@@ -25,7 +26,6 @@ from quorate.cli.commands.output import as_json
 from quorate.client.client import Client
 from quorate.client.credentials import TOKEN, TOKEN_FILE
 from quorate.client.urls import parse_urls
-from quorate.cluster.errors import QuorateError
 from quorate.protocol.wire.ids import random_bits
 from quorate.runtime.terminal import echo
 

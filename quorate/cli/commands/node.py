@@ -9,6 +9,9 @@ from typing import Any
 
 import click
 
+from quorate.base.errors import ConfigurationError
+from quorate.base.system.allocator import share_one_heap
+from quorate.base.system.volumes import transient_kind
 from quorate.cli.commands.backup_options import backup_options
 from quorate.cli.commands.disk_option import disk_option
 from quorate.cli.commands.options import (
@@ -30,7 +33,6 @@ from quorate.cli.commands.options import (
 from quorate.cli.commands.shared_options import shared_options
 from quorate.cli.commands.variables import warn_of_misspelt
 from quorate.cluster.crash_points import arm_from_environment
-from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.replication.priorities import PRIORITY_MAX
 from quorate.cluster.settings import (
     COMPARE_SECONDS,
@@ -40,8 +42,6 @@ from quorate.cluster.settings import (
     ReplicaSettings,
 )
 from quorate.cluster.state_machine.idempotency.records import REMEMBERED_MS
-from quorate.cluster.system.allocator import share_one_heap
-from quorate.cluster.system.volumes import transient_kind
 from quorate.gateway.server.member_views import ANY_HOSTS
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.logs import configure_logging

@@ -14,11 +14,11 @@ from typing import Any, TypeVar
 import click
 from click.core import ParameterSource
 
+from quorate.base.errors import ConfigurationError
+from quorate.base.system.shells import LOST_QUOTES_HINT
 from quorate.cli import logins
 from quorate.client.declarations import parse_rate
 from quorate.client.local_address import DEFAULT_URL, local_url
-from quorate.cluster.errors import ConfigurationError
-from quorate.cluster.system.shells import LOST_QUOTES_HINT
 from quorate.node import sizes
 from quorate.protocol.wire.encoding import Format, Undecodable, decode
 from quorate.runtime.paths import user_path

@@ -7,7 +7,7 @@ from copy import copy
 
 import click
 
-from quorate.cluster.errors import ConfigurationError
+from quorate.base.errors import ConfigurationError
 from quorate.runtime.terminal import echo
 
 

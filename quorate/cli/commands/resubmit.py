@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 
 import click
 
+from quorate.base.errors import StorageDamaged
 from quorate.cli.commands import whole_workflows
 from quorate.cli.commands.backup_options import BACKUP_FILE, identity_option
 from quorate.cli.commands.batches import batches
@@ -40,7 +41,6 @@ from quorate.cli.commands.twins import SETTLED, Twins
 from quorate.client.client import Client
 from quorate.client.errors import Forbidden, TaskEnded
 from quorate.client.failover import Object
-from quorate.cluster.errors import StorageDamaged
 from quorate.cluster.frozen_texts import INCOMPLETE, RESUBMITTED
 from quorate.cluster.snapshots.offline import read_directory
 from quorate.cluster.snapshots.restore import Backup

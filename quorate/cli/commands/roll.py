@@ -15,6 +15,7 @@ from typing import NamedTuple
 import click
 from click.core import ParameterSource
 
+from quorate.base.errors import QuorateError
 from quorate.cli.commands.calls import with_client
 from quorate.cli.commands.options import SECONDS_MAX, Number, client_options
 from quorate.cli.commands.output import as_json
@@ -22,7 +23,6 @@ from quorate.cli.shell import execute
 from quorate.client.client import Client
 from quorate.client.failover import Object
 from quorate.client.urls import parse_urls, without_password
-from quorate.cluster.errors import QuorateError
 from quorate.gateway.access.roles import Role
 from quorate.node.local.cluster import wait_until
 from quorate.runtime.terminal import echo

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import click
 
+from quorate.base.errors import ConfigurationError
 from quorate.cli.commands.disk_option import disk_option
 from quorate.cli.commands.options import (
     DIRECTORY,
@@ -20,7 +21,6 @@ from quorate.cli.commands.options import (
 )
 from quorate.cli.up.narration import HumanNarrator, JsonNarrator
 from quorate.cli.up.running import UpSettings, run_up
-from quorate.cluster.errors import ConfigurationError
 from quorate.node.disk import DiskLimit
 from quorate.runtime.child_process import PROGRAM
 

@@ -16,6 +16,11 @@ from typing import Any, NamedTuple, cast
 
 import click
 
+from quorate.base.errors import ConfigurationError
+from quorate.base.system.init import is_first_command
+from quorate.base.system.loops import new_users_loop
+from quorate.base.system.signals import cancel_alarm, leave_terminal
+from quorate.base.system.support import IS_POSIX
 from quorate.cli.commands.options import (
     BYTES_MAX,
     FILE,
@@ -32,12 +37,7 @@ from quorate.client.client import Client
 from quorate.client.credentials import Credentials
 from quorate.client.defaults import ClientOptions, adopt_cluster, sources
 from quorate.client.urls import parse_urls, without_password
-from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.state_machine.model import SLOTS_MAX
-from quorate.cluster.system.init import is_first_command
-from quorate.cluster.system.loops import new_users_loop
-from quorate.cluster.system.signals import cancel_alarm, leave_terminal
-from quorate.cluster.system.support import IS_POSIX
 from quorate.logs import configure_logging
 from quorate.protocol.validation import field_types
 from quorate.runtime import systemd

@@ -13,12 +13,12 @@ import sys
 from pathlib import Path
 from typing import Any
 
+from quorate.base.errors import ConfigurationError, QuorateError
 from quorate.cli.applying import ApplyOptions, apply_declarations
 from quorate.cli.main import prepare_process
 from quorate.cli.tracebacks import traceback_text
 from quorate.cli.up.examples import example_task
 from quorate.client.client import Client
-from quorate.cluster.errors import ConfigurationError, QuorateError
 from quorate.runtime.terminal import prepare_log_output
 from quorate.worker.loading.declared import declared_in, load_objects
 from quorate.worker.loading.handlers import load_handlers

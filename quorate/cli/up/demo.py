@@ -8,10 +8,10 @@ import textwrap
 import time
 from collections.abc import Mapping, Sequence
 
+from quorate.base.system import shells
 from quorate.cli.up.narration import Narrator
 from quorate.client.client import Client
 from quorate.client.errors import TaskUnknown
-from quorate.cluster.system import shells
 from quorate.node.local.cluster import LocalCluster, wait_until
 from quorate.protocol import types
 

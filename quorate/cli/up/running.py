@@ -17,16 +17,16 @@ from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from quorate.base import compiled
+from quorate.base.errors import ConfigurationError, QuorateError
+from quorate.base.system import signals
+from quorate.base.system.support import FOR_DEVELOPMENT
+from quorate.base.system.volumes import describe_error
 from quorate.cli.up.application import Application
 from quorate.cli.up.demo import Demo, curl_commands
 from quorate.cli.up.narration import Narrator, is_routine
 from quorate.client import local_address
-from quorate.cluster import compiled
-from quorate.cluster.errors import ConfigurationError, QuorateError
 from quorate.cluster.raft.identity import is_unclaimed
-from quorate.cluster.system import signals
-from quorate.cluster.system.support import FOR_DEVELOPMENT
-from quorate.cluster.system.volumes import describe_error
 from quorate.node import disk
 from quorate.node.local.cluster import LocalCluster, LocalSettings, ProcessDied, raft_port_for
 from quorate.runtime.event_loop import unless_set

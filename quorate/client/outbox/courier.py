@@ -19,13 +19,13 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from quorate.base.errors import QuorateError
 from quorate.client.callers import DefaultCallers
 from quorate.client.defaults import sources
 from quorate.client.errors import RequestRefused
 from quorate.client.outbox.rows import CALL_PREFIX, Row, Store, key_of, rows_of_tests, text_of
 from quorate.client.portal import Portal
 from quorate.client.submissions import Submission
-from quorate.cluster.errors import QuorateError
 from quorate.conversion.values import from_text
 
 if TYPE_CHECKING:

@@ -13,9 +13,9 @@ import threading
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
+from quorate.base.errors import QuorateError
 from quorate.client.outbox.courier import IDS_MAX, Courier, Held, batches
 from quorate.client.outbox.rows import Store, text_of
-from quorate.cluster.errors import QuorateError
 from quorate.protocol.wire.ids import uuid7, wall_ms
 from quorate.runtime import forks
 

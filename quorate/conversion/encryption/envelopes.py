@@ -10,7 +10,7 @@ from typing import Any
 
 import msgpack
 
-from quorate.cluster.errors import EncryptionError
+from quorate.base.errors import EncryptionError
 from quorate.conversion.encryption.keys import first_key, key_of
 from quorate.conversion.scrubbing import remember
 

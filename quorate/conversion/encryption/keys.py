@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from functools import lru_cache
 
-from quorate.cluster.errors import EncryptionError, how_to_install
+from quorate.base.errors import EncryptionError, how_to_install
 
 VARIABLE = "QUORATE_ENCRYPTION_KEYS"
 NONCE_BYTES = 12

@@ -12,8 +12,8 @@ import click
 from django.core.management.base import BaseCommand, CommandError
 from django.db import Error
 
+from quorate.base.errors import QuorateError
 from quorate.cli.checking.programs import Code
-from quorate.cluster.errors import QuorateError
 from quorate.django.backend import QuorateBackend
 from quorate.django.handlers import own_connections, project_handlers, project_objects
 from quorate.django.management.backends import add_backend_option, backend_of

@@ -8,8 +8,8 @@ from typing import Any
 
 from django.conf import settings
 
+from quorate.base.errors import ConfigurationError
 from quorate.cli.applying import StoredCheck
-from quorate.cluster.errors import ConfigurationError
 from quorate.django.handlers import project_tasks
 
 

@@ -6,10 +6,10 @@ from collections.abc import Mapping
 from itertools import islice
 from typing import Any
 
+from quorate.base.errors import ConfigurationError
 from quorate.client.client import Client
 from quorate.client.errors import Forbidden
 from quorate.cluster.constants import CLEAR_PLACES_MAX
-from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.state_machine.payloads import digest_of_rule
 from quorate.worker.handler import Handler
 

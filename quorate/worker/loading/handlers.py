@@ -10,9 +10,9 @@ from operator import attrgetter
 from types import ModuleType
 from typing import Any, NamedTuple
 
+from quorate.base.errors import ConfigurationError
 from quorate.client.declarations import Declaration, Limit, Queue, name_of
 from quorate.cluster.constants import DEFAULT_QUEUE
-from quorate.cluster.errors import ConfigurationError
 from quorate.worker.handler import Handler
 from quorate.worker.loading.deferred import Home, deferred_resources
 from quorate.worker.loading.imports import values_in, with_imported

@@ -12,11 +12,11 @@ from contextlib import suppress
 from dataclasses import asdict
 from functools import partial
 
+from quorate.base.errors import QuorateError
 from quorate.client.client import Client
 from quorate.client.credentials import Credentials
 from quorate.client.declarations import Declaration, Limit
 from quorate.client.errors import Forbidden, LimitUnknown, RequestRefused
-from quorate.cluster.errors import QuorateError
 from quorate.logs import Rarely
 
 PATIENCE_SECONDS = 5.0  # After this time without a response, the worker logs why it waits.

@@ -15,8 +15,8 @@ from pathlib import Path
 from types import ModuleType
 from typing import NoReturn
 
+from quorate.base.errors import ConfigurationError
 from quorate.client.current_run import waits
-from quorate.cluster.errors import ConfigurationError
 from quorate.logs import enable_loggers
 from quorate.worker.loading import flask_context
 from quorate.worker.loading.lazy_imports import resolve_lazy_imports

@@ -13,7 +13,7 @@ import textwrap
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any
 
-from quorate.cluster.errors import ConfigurationError
+from quorate.base.errors import ConfigurationError
 from quorate.worker.handler import Handler, new_handlers
 from quorate.worker.loading.handlers import handlers_among, objects_of, queue_of
 from quorate.worker.loading.imports import of_application, values_in

@@ -22,10 +22,10 @@ from typing import Any, cast
 
 import msgpack
 
+from quorate.base.system.sockets import inherited_socket
 from quorate.client.current_run import current_run
 from quorate.client.defaults import adopt_parent_cluster
 from quorate.client.middleware import Middleware, entered
-from quorate.cluster.system.sockets import inherited_socket
 from quorate.conversion.scrubbing import OWN, RunSecrets, remember, run_secrets
 from quorate.conversion.values import simplified
 from quorate.logs import configure_logging

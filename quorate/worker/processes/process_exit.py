@@ -22,8 +22,8 @@ import sys
 import threading
 from collections.abc import Callable
 
-from quorate.cluster.system.descendants import kill, kill_children, suspend_descendants
-from quorate.cluster.system.signals import cancel_alarm, set_alarm
+from quorate.base.system.descendants import kill, kill_children, suspend_descendants
+from quorate.base.system.signals import cancel_alarm, set_alarm
 from quorate.worker.session import watch_board
 
 THREADS_SECONDS = 3.0  # How long a worker that has ended waits for its handlers' threads.

@@ -18,13 +18,13 @@ from typing import Any, Self, TypedDict
 
 import msgpack
 
+from quorate.base.errors import ConfigurationError
+from quorate.base.system.children import Process, start_python
+from quorate.base.system.descendants import kill, kill_with_descendants, suspend_descendants
+from quorate.base.system.process_status import resident_bytes
+from quorate.base.system.signals import name_of
+from quorate.base.system.sockets import socket_pair
 from quorate.client.defaults import variables_for_child
-from quorate.cluster.errors import ConfigurationError
-from quorate.cluster.system.children import Process, start_python
-from quorate.cluster.system.descendants import kill, kill_with_descendants, suspend_descendants
-from quorate.cluster.system.process_status import resident_bytes
-from quorate.cluster.system.signals import name_of
-from quorate.cluster.system.sockets import socket_pair
 from quorate.conversion.scrubbing import OWN
 from quorate.runtime.child_process import PARENT_VARIABLE
 from quorate.tracing.active import carried

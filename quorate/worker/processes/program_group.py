@@ -12,10 +12,10 @@ import subprocess
 from collections.abc import Mapping, Sequence
 from typing import Self
 
-from quorate.cluster.system.children import Process, start_program
-from quorate.cluster.system.clocks import monotonic_seconds
-from quorate.cluster.system.descendants import descendants_of, kill, suspend_descendants, terminate
-from quorate.cluster.system.process_status import status_of
+from quorate.base.system.children import Process, start_program
+from quorate.base.system.clocks import monotonic_seconds
+from quorate.base.system.descendants import descendants_of, kill, suspend_descendants, terminate
+from quorate.base.system.process_status import status_of
 from quorate.worker.outcomes import is_stopped
 from quorate.worker.session import watch_board
 

@@ -14,9 +14,9 @@ import threading
 from collections.abc import Callable, Iterator
 from typing import Self
 
+from quorate.base.system.children import has_input
+from quorate.base.system.clocks import monotonic_seconds
 from quorate.cluster.constants import LARGE_BYTES_MAX
-from quorate.cluster.system.children import has_input
-from quorate.cluster.system.clocks import monotonic_seconds
 from quorate.conversion.scrubbing import scrubbed
 from quorate.worker.context import Context
 

@@ -13,11 +13,11 @@ from collections.abc import Container, Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
+from quorate.base.errors import ConfigurationError
+from quorate.base.system import shells, signals
+from quorate.base.system.files import memory_file
+from quorate.base.system.support import IS_POSIX
 from quorate.client.defaults import URL_VARIABLE
-from quorate.cluster.errors import ConfigurationError
-from quorate.cluster.system import shells, signals
-from quorate.cluster.system.files import memory_file
-from quorate.cluster.system.support import IS_POSIX
 from quorate.conversion.encryption.child_data import is_sealed
 from quorate.protocol.validation.field_types import Invalid, format_value
 from quorate.protocol.validation.task_options import check_type

@@ -13,9 +13,9 @@ import signal
 import sys
 from collections.abc import Iterable
 
-from quorate.cluster.system import signals
-from quorate.cluster.system.children import Process, start_python
-from quorate.cluster.system.descendants import kill_with_descendants
+from quorate.base.system import signals
+from quorate.base.system.children import Process, start_python
+from quorate.base.system.descendants import kill_with_descendants
 from quorate.runtime.child_process import PARENT_VARIABLE, hold_on_to_parent
 from quorate.runtime.event_loop import unless_set
 from quorate.runtime.signals import forward_user_signals, stop_signals

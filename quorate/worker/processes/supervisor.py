@@ -12,9 +12,9 @@ import os
 import signal
 from functools import cache
 
-from quorate.cluster.system.descendants import kill, suspend_descendants
-from quorate.cluster.system.process_status import children_by_parent, has_parent
-from quorate.cluster.system.processes import reap
+from quorate.base.system.descendants import kill, suspend_descendants
+from quorate.base.system.process_status import children_by_parent, has_parent
+from quorate.base.system.processes import reap
 from quorate.runtime import systemd
 from quorate.runtime.child_process import Child, announce, hold_on_to_parent
 from quorate.runtime.event_loop import unless_set

@@ -11,12 +11,12 @@ import os
 import signal
 from pathlib import Path
 
-from quorate.cluster.errors import ConfigurationError
-from quorate.cluster.system.descendants import descendants_of
-from quorate.cluster.system.files import memory_file
-from quorate.cluster.system.processes import end_descendants_at_exit
-from quorate.cluster.system.signals import handle_last, keep_from_forks
-from quorate.cluster.system.volumes import describe_error
+from quorate.base.errors import ConfigurationError
+from quorate.base.system.descendants import descendants_of
+from quorate.base.system.files import memory_file
+from quorate.base.system.processes import end_descendants_at_exit
+from quorate.base.system.signals import handle_last, keep_from_forks
+from quorate.base.system.volumes import describe_error
 from quorate.logs import wants_json
 from quorate.runtime.terminal import escaped
 from quorate.worker.processes.process_exit import kill_descendants

@@ -16,9 +16,9 @@ import gc
 import traceback
 import weakref
 
-from quorate.cluster.system.allocator import release_free_pages
-from quorate.cluster.system.clocks import monotonic_seconds
-from quorate.cluster.system.own_memory import MemoryGrowth
+from quorate.base.system.allocator import release_free_pages
+from quorate.base.system.clocks import monotonic_seconds
+from quorate.base.system.own_memory import MemoryGrowth
 from quorate.worker.runs.run_logs import after_pending_records
 
 GROWTH_BYTES_MAX = 32_000_000  # More growth since the last collection starts the next at once.

@@ -15,8 +15,8 @@ import threading
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any, Self
 
+from quorate.base.errors import ResourceFailed
 from quorate.client.portal import Portal
-from quorate.cluster.errors import ResourceFailed
 from quorate.worker.exceptions import frames_of_handler, message_of
 from quorate.worker.resources import Deferred, OffersResource, Resource, offers_resource
 

@@ -14,6 +14,7 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from functools import partial
 from typing import Any, Protocol
 
+from quorate.base.errors import QuorateError
 from quorate.client.connection import Connection, Reply, Unreachable
 from quorate.client.credentials import Credentials
 from quorate.client.known_cluster import known_cluster
@@ -27,7 +28,6 @@ from quorate.client.leader_search import (
 )
 from quorate.client.rotation import Rotation
 from quorate.client.urls import without_password
-from quorate.cluster.errors import QuorateError
 from quorate.logs import Rarely
 from quorate.protocol.wire.frames import EXPIRING, PushFrame
 from quorate.worker.session.actions import Ask, Object, OnReply

@@ -22,14 +22,14 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any, Protocol, Self
 
+from quorate.base.system.children import popen_options
+from quorate.base.system.files import handle_of
+from quorate.base.system.loops import keep_reading
+from quorate.base.system.sockets import socket_pair
 from quorate.client.credentials import Credentials
 from quorate.client.known_cluster import known_cluster
 from quorate.client.rotation import Rotation
 from quorate.client.urls import without_password
-from quorate.cluster.system.children import popen_options
-from quorate.cluster.system.files import handle_of
-from quorate.cluster.system.loops import keep_reading
-from quorate.cluster.system.sockets import socket_pair
 from quorate.logs import Rarely
 from quorate.runtime.threads import real_popen
 from quorate.worker.session import heartbeat_process, watch_board

@@ -38,7 +38,7 @@ _TLS_FILES = ("ca_file", "client_cert", "client_key")
 _last_good: dict[tuple[str | None, ...], ssl.SSLContext] = {}  # By the names of their files.
 TOKEN_FORMAT: Final = "Q"  # noqa: S105 - How the shared memory stores a lease token; 0 means none.
 _BEATS_PER_LEASE = 3
-_PACKAGES = ("quorate", "quorate.cluster", "quorate.worker")
+_PACKAGES = ("quorate", "quorate.base", "quorate.worker")
 _CLUSTER_ID = "Quorate-Cluster-Id"
 _CHUNK_BYTES = 64 * 1024
 _ACCEPTED = 200
@@ -53,7 +53,7 @@ class HeartbeatLoop:
 
     def __init__(self, link: socket.socket, leases: mmap.mmap, *, worker_pid: int | None) -> None:
         """Prepare for a worker. *worker_pid* is None if this runs on a thread of the worker."""
-        from quorate.cluster.system import process_status  # noqa: PLC0415 - See `main`.
+        from quorate.base.system import process_status  # noqa: PLC0415 - See `main`.
 
         self._link = link
         self._tokens = memoryview(leases).cast(TOKEN_FORMAT)
@@ -380,7 +380,7 @@ def main(root: str, watch: str, link: str, leases: str, worker_pid: str) -> None
     for name in _PACKAGES:  # Their `__init__.py` must not run, because it may need libraries.
         package = sys.modules[name] = ModuleType(name)
         package.__path__ = [os.sep.join((root, *name.split(".")[1:]))]  # noqa: PTH118 - A string.
-    from quorate.cluster.system import files, sockets  # noqa: PLC0415 - See above.
+    from quorate.base.system import files, sockets  # noqa: PLC0415 - See above.
 
     loop = HeartbeatLoop(
         sockets.inherited_socket(int(link)),

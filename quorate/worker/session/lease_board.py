@@ -5,9 +5,9 @@ from __future__ import annotations
 import mmap
 import os
 
+from quorate.base.system.files import memory_file
 from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.records.items import RIDERS_MAX
-from quorate.cluster.system.files import memory_file
 from quorate.worker.session.heartbeat_process import TOKEN_FORMAT
 
 # There can be more leases than slots, because the next task may arrive before the cluster has

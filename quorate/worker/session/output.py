@@ -17,11 +17,11 @@ from collections.abc import Coroutine, Mapping
 from http import HTTPStatus
 from typing import Any, NamedTuple
 
+from quorate.base.errors import NotCommitted, OutcomeUnknown
 from quorate.client.credentials import Credentials
 from quorate.client.errors import LeaseLost, RequestRefused, TaskUnknown
 from quorate.client.failover import PATIENCE_SECONDS, Caller
 from quorate.client.rotation import Rotation
-from quorate.cluster.errors import NotCommitted, OutcomeUnknown
 from quorate.cluster.state_machine.output.commands import (
     BATCH_VALUES_MAX,
     LOGS_BYTES_MAX,

@@ -12,10 +12,10 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
+from quorate.base.system.clocks import uptime_seconds
 from quorate.client.credentials import Credentials
 from quorate.client.errors import refusal
 from quorate.cluster.constants import ASYNC_SLOTS
-from quorate.cluster.system.clocks import uptime_seconds
 from quorate.protocol.wire.frames import PushFrame
 from quorate.runtime.child_process import announce
 from quorate.worker.outcomes import Outcome

@@ -1,6 +1,6 @@
 """The *board*: shared memory in which a worker command publishes its state for `watchdog.py`.
 
-The heartbeat process imports it, so it needs only the standard library and `cluster/system`.
+The heartbeat process imports it, so it needs only the standard library and `quorate/base/system`.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import struct
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
-from quorate.cluster.system.clocks import monotonic_seconds
+from quorate.base.system.clocks import monotonic_seconds
 
 TICK_SECONDS = 0.5
 _ROWS_MAX = 2_048  # Django's command may run two workers, each with up to 1,000 slots.

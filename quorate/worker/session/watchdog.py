@@ -17,10 +17,10 @@ from collections.abc import Collection
 from datetime import UTC, datetime
 from typing import Protocol
 
-from quorate.cluster.system.clocks import monotonic_seconds
-from quorate.cluster.system.descendants import kill, suspend_descendants
-from quorate.cluster.system.files import lock, write_unless_full
-from quorate.cluster.system.process_status import has_parent, is_suspended
+from quorate.base.system.clocks import monotonic_seconds
+from quorate.base.system.descendants import kill, suspend_descendants
+from quorate.base.system.files import lock, write_unless_full
+from quorate.base.system.process_status import has_parent, is_suspended
 from quorate.worker.session.watch_board import TICK_SECONDS, TimedRun, WatchBoard
 
 SILENT_SECONDS_MIN = 3 * TICK_SECONDS  # A lease may be shorter than a tick.

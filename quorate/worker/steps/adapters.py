@@ -17,7 +17,7 @@ from contextlib import AbstractContextManager, contextmanager
 from functools import cached_property
 from typing import Any, NoReturn
 
-from quorate.cluster.errors import EncryptionError
+from quorate.base.errors import EncryptionError
 from quorate.cluster.state_machine import step_values
 from quorate.cluster.state_machine.step_values import (
     BEGUN_PREFIX,

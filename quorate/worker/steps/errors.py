@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from quorate.cluster.errors import QuorateError
+from quorate.base.errors import QuorateError
 from quorate.cluster.frozen_texts import StepFailure
 
 INVALID_PREFIX = "invalid:"  # Of the failed step that stands for an `InvalidSignal`.

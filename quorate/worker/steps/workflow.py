@@ -13,13 +13,13 @@ from functools import cached_property
 from types import FunctionType, MethodType
 from typing import TYPE_CHECKING, Any, NoReturn, Protocol, TypeVar
 
+from quorate.base.errors import EncryptionError
 from quorate.client.before_submit import prepared
 from quorate.client.current_run import Effect
 from quorate.client.declarations import with_limits
 from quorate.client.long_fields import check_options
 from quorate.client.submissions import Submission, Submittable, check_data, requested
 from quorate.cluster.constants import LARGE_BYTES_MAX
-from quorate.cluster.errors import EncryptionError
 from quorate.cluster.state_machine.step_values import (
     AFTER_EXCEPTION,
     AFTER_FAILURE,

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from quorate.base.system.process_status import is_suspended
 from quorate.chaos.lab.undo_journal import (
     STATE_VARIABLE,
     Identity,
@@ -24,7 +25,6 @@ from quorate.chaos.lab.undo_journal import (
 )
 from quorate.chaos.targets import local
 from quorate.chaos.targets.local import SCRATCH
-from quorate.cluster.system.process_status import is_suspended
 from tests.conftest import CommandLine
 from tests.waiting import until
 

@@ -13,6 +13,7 @@ from dataclasses import replace
 from itertools import combinations
 from typing import Any
 
+from quorate.base.errors import NotCommitted
 from quorate.chaos.simulation.clients.clients import tag_of
 from quorate.chaos.simulation.faults.fault import Argument, Fault
 from quorate.chaos.simulation.hosts.clock import World
@@ -20,7 +21,6 @@ from quorate.chaos.simulation.hosts.cluster import Cluster
 from quorate.chaos.simulation.hosts.node import SimulatedNode
 from quorate.chaos.simulation.plan import draw
 from quorate.cluster import codec
-from quorate.cluster.errors import NotCommitted
 from quorate.cluster.raft.engine import Engine
 from quorate.cluster.raft.membership import Configuration
 from quorate.cluster.replica import Replica

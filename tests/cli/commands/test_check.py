@@ -11,7 +11,7 @@ from types import SimpleNamespace
 import pytest
 
 from quorate import BlockingClient, task
-from quorate.cluster.errors import ConfigurationError
+from quorate.base.errors import ConfigurationError
 from quorate.gateway.access.tokens import digest_of, format_token, new_token, token_of
 from quorate.testing import MemoryCluster, assert_replays
 from tests.cli.checking.checks import SOURCE, edited, loaded

@@ -11,10 +11,10 @@ import trustme
 from pyrage import x25519
 
 from quorate import BlockingClient
+from quorate.base.errors import ConfigurationError
 from quorate.chaos.exercises.runs import NO_FAULT
 from quorate.cli.checking.exports import read_export
 from quorate.client.credentials import Credentials
-from quorate.cluster.errors import ConfigurationError
 from quorate.node.backup_storage.age import read_identities
 
 FORMS = {

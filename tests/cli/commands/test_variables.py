@@ -10,10 +10,10 @@ import click
 import pytest
 
 from quorate import BlockingClient, task
+from quorate.base.errors import ConfigurationError
 from quorate.cli.commands.options import DIRECTORY
 from quorate.cli.commands.variables import KNOWN, warn_of_misspelt
 from quorate.client.credentials import Credentials
-from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.access.tokens import digest_of, format_token, new_token, token_of
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.node.backup_storage import places

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import trustme
 
-from quorate.cluster.errors import QuorateError
+from quorate.base.errors import QuorateError
 from quorate.cluster.state_machine.new_task import NewTask, Policy
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Submit

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from quorate import Client
+from quorate.base.compiled import NOTICE
 from quorate.cli.up.demo import count_kept_results
 from quorate.cli.up.narration import JsonNarrator
 from quorate.cli.up.running import Reporter
-from quorate.cluster.compiled import NOTICE
 from quorate.testing.cluster import MemoryCluster
 from quorate.worker.context import Context
 from quorate.worker.tasks import task

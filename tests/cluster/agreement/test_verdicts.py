@@ -5,8 +5,8 @@ from __future__ import annotations
 import msgpack
 import pytest
 
+from quorate.base.errors import WireError
 from quorate.cluster.agreement.verdicts import RUNNING, WHOLE, Report, Verdict, parse_report
-from quorate.cluster.errors import WireError
 
 
 def verdict(*rows, members="abc", kind=RUNNING):

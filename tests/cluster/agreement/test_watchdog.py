@@ -8,15 +8,15 @@ from contextlib import ExitStack
 
 import pytest
 
-from quorate.chaos.simulation.bugs.patching import replace_entry
-from quorate.cluster.agreement import watchdog
-from quorate.cluster.errors import (
+from quorate.base.errors import (
     EntryRaised,
     NoQuorum,
     NotCaughtUp,
     OutcomeUnknown,
     StorageError,
 )
+from quorate.chaos.simulation.bugs.patching import replace_entry
+from quorate.cluster.agreement import watchdog
 from quorate.cluster.replication.status import Role
 from quorate.cluster.results import Consistency
 from quorate.cluster.snapshots import file

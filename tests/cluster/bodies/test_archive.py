@@ -4,9 +4,9 @@ import io
 
 import pytest
 
+from quorate.base.errors import BodyUnavailable
 from quorate.cli.commands.resubmit import _tasks_of
 from quorate.cluster import codec
-from quorate.cluster.errors import BodyUnavailable
 from quorate.cluster.replication import archive_lookups
 from quorate.cluster.snapshots import file
 from quorate.cluster.snapshots.offline import read_directory

@@ -6,8 +6,8 @@ import random
 
 import pytest
 
+from quorate.base.errors import BackupIncomplete, BodyUnavailable
 from quorate.cluster import crash_points
-from quorate.cluster.errors import BackupIncomplete, BodyUnavailable
 from quorate.cluster.snapshots.copies import save
 from quorate.cluster.snapshots.offline import read_directory
 from quorate.cluster.snapshots.restore import read_backup, restore

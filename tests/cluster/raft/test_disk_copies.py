@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from quorate.cluster.errors import WireError
+from quorate.base.errors import WireError
 from quorate.cluster.raft import disk_records
 from quorate.cluster.raft.disk_copies import SKIPPED_TERMS
 from quorate.cluster.raft.disk_records import (

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from quorate.cluster.errors import StorageError
+from quorate.base.errors import StorageError
 from quorate.cluster.raft import driver, log_replication
 from quorate.cluster.transport import wire
 

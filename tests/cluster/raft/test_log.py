@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.cluster.errors import EntriesGone, StorageDamaged, StorageError
+from quorate.base.errors import EntriesGone, StorageDamaged, StorageError
 from quorate.cluster.raft.log import REGULAR, Log
 from quorate.cluster.raft.membership import CONFIGURATION
 from quorate.cluster.raft.storage import Directory

@@ -8,9 +8,9 @@ import os
 
 import pytest
 
-from quorate.cluster.errors import StorageError
+from quorate.base.errors import StorageError
+from quorate.base.system import fork
 from quorate.cluster.snapshots.fork import UNPACED_SECONDS, Pace
-from quorate.cluster.system import fork
 
 
 async def test_a_failed_write_is_reported_with_its_reason() -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.cluster.errors import EventsLost, StorageDamaged, StorageError, UnsupportedVersion
+from quorate.base.errors import EventsLost, StorageDamaged, StorageError, UnsupportedVersion
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import Consistency
 from quorate.cluster.snapshots import copies, file

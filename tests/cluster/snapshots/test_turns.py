@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from quorate.cluster.errors import StorageError, WireError
+from quorate.base.errors import StorageError, WireError
 from quorate.cluster.host import Frames, RealHost
 from quorate.cluster.raft.storage import Storage
 from quorate.cluster.state_machine.tasks.queries import GetCounts

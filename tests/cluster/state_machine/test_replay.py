@@ -15,7 +15,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import rule
 
-from quorate.cluster import compiled
+from quorate.base import compiled
 from quorate.cluster.constants import EVENT_KINDS
 from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.handlers import COMMANDS

@@ -8,7 +8,7 @@ import random
 
 import pytest
 
-from quorate.cluster.errors import WireError
+from quorate.base.errors import WireError
 from quorate.cluster.transport.pacing import WINDOW_BYTES_MIN, Pacer
 from quorate.cluster.transport.wire import OVERSIZED_BYTES_MAX, Channel, FrameReader, pack_frame
 

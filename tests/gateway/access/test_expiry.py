@@ -5,11 +5,11 @@ import re
 
 import pytest
 
+from quorate.base.errors import ConfigurationError
 from quorate.client.client import Client
 from quorate.client.connection import Connection
 from quorate.client.credentials import Credentials
 from quorate.client.errors import Unauthorized
-from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.access import authenticator, tokens
 from quorate.gateway.proxy.proxy import create_proxy
 from quorate.gateway.server.listener import serve

@@ -11,9 +11,9 @@ from urllib.parse import urlencode
 import pytest
 import pytest_asyncio
 
+from quorate.base.errors import ConfigurationError
 from quorate.client.connection import Connection
 from quorate.client.credentials import Credentials
-from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.gateway.access import tokens

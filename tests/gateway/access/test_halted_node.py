@@ -5,9 +5,9 @@ from contextlib import ExitStack
 
 import pytest
 
+from quorate.base.errors import QuorateError
 from quorate.chaos.simulation.bugs.patching import replace_entry
 from quorate.client.client import Client
-from quorate.cluster.errors import QuorateError
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.scheduling.commands import PauseQueue
 from quorate.gateway.resources.catalogue import ROUTES

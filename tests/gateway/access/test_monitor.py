@@ -9,12 +9,12 @@ import jsonschema_rs
 import pytest
 import pytest_asyncio
 
+from quorate.base.errors import ConfigurationError
 from quorate.cli.checking.saved_tasks import read_task
 from quorate.client.client import Client
 from quorate.client.connection import Connection
 from quorate.client.credentials import Credentials
 from quorate.client.errors import RequestRefused
-from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.access.redaction import redactor
 from quorate.gateway.resources.catalogue import CALLS
 from tests.gateway.access.conftest import bearer

@@ -8,8 +8,8 @@ import pytest_asyncio
 import trustme
 from joserfc.jwk import ECKey
 
+from quorate.base.errors import NoQuorum
 from quorate.client.client import Client
-from quorate.cluster.errors import NoQuorum
 from quorate.gateway.proxy.proxy import create_proxy
 from quorate.gateway.server.listener import serve
 from tests.gateway.access import trusting_node

@@ -8,9 +8,9 @@ import time
 import pytest
 from joserfc.jwk import RSAKey
 
+from quorate.base.errors import ConfigurationError
 from quorate.client.client import Client
 from quorate.client.errors import Unauthorized
-from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.access import providers, tokens
 from quorate.gateway.proxy.proxy import create_proxy
 from quorate.gateway.server.listener import serve

@@ -16,9 +16,9 @@ import pytest_asyncio
 import trustme
 from aiohttp import web
 
+from quorate.base.errors import ConfigurationError, NoQuorum
 from quorate.client.client import Client
 from quorate.client.credentials import Credentials
-from quorate.cluster.errors import ConfigurationError, NoQuorum
 from quorate.cluster.replica import Replica
 from quorate.gateway.access.tls import ServerTls, TlsFiles
 from quorate.gateway.app import create_app, open_app

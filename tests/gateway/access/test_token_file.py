@@ -6,8 +6,8 @@ import time
 import pytest
 
 from quorate import Client, Context, Worker, WorkerSettings, configure, task
+from quorate.base.errors import ConfigurationError
 from quorate.client.credentials import Credentials
-from quorate.cluster.errors import ConfigurationError
 from quorate.gateway import websocket
 from quorate.testing.cluster import MemoryCluster
 from tests.gateway.access.issuer import Issuer

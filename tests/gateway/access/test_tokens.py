@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.cluster.errors import ConfigurationError
+from quorate.base.errors import ConfigurationError
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.grants import Grant
 from quorate.gateway.access.roles import Role

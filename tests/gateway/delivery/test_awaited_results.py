@@ -6,7 +6,7 @@ from contextlib import AsyncExitStack
 import pytest
 
 from quorate import Client, Context, task
-from quorate.cluster.errors import StorageError
+from quorate.base.errors import StorageError
 from quorate.cluster.replication import lingering
 from quorate.cluster.state_machine.model import TaskStatus
 from tests.served_nodes import ServedNodes

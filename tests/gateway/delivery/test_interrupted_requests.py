@@ -9,8 +9,8 @@ from contextlib import asynccontextmanager
 import aiohttp
 import pytest
 
+from quorate.base.errors import NoQuorum, OutcomeUnknown
 from quorate.client.connection import Connection
-from quorate.cluster.errors import NoQuorum, OutcomeUnknown
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.new_task import NewTask, TypeOptions
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION

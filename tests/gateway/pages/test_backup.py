@@ -13,10 +13,10 @@ import aiohttp
 import pytest
 from aiohttp import web
 
+from quorate.base.errors import NoQuorum, StorageError
 from quorate.client import backup
 from quorate.client.client import Client
 from quorate.client.errors import RequestRefused
-from quorate.cluster.errors import NoQuorum, StorageError
 from quorate.cluster.snapshots.restore import read_backup
 from quorate.cluster.state_machine.flow_control.queries import GetLimit
 from quorate.cluster.state_machine.output.queries import GetOutput

@@ -14,9 +14,9 @@ import aiohttp
 import pytest
 from aiohttp import web
 
+from quorate.base.errors import NoQuorum
 from quorate.client.errors import EventsGone, InvalidRequest, RequestRefused
 from quorate.client.events import Block, Blocks, EventSource
-from quorate.cluster.errors import NoQuorum
 from quorate.cluster.replica import Replica
 from quorate.cluster.replication.event_stream import Watch
 from quorate.cluster.state_machine import event_history

@@ -5,9 +5,9 @@ import asyncio
 import pytest
 import pytest_asyncio
 
+from quorate.base.errors import NoQuorum
 from quorate.client.client import Client
 from quorate.client.errors import RequestRefused
-from quorate.cluster.errors import NoQuorum
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.protocol.wire.ids import new_id

@@ -6,8 +6,7 @@ import json
 
 import pytest
 
-from quorate.client.errors import InvalidRequest, RequestRefused, refusal
-from quorate.cluster.errors import (
+from quorate.base.errors import (
     NoQuorum,
     NotCaughtUp,
     NotCommitted,
@@ -16,6 +15,7 @@ from quorate.cluster.errors import (
     QuorateError,
     StorageDamaged,
 )
+from quorate.client.errors import InvalidRequest, RequestRefused, refusal
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.gateway.schema import problems
 from quorate.gateway.schema.problems import FieldError, Problem

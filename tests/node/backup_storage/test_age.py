@@ -12,7 +12,7 @@ import pytest
 
 from benchmarks.s3_server import program
 from quorate import BlockingClient
-from quorate.cluster.errors import StorageDamaged, StorageError
+from quorate.base.errors import StorageDamaged, StorageError
 from quorate.cluster.snapshots import copies, targets
 from quorate.cluster.snapshots.file import frames
 from quorate.cluster.snapshots.offline import read_directory

@@ -12,8 +12,8 @@ import pytest
 
 from benchmarks.s3_server import BUCKET, PORTS, SECRET_KEY, S3Server, program, variables_for
 from quorate import BlockingClient
+from quorate.base.errors import BackupDiscarded, BackupIncomplete, StorageDamaged, StorageError
 from quorate.cluster.body_frames import pack_owed
-from quorate.cluster.errors import BackupDiscarded, BackupIncomplete, StorageDamaged, StorageError
 from quorate.cluster.snapshots import copies
 from quorate.cluster.snapshots.file import frames
 from quorate.node.backup_storage import s3

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from benchmarks.s3_server import BUCKET, PORTS, MinioServer, S3Server, program, variables_for
-from quorate.cluster.errors import StorageError
+from quorate.base.errors import StorageError
 from quorate.node.backup_storage import s3
 from quorate.protocol.wire.ids import new_id
 from tests.node.backup_storage.faulty_proxy import POINTS, WAYS, FaultyProxy

@@ -6,7 +6,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 import pytest
 
 from benchmarks.s3_server import variables_for
-from quorate.cluster.errors import StorageError
+from quorate.base.errors import StorageError
 from quorate.node.backup_storage import s3
 from tests.ports import HOST
 

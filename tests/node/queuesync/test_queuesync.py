@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from quorate.cluster.errors import ConfigurationError
+from quorate.base.errors import ConfigurationError
 from quorate.node.queuesync import CoordinatorUnreachable, QueryFailed, frames
 from quorate.node.queuesync import coordinator as coordinating
 from quorate.node.queuesync.frames import Frame, FrameKind

@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from quorate import BlockingClient
-from quorate.cluster.errors import ConfigurationError
+from quorate.base.errors import ConfigurationError
 from quorate.worker.loading.handlers import load_handlers, surroundings_in
 from tests.worker.loading.programs import write_program
 

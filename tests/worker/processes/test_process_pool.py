@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 
 from quorate import Client
-from quorate.cluster.errors import ConfigurationError
-from quorate.cluster.system.process_status import status_of
+from quorate.base.errors import ConfigurationError
+from quorate.base.system.process_status import status_of
 from quorate.worker.context import Context, GiveUp, NotStarted
 from quorate.worker.outcomes import ProcessFailedError
 from quorate.worker.processes.process_pool import Processes

@@ -5,8 +5,8 @@ import os
 import pytest
 
 from quorate import Client, Worker, WorkerSettings
-from quorate.cluster.errors import ResourceFailed
-from quorate.cluster.system.process_status import status_of
+from quorate.base.errors import ResourceFailed
+from quorate.base.system.process_status import status_of
 from quorate.worker.resources import Resource
 from tests.worker.model_handlers import download, model, monitor, predict
 from tests.worker.surrounded_handlers import note

@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 
 from quorate import Client, Context, RequestRefused, Submission, TaskFailed, task
-from quorate.cluster.errors import ConfigurationError
-from quorate.cluster.system import shells
+from quorate.base.errors import ConfigurationError
+from quorate.base.system import shells
 from quorate.worker.processes.programs import programs_of
 from tests.conftest import CommandLine
 from tests.processes import children_of, is_running

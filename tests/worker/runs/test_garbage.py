@@ -11,7 +11,7 @@ import weakref
 import pytest
 
 from quorate import middleware, task
-from quorate.cluster.system.own_memory import MemoryGrowth
+from quorate.base.system.own_memory import MemoryGrowth
 from quorate.worker.runs import failed_runs, garbage
 from quorate.worker.runs.run_logs import LOGGER_HANDLE, log_thread
 from tests.waiting import until

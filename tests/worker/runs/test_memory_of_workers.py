@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from quorate import BlockingClient
-from quorate.cluster.system.process_status import resident_bytes
+from quorate.base.system.process_status import resident_bytes
 from tests.waiting import until
 from tests.worker import hoarding_handlers
 

@@ -16,8 +16,8 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from quorate import BlockingClient
+from quorate.base.errors import Overloaded
 from quorate.client.client import Client
-from quorate.cluster.errors import Overloaded
 from quorate.cluster.replication.admission import Backlog
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS
 from quorate.cluster.settings import ReplicaSettings

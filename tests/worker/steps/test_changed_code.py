@@ -8,7 +8,7 @@ from urllib.request import urlopen
 import pytest
 
 from quorate import BlockingClient, Context, GiveUp, StepFailed, task
-from quorate.cluster.errors import ConfigurationError
+from quorate.base.errors import ConfigurationError
 from quorate.worker.loading.handlers import by_type
 from tests.shared_list import SharedList
 from tests.worker.steps.flows import double, renamed_in_process

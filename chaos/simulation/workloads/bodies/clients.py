@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 
+from quorate.base.errors import QuorateError, StorageError
 from quorate.chaos.simulation.clients.caller import ConnectionBroken, NotServed
 from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.history import RequestKind
 from quorate.chaos.simulation.hosts.node import SimulatedNode
-from quorate.cluster.errors import QuorateError, StorageError
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Submit

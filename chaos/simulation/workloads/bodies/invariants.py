@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 import msgpack
 
+from quorate.base.errors import StorageDamaged, StorageError
 from quorate.chaos.simulation.history import Attempt
 from quorate.chaos.simulation.hosts.disk import PACK, Disk, File
 from quorate.chaos.simulation.hosts.node import SimulatedNode
@@ -22,7 +23,6 @@ from quorate.chaos.simulation.invariants.raft import Judge
 from quorate.chaos.simulation.plan import Plan
 from quorate.cluster import body_frames, codec
 from quorate.cluster.bodies import store
-from quorate.cluster.errors import StorageDamaged, StorageError
 from quorate.cluster.snapshots.file import FrameDamaged, FrameReader
 from quorate.cluster.state_machine import packing
 from quorate.cluster.state_machine.archive import rows

@@ -11,11 +11,11 @@ from contextlib import suppress
 from itertools import count
 from typing import Any, cast
 
+from quorate.base.errors import OutcomeUnknown
 from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.history import Attempt, Outcome
 from quorate.cli.declaring import Declarer
 from quorate.client.failover import Object
-from quorate.cluster.errors import OutcomeUnknown
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.owners.disowning import Disown, Kind

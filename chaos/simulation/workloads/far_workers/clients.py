@@ -11,10 +11,10 @@ from contextlib import suppress
 from functools import partial
 from itertools import count
 
+from quorate.base.errors import QuorateError
 from quorate.chaos.simulation.clients.caller import ConnectionBroken, NotServed
 from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.hosts.node import SimulatedNode
-from quorate.cluster.errors import QuorateError
 from quorate.cluster.replica import Replica
 from quorate.cluster.replication.sequencer import HEARTBEATS_PER_LEASE
 from quorate.cluster.state_machine.new_task import NewTask

@@ -11,14 +11,14 @@ from functools import partial
 from itertools import count, permutations
 from typing import TYPE_CHECKING, Any
 
+from quorate.base.errors import ClusterReplaced, QuorateError
+from quorate.base.lineage import successor_id
 from quorate.chaos.simulation.clients.caller import Caller, ConnectionBroken, NotServed
 from quorate.chaos.simulation.hosts.clock import World, seeded_rng
 from quorate.chaos.simulation.hosts.disk import Disk, SimulatedStorage
 from quorate.chaos.simulation.hosts.network import Link, Network
 from quorate.chaos.simulation.hosts.node import RAFT_PORT, NodeHost, SimulatedNode
 from quorate.client.known_cluster import KnownCluster, OtherCluster
-from quorate.cluster.errors import ClusterReplaced, QuorateError
-from quorate.cluster.lineage import successor_id
 from quorate.cluster.replica import Replica
 from quorate.cluster.snapshots.offline import read_files
 from quorate.cluster.snapshots.restore import restore_to

@@ -9,10 +9,10 @@ from typing import Any
 
 from django.core.management.base import BaseCommand, CommandError
 
+from quorate.base.errors import QuorateError
 from quorate.cli.applying import ApplyOptions
 from quorate.cli.commands.apply import apply_and_print
 from quorate.client.client import Client
-from quorate.cluster.errors import QuorateError
 from quorate.django.backend import QuorateBackend
 from quorate.django.handlers import project_objects
 from quorate.django.management.backends import add_backend_option, backend_of

@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Iterable
 from typing import Any
 
-from quorate.cluster.errors import EncryptionError
+from quorate.base.errors import EncryptionError
 from quorate.cluster.state_machine.step_values import AFTER_FAILURE, CANCEL, STEPS_MAX, base_of
 from quorate.conversion.results import ResultType
 from quorate.conversion.scrubbing import NO_RUN

@@ -7,8 +7,8 @@ from enum import Enum
 from functools import partial
 from typing import Any
 
+from quorate.base.errors import EncryptionError
 from quorate.cluster.constants import LARGE_BYTES_MAX
-from quorate.cluster.errors import EncryptionError
 from quorate.conversion import step_results
 from quorate.conversion.annotations import Misfit
 from quorate.conversion.classes import Unsavable, differs

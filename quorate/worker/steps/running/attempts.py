@@ -14,9 +14,9 @@ from functools import partial
 from threading import Thread
 from typing import TYPE_CHECKING, Any, cast
 
+from quorate.base.system.clocks import monotonic_seconds
 from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
 from quorate.cluster.state_machine.step_values import base_of
-from quorate.cluster.system.clocks import monotonic_seconds
 from quorate.worker.context import GiveUp
 from quorate.worker.exceptions import log_failure
 from quorate.worker.outcomes import (

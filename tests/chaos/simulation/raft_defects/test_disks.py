@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.cluster.errors import OutcomeUnknown
+from quorate.base.errors import OutcomeUnknown
 from tests.chaos.simulation.stage import engine
 
 

@@ -2,9 +2,9 @@
 
 import pytest
 
+from quorate.base.errors import OutcomeUnknown
 from quorate.chaos.simulation.hosts.clock import READ_SECONDS
 from quorate.chaos.simulation.hosts.node import SimulatedNode
-from quorate.cluster.errors import OutcomeUnknown
 from quorate.cluster.raft.interfaces import Timing
 from tests.chaos.simulation.stage import Stage, engine
 

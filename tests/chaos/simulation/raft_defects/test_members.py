@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.cluster.errors import ChangeRefused, NotCommitted, OutcomeUnknown
+from quorate.base.errors import ChangeRefused, NotCommitted, OutcomeUnknown
 from quorate.cluster.replica import Replica
 from tests.chaos.simulation.stage import engine
 

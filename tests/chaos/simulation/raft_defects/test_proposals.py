@@ -5,7 +5,7 @@ import asyncio
 import msgpack
 import pytest
 
-from quorate.cluster.errors import NoQuorum, NotCommitted, OutcomeUnknown
+from quorate.base.errors import NoQuorum, NotCommitted, OutcomeUnknown
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.handlers import COMMANDS

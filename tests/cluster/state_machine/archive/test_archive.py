@@ -4,8 +4,9 @@ from dataclasses import fields
 
 import pytest
 
-from quorate.cluster import codec, compiled
-from quorate.cluster.errors import BodyUnavailable
+from quorate.base import compiled
+from quorate.base.errors import BodyUnavailable
+from quorate.cluster import codec
 from quorate.cluster.replication.body_reads import BodyReads
 from quorate.cluster.state_machine.archive import block_filter, blocks, rows
 from quorate.cluster.state_machine.archive.index import POSTING_BYTES, blocks_in

@@ -142,7 +142,7 @@ if sys.platform != "win32":
 else:
     import msvcrt
 
-    from quorate.cluster.system import windows
+    from quorate.base.system import windows
 
     USER_SIGNALS: tuple[signal.Signals, ...] = ()
     _SIGTERM_EVENT = "quorate-sigterm-{}"  # With the id of the process.

@@ -36,7 +36,7 @@ if sys.platform == "linux":
             os.close(descriptor)
 
 elif sys.platform == "win32":
-    from quorate.cluster.system.process_status import resident_bytes
+    from quorate.base.system.process_status import resident_bytes
 
     def _pages() -> int:
         return resident_bytes(os.getpid()) // PAGESIZE

@@ -18,7 +18,7 @@ import threading
 from collections.abc import Mapping, Sequence
 from typing import Any, Protocol
 
-from quorate.cluster.system import signals
+from quorate.base.system import signals
 
 
 class Process(Protocol):
@@ -122,7 +122,7 @@ if sys.platform != "win32":
         return bool(poll.poll(seconds * 1000))
 
 else:
-    from quorate.cluster.system import windows
+    from quorate.base.system import windows
 
     # Maps exit statuses to negative signal numbers. Windows reports a negative status as unsigned.
     _SIGNALLED = {(1 << 32) - number: -number for number in (signals.SIGKILL, signal.SIGTERM)}

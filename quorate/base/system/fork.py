@@ -15,9 +15,9 @@ import traceback
 import warnings
 from collections.abc import Callable
 
-from quorate.cluster.errors import StorageError
-from quorate.cluster.system import limits
-from quorate.cluster.system.processes import end_with_parent
+from quorate.base.errors import StorageError
+from quorate.base.system import limits
+from quorate.base.system.processes import end_with_parent
 
 _NICENESS = 10  # With SCHED_IDLE, a busy host might never finish a snapshot.
 _STANDARD_ERROR = 2

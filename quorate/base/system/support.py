@@ -6,7 +6,7 @@ import os
 import sys
 from collections.abc import Callable
 
-from quorate.cluster.errors import ConfigurationError
+from quorate.base.errors import ConfigurationError
 
 IS_POSIX = sys.platform != "win32"
 FOR_DEVELOPMENT = "on Windows, nodes are for development only: run them on Linux in production"

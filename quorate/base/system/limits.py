@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path, PurePosixPath
 
 if sys.platform == "win32":
-    from quorate.cluster.system import windows
+    from quorate.base.system import windows
 else:
     import resource
 

@@ -35,7 +35,7 @@ else:
     import msvcrt
     import threading
 
-    from quorate.cluster.system.sockets import socket_pair
+    from quorate.base.system.sockets import socket_pair
 
     _PIPE_NOWAIT = 1
 

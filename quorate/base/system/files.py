@@ -16,7 +16,7 @@ from typing import BinaryIO, TypeVar
 if sys.platform == "win32":
     import msvcrt
 
-    from quorate.cluster.system import windows
+    from quorate.base.system import windows
 else:
     import fcntl
 

@@ -88,7 +88,7 @@ if sys.platform == "linux":
         return Status(fields[_STATE].decode(), int(fields[_STARTED]), size)
 
 elif sys.platform == "win32":
-    from quorate.cluster.system import windows
+    from quorate.base.system import windows
 
     def _parents(_is_wanted: Callable[[int], bool]) -> Iterator[tuple[int, int]]:
         """Nothing needs them here, because jobs keep track of descendants (`children.py`)."""

@@ -8,7 +8,7 @@ import sys
 from typing import TextIO
 
 if sys.platform == "win32":
-    from quorate.cluster.system import windows
+    from quorate.base.system import windows
 
 
 def open_null(number: int) -> TextIO:

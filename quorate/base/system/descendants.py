@@ -12,8 +12,8 @@ import signal
 import sys
 from collections.abc import Collection, Iterable
 
-from quorate.cluster.system import signals
-from quorate.cluster.system.process_status import children_by_parent
+from quorate.base.system import signals
+from quorate.base.system.process_status import children_by_parent
 
 _ROUNDS_MAX = 10  # A root that still runs may go on starting processes.
 _SHORT_SWITCH_SECONDS = 0.000_1

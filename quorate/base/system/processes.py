@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from time import sleep  # By name, so that gevent does not replace it later.
 
-from quorate.cluster.system.process_status import children_by_parent, has_parent
+from quorate.base.system.process_status import children_by_parent, has_parent
 
 _PR_SET_PDEATHSIG = 1  # prctl(2)
 _PARENT_POLL_SECONDS = 0.1
@@ -22,7 +22,7 @@ if sys.platform == "linux":
 
     _libc = ctypes.CDLL(None, use_errno=True)  # Loading it after a fork could wait for ever.
 elif sys.platform == "win32":
-    from quorate.cluster.system import windows
+    from quorate.base.system import windows
 
 
 def end_with_parent(parent: int) -> None:

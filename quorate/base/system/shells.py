@@ -70,7 +70,7 @@ if sys.platform != "win32":
         ]
 
 else:
-    from quorate.cluster.system import windows
+    from quorate.base.system import windows
 
     CURL = "curl.exe"  # In PowerShell 5, `curl` is another command.
     LOST_QUOTES_HINT = '; PowerShell before 7.3 drops each " unless you write \\"'
