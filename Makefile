@@ -46,7 +46,7 @@ search: $(VENV)/.for-development ## Look for bugs with new seeds for MINUTES=30,
 cover: $(VENV)/.for-development ## Run the state machine's tests, which must cover all its lines and branches
 	@$(bin)/python -m coverage erase
 	@printf '1\n2\n' | scripts/timed 'make cover' xargs -P 2 -I % env QUORATE_TEST_SHARD=%/2 \
-		$(bin)/python -m coverage run -m pytest --quiet --suite=quick,slow $(TEST_FLAGS) tests/cluster/state_machine
+		$(bin)/python -m coverage run -m pytest --quiet --suite=quick,slow $(TEST_FLAGS) tests/cluster/state_machine tests/base/values
 	@$(bin)/python -m coverage combine --quiet
 	@$(bin)/python -m coverage report
 

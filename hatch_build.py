@@ -32,8 +32,8 @@ COMPILED = "QUORATE_COMPILED"
 COMPILER = ("mypy[mypyc]==1.20.2", "setuptools>=75")
 # Only the modules that process every task. The others gain little from compilation.
 STATE_MACHINE = (
-    "event_history", "events", "hashing", "machine", "model", "new_task", "payloads",
-    "rule_versions", "sharded_dict", "sorted_records", "state", "timers", "versions",
+    "event_history", "hashing", "machine", "model",
+    "sharded_dict", "sorted_records", "state", "timers", "versions",
     "archive.blocks", "archive.lookups", "archive.rows", "archive.terms", "archiving.sealing",
     "archive.index", "store.records", "store.receipts", "store.space", "store.writes",
     "flow_control.lines", "flow_control.savings", "flow_control.usage", "records.ready.turn_order",
@@ -73,7 +73,9 @@ CLUSTER = (
 # Do not add `bytes` with `+` there, but use `join`: this mypyc never frees the left operand.
 # `scripts/test-python` must run the tests of every compiled module on the optimized wheel.
 WORKER = ("session.prefetch", "session.held_leases", "session.lease_board")
+BASE = ("values.events", "values.new_task", "values.payloads", "values.rule_versions")
 MODULES = (
+    *(f"quorate.base.{name}" for name in BASE),
     *(f"quorate.cluster.state_machine.{name}" for name in STATE_MACHINE),
     *(f"quorate.cluster.{name}" for name in CLUSTER),
     *(f"quorate.worker.{name}" for name in WORKER),

@@ -29,8 +29,8 @@ import uvloop
 from benchmarks.backlog import NODES, PATIENCE_SECONDS, Processes
 from benchmarks.host import scratch_directory
 from benchmarks.results import Result, Results, say
+from quorate.base.values.constants import LARGE_BYTES_MAX
 from quorate.client.client import Client
-from quorate.cluster.constants import LARGE_BYTES_MAX
 from quorate.runtime.child_process import Child
 
 TYPE = "benchmark.echo"

@@ -23,14 +23,14 @@ from benchmarks.hard_requests import run_node
 from benchmarks.host import scratch_directory
 from benchmarks.incident import Measures
 from benchmarks.results import Result, Results
+from quorate.base.values.new_task import NewTask
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.client.client import Client
 from quorate.cluster.raft.membership import Configuration, Stage
 from quorate.cluster.snapshots.file import SnapshotPoint
 from quorate.cluster.snapshots.restore import Backup, restore
 from quorate.cluster.state_machine.commands import Command, RaiseVersion
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.new_task import NewTask
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import Offer, Register
 from quorate.cluster.state_machine.scheduling.queries import WorkerLeases
 from quorate.cluster.state_machine.tasks.commands import Fail, Submit

@@ -13,10 +13,10 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 
 from quorate.base.errors import StorageDamaged
+from quorate.base.values.payloads import Stored, digest_of
 from quorate.cluster.state_machine import packing
 from quorate.cluster.state_machine.packing import REFERENCE, Manifest, pack_reference
 from quorate.cluster.state_machine.parts import batches
-from quorate.cluster.state_machine.payloads import Stored, digest_of
 
 REFERENCES_MAX = 4_096  # In one frame of the live list.
 FRAME_BYTES_MAX = 256 * 1024  # A larger body gets a frame of its own.

@@ -31,6 +31,16 @@ import msgpack
 import msgspec
 
 from quorate.base.errors import StorageDamaged, UnsupportedVersion, WireError
+from quorate.base.values.new_task import (
+    Extras,
+    Idempotency,
+    NewTask,
+    TaskSpec,
+    values_of_extras,
+    values_of_spec,
+    without_defaults,
+)
+from quorate.base.values.payloads import Stored
 from quorate.cluster import body_frames
 from quorate.cluster.bodies.manifests import ManifestIndex
 from quorate.cluster.field_conversions import (
@@ -46,17 +56,7 @@ from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.hashing import hashed_values
 from quorate.cluster.state_machine.machine import Applied, StateMachine
-from quorate.cluster.state_machine.new_task import (
-    Extras,
-    Idempotency,
-    NewTask,
-    TaskSpec,
-    values_of_extras,
-    values_of_spec,
-    without_defaults,
-)
 from quorate.cluster.state_machine.packing import RANGE_BITS, Manifest
-from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.snapshot import reader, writer
 
 ENTRY_VERSION = 1

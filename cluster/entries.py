@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster import codec
 from quorate.cluster.codec import LogEntry
 from quorate.cluster.replication.upgrade import check_version
 from quorate.cluster.state_machine.machine import Applied, StateMachine
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 
 
 def apply_entry(

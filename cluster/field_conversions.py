@@ -13,7 +13,7 @@ from operator import attrgetter
 from types import NoneType
 from typing import Any, get_args, get_origin, get_type_hints
 
-from quorate.cluster.state_machine.new_task import NewTask
+from quorate.base.values.new_task import NewTask
 
 NEW_TASKS: Any = tuple[NewTask, ...]  # The annotation for which the codec has its own conversion.
 

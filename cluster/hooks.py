@@ -8,6 +8,7 @@ from collections.abc import Callable
 from typing import Any
 
 from quorate.base.errors import UnsupportedVersion, WireError
+from quorate.base.values.rule_versions import FIRST_VERSION
 from quorate.cluster.components import Components
 from quorate.cluster.crash_points import reach
 from quorate.cluster.entries import apply_entry
@@ -18,7 +19,6 @@ from quorate.cluster.results import OUT_OF_SERVICE
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.snapshots.file import SnapshotPoint
 from quorate.cluster.snapshots.recovery import Recovered
-from quorate.cluster.state_machine.rule_versions import FIRST_VERSION
 from quorate.cluster.transport.connection import PeerConnection
 from quorate.cluster.transport.wire import Channel
 

@@ -13,6 +13,7 @@ from dataclasses import replace
 from typing import Self, TypeVar
 
 from quorate.base.errors import ChangeRefused, ConfigurationError
+from quorate.base.values.events import Position
 from quorate.cluster.hooks import Hooks
 from quorate.cluster.host import Host, RealHost
 from quorate.cluster.raft.membership import Configuration
@@ -25,7 +26,6 @@ from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.snapshots.copies import SnapshotCopy
 from quorate.cluster.snapshots.recovery import Recovered, recover
 from quorate.cluster.state_machine.commands import Command
-from quorate.cluster.state_machine.events import Position
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.registry import Traffic

@@ -6,10 +6,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.raft.log import SEGMENT_BYTES
 from quorate.cluster.state_machine.archive.records import DEFAULT_SETTINGS, ArchiveSettings
 from quorate.cluster.state_machine.idempotency.records import REMEMBERED_MS
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.transport.auth import TlsFiles
 
 LOG_BYTES = 64 * 1024 * 1024

@@ -34,9 +34,8 @@ FUNCTION_LINES_MAX = 50
 NEW_FEATURES = "*"  # All that are not listed. They may not import each other.
 LAYERS = {
     "values": (
-        "rule_versions", "sharded_dict", "sorted_records", "queue_patterns", "payloads",
-        "step_values", "model", "new_task", "bodies", "packing", "search_cache",
-        "events", "event_history", "commands", "queries", "paging", "scope", "descriptions",
+        "sharded_dict", "sorted_records", "queue_patterns", "model", "bodies", "packing",
+        "search_cache", "event_history", "commands", "queries", "paging", "scope", "descriptions",
     ),
     "records": ("records",),
     "the state": (
@@ -147,6 +146,7 @@ SEAMS_OF_RANDOMNESS = {
     "quorate/protocol/wire/ids.py": "the ids of tasks, workers and requests",
 }
 
+PURE = ("cluster.state_machine", "base.values")
 IMPURE = {
     "time", "datetime", "random", "secrets", "uuid",
     "asyncio", "concurrent", "ctypes", "decimal", "io", "logging", "mmap", "multiprocessing",
@@ -224,7 +224,8 @@ def read(path: str) -> Module:
 
 
 def state_machine() -> list[Module]:
-    return [module for module in source() if module.path.startswith("cluster/state_machine/")]
+    """The modules of the state machine, and the values that it imports."""
+    return [module for module in source() if any(is_within(_name_of(module), p) for p in PURE)]
 
 
 def imports_in(
@@ -318,15 +319,13 @@ def test_no_function_is_too_long() -> None:
     assert not wrong
 
 
-def test_the_state_machine_imports_nothing_of_ours_but_itself_and_the_constants() -> None:
+def test_the_state_machine_imports_nothing_of_ours_but_itself_and_the_values() -> None:
     wrong = [
         f"{module.path}:{line} imports {name}"
         for module in state_machine()
         for name, line in module.imports
         if any(is_within(name, package) for package in PACKAGES)
-        and not is_within(name, "cluster.state_machine")
-        and not is_within(name, "cluster.constants")
-        and not is_within(name, "cluster.frozen_texts")
+        and not any(is_within(name, package) for package in PURE)
     ]
 
     assert not wrong
@@ -335,7 +334,11 @@ def test_the_state_machine_imports_nothing_of_ours_but_itself_and_the_constants(
 def test_the_state_machine_has_layers() -> None:
     prefix = "cluster.state_machine."
     order = [name for layer in LAYERS.values() for name in layer]
-    modules = {_name_of(module).removeprefix(prefix): module for module in state_machine()}
+    modules = {
+        _name_of(module).removeprefix(prefix): module
+        for module in source()
+        if _name_of(module).startswith(prefix)
+    }
 
     def top(name: str) -> str:
         return name.partition(".")[0]

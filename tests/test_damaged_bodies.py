@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 
+from quorate.base.values.new_task import Idempotency
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster import codec
 from quorate.cluster.raft.membership import unformed
 from quorate.cluster.snapshots import file
 from quorate.cluster.snapshots.restore import read_backup, restore
 from quorate.cluster.state_machine.archive.records import DEAD, KEYS, Archive, ArchiveSettings
-from quorate.cluster.state_machine.new_task import Idempotency
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import Leave
 from quorate.protocol.wire.ids import new_id
 from tests.cluster.state_machine.archive.archiving import Archiving

@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
+from quorate.base.values.new_task import NewTask, Notify
 from quorate.chaos.simulation.bugs.patching import replace
 from quorate.client.client import Client
 from quorate.cluster.raft.membership import Configuration, Stage
@@ -19,7 +20,6 @@ from quorate.cluster.snapshots.restore import Backup, restore
 from quorate.cluster.state_machine import new_cluster
 from quorate.cluster.state_machine.archiving import removals
 from quorate.cluster.state_machine.commands import Tick
-from quorate.cluster.state_machine.new_task import NewTask, Notify
 from quorate.cluster.state_machine.schedules import due_occurrences
 from quorate.cluster.state_machine.schedules.commands import Plan, PlanSchedules, PutSchedule
 from quorate.cluster.state_machine.schedules.queries import ListUnplanned

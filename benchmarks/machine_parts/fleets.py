@@ -9,10 +9,10 @@ from random import Random
 from typing import Any, NamedTuple
 
 from benchmarks.machine_parts.driver import PAYLOAD_BYTES, Driver, in_batches
+from quorate.base.values.new_task import NewTask
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.flow_control.commands import SetLimit, SetQueue
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
 from quorate.cluster.state_machine.scheduling.commands import Offer, Register
 from quorate.cluster.state_machine.searches.queries import GetTask

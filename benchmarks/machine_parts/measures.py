@@ -15,10 +15,10 @@ from typing import NamedTuple
 
 from benchmarks.machine_parts.driver import ENTRY_COMMANDS, PAYLOAD_BYTES, Driver, FlowDriver
 from benchmarks.results import Result, Results, say
+from quorate.base.values.new_task import Policy
 from quorate.cluster import codec
 from quorate.cluster.state_machine.commands import Tick
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.new_task import Policy
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine.events import Event
-from quorate.cluster.state_machine.step_values import CANCEL, DEPENDENCY_PREFIX, SIGNAL_PREFIX
+from quorate.base.values.events import Event
+from quorate.base.values.step_values import CANCEL, DEPENDENCY_PREFIX, SIGNAL_PREFIX
 
 # After an event of these kinds, the task has no lease.
 ENDS_LEASE = frozenset(

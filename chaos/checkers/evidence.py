@@ -6,10 +6,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from quorate.base.values.events import Event
 from quorate.chaos.lab.history import Row
 from quorate.chaos.lab.worker_runs import WorkerRun
 from quorate.cluster.agreement.trouble import Kind
-from quorate.cluster.state_machine.events import Event
 
 EVERYONE = "all processes"  # `Fault.target` of a fault that hits every node and worker.
 # The keys in `Fault.bites` of the faults that kill or restart a process.

@@ -11,13 +11,13 @@ from collections import defaultdict
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
+from quorate.base.values.events import Event
+from quorate.base.values.new_task import PRIORITY_NORMAL
 from quorate.chaos.checkers.events import ENDS_LEASE, KEEPS_STATUS, shows_steps
 from quorate.chaos.checkers.evidence import Evidence
 from quorate.chaos.checkers.verdicts import Verdict, broken, held, inconclusive
 from quorate.chaos.lab.history import Type
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.model import AGEING_MS, FINAL
-from quorate.cluster.state_machine.new_task import PRIORITY_NORMAL
 
 _OUTCOME_VERBS = frozenset({"complete", "fail", "release"})
 

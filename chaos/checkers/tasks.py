@@ -7,12 +7,12 @@ from collections.abc import Mapping
 from dataclasses import replace
 from itertools import pairwise
 
+from quorate.base.values.events import Event
 from quorate.chaos.checkers.accounting import FINAL, account
 from quorate.chaos.checkers.evidence import Evidence
 from quorate.chaos.checkers.verdicts import Verdict, broken, held, inconclusive
 from quorate.chaos.lab.history import FOREVER, Row, Type
 from quorate.cluster import codec
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.idempotency.records import REMEMBERED_MS
 from quorate.cluster.state_machine.tasks.commands import SetKeyRetention
 

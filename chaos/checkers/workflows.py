@@ -12,18 +12,18 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import pairwise
 from typing import Any
 
-from quorate.chaos.checkers.accounting import FINAL
-from quorate.chaos.checkers.evidence import Evidence, FunctionCall, SeenStep, StepList
-from quorate.chaos.checkers.verdicts import Verdict, broken, held, inconclusive
-from quorate.chaos.lab.history import Row, Type
-from quorate.cluster.state_machine.events import Event
-from quorate.cluster.state_machine.step_values import (
+from quorate.base.values.events import Event
+from quorate.base.values.step_values import (
     CANCEL,
     DEPENDENCY_PREFIX,
     OPEN,
     SIGNAL_PREFIX,
     TIMER_PREFIX,
 )
+from quorate.chaos.checkers.accounting import FINAL
+from quorate.chaos.checkers.evidence import Evidence, FunctionCall, SeenStep, StepList
+from quorate.chaos.checkers.verdicts import Verdict, broken, held, inconclusive
+from quorate.chaos.lab.history import Row, Type
 
 # The end of a task reaches the steps that wait for it within this many log entries with events.
 # That holds while few tasks wait for it, as in all recorded runs.

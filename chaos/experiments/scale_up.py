@@ -5,13 +5,13 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 
+from quorate.base.values.events import Event
 from quorate.chaos.experiments.sheet import Sheet
 from quorate.chaos.lab.cluster import within
 from quorate.chaos.lab.history import Row, Type
 from quorate.chaos.lab.lab import Lab
 from quorate.chaos.lab.recording_client import Process
 from quorate.chaos.lab.setting import Setting
-from quorate.cluster.state_machine.events import Event
 
 TASKS = 100
 AT_ONCE = 10

@@ -5,13 +5,13 @@ from __future__ import annotations
 import asyncio
 from functools import partial
 
+from quorate.base.values.events import Event
 from quorate.chaos.checkers.events import is_task_event
 from quorate.chaos.experiments.sheet import Sheet
 from quorate.chaos.lab.cluster import within
 from quorate.chaos.lab.lab import Lab
 from quorate.chaos.lab.recording_client import Process
 from quorate.chaos.lab.setting import Setting
-from quorate.cluster.state_machine.events import Event
 
 TASK_SECONDS = 1.0
 TAKEOVER_SECONDS = 20.0

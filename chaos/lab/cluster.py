@@ -17,6 +17,7 @@ from typing import Any, NamedTuple, Self
 
 import aiohttp
 
+from quorate.base.values.events import Event
 from quorate.chaos.checkers.evidence import Fault
 from quorate.chaos.lab import observer
 from quorate.chaos.lab.history import Recorder
@@ -28,7 +29,6 @@ from quorate.client.client import Client
 from quorate.client.errors import EventsGone
 from quorate.client.events import EventSource
 from quorate.client.send_once import SentOnce
-from quorate.cluster.state_machine.events import Event
 from quorate.gateway.schema import positions
 
 EVENTS_PATIENCE_SECONDS = 300.0  # How long the event stream keeps reconnecting while no node is up.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from quorate.cluster.state_machine.events import Event
+from quorate.base.values.events import Event
 
 PAUSES = frozenset({"blocked", "restarted"})  # These end a workflow's run, but not its task.
 ENDS = (

@@ -7,9 +7,9 @@ import math
 from collections.abc import Mapping
 from typing import Any
 
+from quorate.base.values.events import Event
 from quorate.chaos.checkers.evidence import Entry, Fault, Observation
 from quorate.chaos.lab.history import Row
-from quorate.cluster.state_machine.events import Event
 
 _VALUE_CHARACTERS_MAX = 200
 _EVENT_FIELDS = ("task_id", "status", "worker_id", "lease_token", "attempt", "error")

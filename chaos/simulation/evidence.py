@@ -12,6 +12,10 @@ from typing import Any
 
 import msgpack
 
+from quorate.base.values.events import Event
+from quorate.base.values.new_task import NewTask
+from quorate.base.values.payloads import JSON, Stored
+from quorate.base.values.step_values import StepPage
 from quorate.chaos.checkers.accounting import FINAL
 from quorate.chaos.checkers.evidence import Evidence, SeenStep, StepList, Workflows
 from quorate.chaos.lab.history import FOREVER, Row, Type
@@ -22,15 +26,11 @@ from quorate.chaos.simulation.workloads.workflows.invariants import Change
 from quorate.chaos.simulation.workloads.workflows.programs import DELIVERY
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.erasing.erasures import EraseTenant
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue
 from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.payloads import JSON, Stored
 from quorate.cluster.state_machine.schedules.commands import RunSchedule
 from quorate.cluster.state_machine.searches.queries import GetStatus, GetTask
-from quorate.cluster.state_machine.step_values import StepPage
 from quorate.cluster.state_machine.tasks.commands import (
     Cancel,
     Complete,

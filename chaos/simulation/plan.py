@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
+from quorate.base.values.step_values import NEWEST_REPLAY, SECOND_REPLAY
 from quorate.chaos.simulation.faults import packs
 from quorate.chaos.simulation.faults.fault import Fault
 from quorate.chaos.simulation.faults.generators import (
@@ -26,7 +27,6 @@ from quorate.chaos.simulation.workloads.workload import LARGE_BODIES, SMALL_BLOC
 from quorate.cluster.settings import BODY_CACHE_BYTES, COMPARE_SECONDS, ERASE_SECONDS, PACK_BYTES
 from quorate.cluster.state_machine.archive.records import ArchiveSettings
 from quorate.cluster.state_machine.packing import RANGE_BITS
-from quorate.cluster.state_machine.step_values import NEWEST_REPLAY, SECOND_REPLAY
 
 SECONDS = (8.0, 20.0)  # The range for the length of the phase in which faults are injected.
 PROFILED_SHARE = 0.2  # The share of seeds that use a workload profile.

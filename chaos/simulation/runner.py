@@ -19,6 +19,7 @@ from enum import StrEnum
 from functools import cached_property, partial
 from typing import Any
 
+from quorate.base.values.new_task import NewTask
 from quorate.chaos.checkers import Evidence, check
 from quorate.chaos.checkers.verdicts import Status
 from quorate.chaos.simulation.bugs.catalogue import plant
@@ -45,7 +46,6 @@ from quorate.cluster.replication import archive_lookups, sequencer
 from quorate.cluster.settings import PACK_BYTES
 from quorate.cluster.state_machine import packing
 from quorate.cluster.state_machine.archiving import removals
-from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.operations import archived_tasks
 from quorate.cluster.state_machine.tasks import part
 from quorate.cluster.state_machine.tasks.commands import Submit

@@ -8,11 +8,11 @@ from typing import Self
 
 import msgpack
 
+from quorate.base.values.payloads import Stored
 from quorate.cluster import body_frames
 from quorate.cluster.bodies.manifests import ManifestIndex
 from quorate.cluster.bodies.pack import References
 from quorate.cluster.state_machine.packing import Manifest
-from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.snapshot.format import HEADER
 
 _HEADER_FRAME = 2  # The first frame has the snapshot's place in the log.

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
+from quorate.base.values.payloads import Stored
 from quorate.cluster.bodies.pack import References
 from quorate.cluster.state_machine.packing import RANGE_BITS, Manifest, pack_reference
-from quorate.cluster.state_machine.payloads import Stored
 
 Read = Callable[[Stored], bytes | None]  # None if the body cannot be read.
 

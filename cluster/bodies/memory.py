@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Callable
 
+from quorate.base.values.payloads import Stored
 from quorate.cluster.state_machine.bodies import Bodies
-from quorate.cluster.state_machine.payloads import Stored
 
 
 class RecentBodies(Bodies):

@@ -16,11 +16,11 @@ from io import BytesIO
 from operator import attrgetter
 
 from quorate.base.errors import StorageDamaged
+from quorate.base.values.payloads import Stored, digest_of
 from quorate.cluster.bodies import pack as format_
 from quorate.cluster.bodies.pack import Pack, References, Table
 from quorate.cluster.crash_points import reach
 from quorate.cluster.raft.storage import Files, Storage
-from quorate.cluster.state_machine.payloads import Stored, digest_of
 
 TABLES_MAX = 32  # How many tables stay in memory. One has at most about 1 MiB.
 # The values of `errno` that mean damage. None is for `StorageDamaged`, which has no `errno`.

@@ -15,6 +15,7 @@ from concurrent.futures import Executor
 from typing import NamedTuple, TypeVar
 
 from quorate.base.errors import StorageError
+from quorate.base.values.payloads import Stored
 from quorate.cluster.bodies.live_list import LiveList
 from quorate.cluster.bodies.manifests import Read
 from quorate.cluster.bodies.memory import RecentBodies
@@ -24,7 +25,6 @@ from quorate.cluster.bodies.peers import Peers, RunInBackground
 from quorate.cluster.host import Host
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.payloads import Stored
 
 logger = logging.getLogger(__name__)
 

@@ -12,9 +12,9 @@ from collections.abc import Callable, Collection
 from typing import Protocol, TypeVar
 
 from quorate.base.errors import BodyUnavailable
+from quorate.base.values.payloads import Stored
 from quorate.cluster.state_machine.bodies import BodiesMissing
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import Query
 
 logger = logging.getLogger(__name__)

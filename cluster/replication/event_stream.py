@@ -16,6 +16,7 @@ from itertools import dropwhile
 from typing import NamedTuple, Protocol, Self
 
 from quorate.base.errors import EventsLost
+from quorate.base.values.events import Event, Position
 from quorate.cluster.replication.recent_events import History
 from quorate.cluster.settings import KEPT_EVENTS
 from quorate.cluster.state_machine.event_queries import (
@@ -25,7 +26,6 @@ from quorate.cluster.state_machine.event_queries import (
     GetEventSpan,
     as_kept,
 )
-from quorate.cluster.state_machine.events import Event, Position
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.operations.records import Operations
 

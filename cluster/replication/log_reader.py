@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from itertools import chain
 from typing import Any, NamedTuple
 
+from quorate.base.values.events import Event
 from quorate.cluster import codec
 from quorate.cluster.codec import LogEntry
 from quorate.cluster.raft import membership
@@ -17,7 +18,6 @@ from quorate.cluster.raft.log import PLACEHOLDER, REGULAR, Log, entry_gone
 from quorate.cluster.raft.membership import CONFIGURATION
 from quorate.cluster.raft.segments import Entry
 from quorate.cluster.replication.event_stream import EventRange
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.handlers import COMMANDS
 
 ENTRIES_MAX = 1_000  # The maximum number of entries on a page.

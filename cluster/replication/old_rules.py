@@ -15,16 +15,16 @@ from quorate.base.errors import (
     Overloaded,
     UnsupportedVersion,
 )
+from quorate.base.values.rule_versions import (
+    FIRST_VERSION,
+    OLDEST_SERVED_RELEASE,
+    OLDEST_SERVED_VERSION,
+)
 from quorate.cluster.bodies.peers import RunInBackground
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.replication.read_index import AppliedWaiters, ReadIndex
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.rule_versions import (
-    FIRST_VERSION,
-    OLDEST_SERVED_RELEASE,
-    OLDEST_SERVED_VERSION,
-)
 
 
 class OldRules:

@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from quorate.base.errors import BodyUnavailable
+from quorate.base.values.payloads import Stored
 from quorate.cluster.replication.body_reads import BodyReads
 from quorate.cluster.replication.sequencer import Duty, Sequencer
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS
@@ -22,7 +23,6 @@ from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.erasing import erasures
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.operations import archived_tasks, deleting, text_matches
-from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.workflows import kept_children, orphans

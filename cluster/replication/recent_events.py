@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice, repeat, takewhile
 from typing import Any
 
-from quorate.cluster.state_machine.events import Event, Position
+from quorate.base.values.events import Event, Position
 
 PLAIN_EVENTS = 1_000  # The newest events are read most often, so this many are not in columns.
 # Smaller groups of events are not stored by column, because that would save too little memory.

@@ -16,11 +16,11 @@ from collections import deque
 from collections.abc import Iterator
 from functools import partial
 
+from quorate.base.values.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.clock import MajorityClock
 from quorate.cluster.replication.sequencer import Duty, Sequencer
 from quorate.cluster.schedule_times import moments
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.schedules.commands import Plan, PlanSchedules
 from quorate.cluster.state_machine.schedules.due_occurrences import CAUGHT_UP_MAX, ON_TIME_MS
 from quorate.cluster.state_machine.schedules.queries import ListUnplanned, ListZoned, Unplanned

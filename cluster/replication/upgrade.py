@@ -13,14 +13,14 @@ from __future__ import annotations
 import asyncio
 
 from quorate.base.errors import ChangeRefused, UnsupportedVersion
-from quorate.cluster.raft.driver import Driver
-from quorate.cluster.state_machine.commands import RaiseVersion
-from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.rule_versions import (
+from quorate.base.values.rule_versions import (
     FIRST_VERSION,
     NEWEST_VERSION,
     OLDEST_SERVED_VERSION,
 )
+from quorate.cluster.raft.driver import Driver
+from quorate.cluster.state_machine.commands import RaiseVersion
+from quorate.cluster.state_machine.machine import StateMachine
 
 _POLL_SECONDS = 0.1
 

@@ -15,6 +15,7 @@ from functools import partial
 from pathlib import Path
 
 from quorate.base.errors import BackupDiscarded, BackupIncomplete, StorageDamaged, StorageError
+from quorate.base.values.payloads import Stored
 from quorate.cluster import body_frames
 from quorate.cluster.bodies.live_list import LiveList
 from quorate.cluster.bodies.pack import batches
@@ -30,7 +31,6 @@ from quorate.cluster.snapshots.file import (
     index_of,
 )
 from quorate.cluster.snapshots.targets import File, Target, Writing, write_errors
-from quorate.cluster.state_machine.payloads import Stored
 
 logger = logging.getLogger(__name__)
 

@@ -15,6 +15,7 @@ from concurrent.futures import Executor
 from typing import Any
 
 from quorate.base.errors import QuorateError, StorageError, WireError
+from quorate.base.values.payloads import Stored
 from quorate.cluster import codec
 from quorate.cluster.bodies.live_list import LiveList
 from quorate.cluster.bodies.store import BodyStore
@@ -25,7 +26,6 @@ from quorate.cluster.snapshots import file
 from quorate.cluster.snapshots.file import SnapshotPoint
 from quorate.cluster.snapshots.sender import FLIGHT_BYTES, FLIGHT_FRAMES
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.transport.remains import RESUME_SECONDS
 from quorate.cluster.transport.wire import Channel
 

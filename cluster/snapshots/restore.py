@@ -16,6 +16,8 @@ from typing import BinaryIO, NamedTuple
 
 from quorate.base.errors import StorageDamaged, StorageError, UnsupportedVersion
 from quorate.base.system.volumes import describe_error
+from quorate.base.values.payloads import Stored
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster import body_frames, codec
 from quorate.cluster.bodies.offline import BackupBodies
 from quorate.cluster.bodies.packs import Packs
@@ -30,8 +32,6 @@ from quorate.cluster.snapshots.targets import write_errors
 from quorate.cluster.state_machine import new_cluster
 from quorate.cluster.state_machine.audit.recording import record_restore
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.payloads import Stored
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 
 # A directory with only these entries counts as empty. A new disk or an unused node can have them.
 _HARMLESS = frozenset({"lock", "lost+found"})

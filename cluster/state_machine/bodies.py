@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from quorate.cluster.state_machine.payloads import Joined, Stored, is_large, size_of
+from quorate.base.values.payloads import Joined, Stored, is_large, size_of
 
 
 class Bodies:

@@ -13,12 +13,12 @@ from __future__ import annotations
 
 from typing import NamedTuple, overload
 
+from quorate.base.values.rule_versions import DATES_FROM, SET_BACKS_FROM
 from quorate.cluster.state_machine.commands import Noted, SetCalendar
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.model import Correction
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import DATES_FROM, SET_BACKS_FROM
 from quorate.cluster.state_machine.scope import all_queues
 from quorate.cluster.state_machine.state import State
 

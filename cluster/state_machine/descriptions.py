@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import fields
 from typing import Any
 
+from quorate.base.values.new_task import NO_EXTRAS, NewTask, Policy
 from quorate.cluster.state_machine.commands import Command
-from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask, Policy
 
 STRING_CHARACTERS_MAX = 200  # Longer strings are truncated.
 

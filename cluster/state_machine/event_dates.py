@@ -10,9 +10,9 @@ from bisect import bisect_right
 from operator import itemgetter
 from typing import Final
 
+from quorate.base.values.events import Event
+from quorate.base.values.rule_versions import AUDIT_FROM
 from quorate.cluster.state_machine.event_history import Entry
-from quorate.cluster.state_machine.events import Event
-from quorate.cluster.state_machine.rule_versions import AUDIT_FROM
 from quorate.cluster.state_machine.state import State
 
 TOLERANCE_MS: Final = 20  # A busy leader may be interrupted between reading its two clocks.

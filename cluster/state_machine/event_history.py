@@ -20,7 +20,7 @@ from operator import itemgetter
 from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 
-from quorate.cluster.state_machine.events import Event, Position
+from quorate.base.values.events import Event, Position
 from quorate.cluster.state_machine.model import TaskStatus
 
 EVENTS_MAX = 10_000

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from quorate.base.values.events import Event, Position
 from quorate.cluster.state_machine import event_history
-from quorate.cluster.state_machine.events import Event, Position
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import Hides, all_queues, no_queue

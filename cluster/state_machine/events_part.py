@@ -6,9 +6,9 @@ from collections.abc import Iterator, Mapping
 from itertools import pairwise
 from types import MappingProxyType
 
+from quorate.base.values.events import Event, Position, values_of_event
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.event_history import Ring
-from quorate.cluster.state_machine.events import Event, Position, values_of_event
 from quorate.cluster.state_machine.model import TaskStatus, WorkerStatus
 from quorate.cluster.state_machine.parts import Contents, Loading, Part, Row, Section, batches
 from quorate.cluster.state_machine.state import State

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
+from quorate.base.values.rule_versions import SIGNED_FROM
 from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.commands import NoteChange, Noted, Signed, Tick, Ticked
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.registry import REGISTRY, UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import SIGNED_FROM
 from quorate.cluster.state_machine.scope import all_queues
 from quorate.cluster.state_machine.state import State
 

@@ -14,11 +14,11 @@ from operator import attrgetter
 from types import MappingProxyType
 from typing import Any, Final
 
+from quorate.base.values.events import Event
+from quorate.base.values.rule_versions import HASHED_CODES_FROM
 from quorate.cluster.state_machine.commands import Noted, Refused, Ticked
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.flow_control.commands import SettingsChanged
 from quorate.cluster.state_machine.operations.commands import Started
-from quorate.cluster.state_machine.rule_versions import HASHED_CODES_FROM
 from quorate.cluster.state_machine.schedules.commands import ScheduleChanged
 from quorate.cluster.state_machine.scheduling.commands import (
     Draining,

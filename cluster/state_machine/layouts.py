@@ -11,7 +11,7 @@ from itertools import repeat, starmap
 from operator import attrgetter
 from typing import Any, Generic, TypeVar
 
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.base.values.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.parts import Loading, Row
 from quorate.cluster.state_machine.state import State
 

@@ -25,26 +25,26 @@ from hashlib import blake2b
 from types import MappingProxyType
 from typing import Any, NamedTuple, TypeVar
 
-from quorate.cluster.state_machine import calendar, event_dates, timers
-from quorate.cluster.state_machine.all_parts import PARTS
-from quorate.cluster.state_machine.bodies import Bodies
-from quorate.cluster.state_machine.commands import Command, NotLookedUp, RaiseVersion, innermost
-from quorate.cluster.state_machine.events import Event
-from quorate.cluster.state_machine.flow_control import usage
-from quorate.cluster.state_machine.handlers import COMMANDS, QUERIES
-from quorate.cluster.state_machine.maintenance.mode import EndMaintenance
-from quorate.cluster.state_machine.maintenance.records import Maintenance
-from quorate.cluster.state_machine.memory.freeing import free_gradually
-from quorate.cluster.state_machine.payloads import Stored
-from quorate.cluster.state_machine.queries import Query
-from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES
-from quorate.cluster.state_machine.records.tasks import EntryStamp
-from quorate.cluster.state_machine.rule_versions import (
+from quorate.base.values.events import Event
+from quorate.base.values.payloads import Stored
+from quorate.base.values.rule_versions import (
     ERASING_FROM,
     OLDEST_SERVED_VERSION,
     ONE_ORDER_FROM,
     TERMS_FROM,
 )
+from quorate.cluster.state_machine import calendar, event_dates, timers
+from quorate.cluster.state_machine.all_parts import PARTS
+from quorate.cluster.state_machine.bodies import Bodies
+from quorate.cluster.state_machine.commands import Command, NotLookedUp, RaiseVersion, innermost
+from quorate.cluster.state_machine.flow_control import usage
+from quorate.cluster.state_machine.handlers import COMMANDS, QUERIES
+from quorate.cluster.state_machine.maintenance.mode import EndMaintenance
+from quorate.cluster.state_machine.maintenance.records import Maintenance
+from quorate.cluster.state_machine.memory.freeing import free_gradually
+from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES
+from quorate.cluster.state_machine.records.tasks import EntryStamp
 from quorate.cluster.state_machine.scheduling import scheduler
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics import sampling

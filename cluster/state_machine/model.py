@@ -11,8 +11,8 @@ from enum import StrEnum
 from operator import attrgetter
 from typing import Final, NamedTuple
 
-from quorate.cluster.state_machine.payloads import Body
-from quorate.cluster.state_machine.step_values import FIRST_REPLAY, StepPage
+from quorate.base.values.payloads import Body
+from quorate.base.values.step_values import FIRST_REPLAY, StepPage
 
 # The maximum number of slots per worker. It is low enough that a single log entry can process all
 # of a worker's tasks.

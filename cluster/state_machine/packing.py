@@ -14,7 +14,7 @@ from typing import Any, Final
 import msgpack
 import msgspec
 
-from quorate.cluster.state_machine.payloads import DIGEST_BYTES, Joined, Stored
+from quorate.base.values.payloads import DIGEST_BYTES, Joined, Stored
 
 REFERENCE: Final = struct.Struct(f">QI{DIGEST_BYTES}s")  # The number, size and digest of a body.
 STORED_TYPE: Final = 1

@@ -12,8 +12,8 @@ from enum import Enum, auto
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
+from quorate.base.values.new_task import TaskSpec
 from quorate.cluster.state_machine.model import Correction
-from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.packing import Packer
 from quorate.cluster.state_machine.records.tables import Tables
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task

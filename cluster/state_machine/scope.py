@@ -11,8 +11,8 @@ from collections.abc import Callable
 from enum import Flag, auto
 from typing import Any, NamedTuple, Protocol
 
+from quorate.base.values.new_task import NewTask, TaskSpec
 from quorate.cluster.state_machine.commands import Command, Refusal, Refused
-from quorate.cluster.state_machine.new_task import NewTask, TaskSpec
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.queue_patterns import Patterns
 

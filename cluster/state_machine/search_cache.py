@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final, Protocol
 
+from quorate.base.values.payloads import digest_of
 from quorate.cluster.state_machine.packing import Packer
-from quorate.cluster.state_machine.payloads import digest_of
 
 BYTES_MIN: Final = 4 << 20
 BYTES_MAX: Final = 64 << 20

@@ -13,13 +13,15 @@ from collections.abc import Callable, Iterator, Mapping
 from operator import attrgetter
 from typing import Final, TypeVar
 
-from quorate.cluster.state_machine import event_history, payloads
+from quorate.base.values import payloads
+from quorate.base.values.events import EVENT_ERROR_MAX, Event, with_actor
+from quorate.base.values.new_task import TaskSpec
+from quorate.base.values.payloads import INLINE_BYTES_MAX, Body, Payload, Stored
+from quorate.base.values.rule_versions import AUDIT_FROM, STORED_FROM
+from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.bodies import Bodies, Reader
 from quorate.cluster.state_machine.event_history import Ring
-from quorate.cluster.state_machine.events import EVENT_ERROR_MAX, Event, with_actor
-from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.parts import Parts, RecordsOf
-from quorate.cluster.state_machine.payloads import INLINE_BYTES_MAX, Body, Payload, Stored
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.disk_use import DiskUse
 from quorate.cluster.state_machine.records.limit_registry import FlowControl
@@ -30,7 +32,6 @@ from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES
 from quorate.cluster.state_machine.records.tables import Tables
 from quorate.cluster.state_machine.records.tasks import EntryStamp, SharedSpec, SharedSpecs, Task
 from quorate.cluster.state_machine.records.workers import Worker
-from quorate.cluster.state_machine.rule_versions import AUDIT_FROM, STORED_FROM
 from quorate.cluster.state_machine.search_cache import SearchCache
 from quorate.cluster.state_machine.sorted_records import Ordered
 

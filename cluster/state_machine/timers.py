@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from quorate.base.values.rule_versions import HALVING_FROM, ONE_ORDER_FROM
 from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.maintenance.records import Maintenance
-from quorate.cluster.state_machine.rule_versions import HALVING_FROM, ONE_ORDER_FROM
 from quorate.cluster.state_machine.scheduling import former_isolation, isolation, scheduler
 from quorate.cluster.state_machine.state import State
 

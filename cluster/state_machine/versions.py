@@ -7,12 +7,7 @@ an hour. Until then, nodes can be rolled back to the previous release.
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine.archiving import protection
-from quorate.cluster.state_machine.commands import Noted, RaiseVersion
-from quorate.cluster.state_machine.descriptions import all_fields
-from quorate.cluster.state_machine.flow_control import changes, usage
-from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import (
+from quorate.base.values.rule_versions import (
     FORGOTTEN_FROM,
     HALVING_FROM,
     MISSING_LIMITS_FROM,
@@ -20,6 +15,11 @@ from quorate.cluster.state_machine.rule_versions import (
     REOPENING_FROM,
     STATISTICS_FROM,
 )
+from quorate.cluster.state_machine.archiving import protection
+from quorate.cluster.state_machine.commands import Noted, RaiseVersion
+from quorate.cluster.state_machine.descriptions import all_fields
+from quorate.cluster.state_machine.flow_control import changes, usage
+from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.scope import all_queues
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics import sampling

@@ -19,9 +19,9 @@ from collections.abc import Callable, Mapping
 
 from quorate.base.errors import WireError
 from quorate.base.lineage import VALID_ID, replaces
+from quorate.base.values.rule_versions import OLDEST_SERVED_RELEASE, OLDEST_SERVED_VERSION
 from quorate.cluster.crash_points import reach
 from quorate.cluster.raft.peer_clock import Measured
-from quorate.cluster.state_machine.rule_versions import OLDEST_SERVED_RELEASE, OLDEST_SERVED_VERSION
 from quorate.cluster.transport.accepting import finish_accepting
 from quorate.cluster.transport.auth import Security, reason_of
 from quorate.cluster.transport.connection import PeerConnection, Receiver

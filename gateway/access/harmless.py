@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from quorate.cluster.state_machine.step_values import DEPENDENCY_PREFIX
+from quorate.base.values.step_values import DEPENDENCY_PREFIX
 from quorate.gateway.access.shared_settings import SharedSettings
 from quorate.protocol import types
 

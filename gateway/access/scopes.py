@@ -20,11 +20,11 @@ from dataclasses import replace
 from typing import Any, TypeVar, cast
 
 from quorate.base.errors import BodyUnavailable
+from quorate.base.values.new_task import NewTask, Notify, TaskSpec, replaceable_values
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import Consistency, QueryResult
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.handlers import COMMANDS, QUERIES
-from quorate.cluster.state_machine.new_task import NewTask, Notify, TaskSpec, replaceable_values
 from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.schedules.queries import GetSchedule

@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any, TypeVar
 
+from quorate.base.values.new_task import NO_EXTRAS, Extras, NewTask
 from quorate.cluster.state_machine.audit.recording import Announce
 from quorate.cluster.state_machine.commands import Command, Signed
 from quorate.cluster.state_machine.handlers import COMMANDS
-from quorate.cluster.state_machine.new_task import NO_EXTRAS, Extras, NewTask
 from quorate.cluster.state_machine.queue_patterns import Patterns
 from quorate.cluster.state_machine.scope import new_tasks
 from quorate.cluster.state_machine.workflows.commands import AddSteps

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Iterable
 
-from quorate.cluster.state_machine.events import Event
+from quorate.base.values.events import Event
 from quorate.cluster.state_machine.memory import disk_quota
 from quorate.gateway.schema.problems import Problem
 

@@ -12,12 +12,12 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from quorate.base.errors import BodyUnavailable, QuorateError
-from quorate.cluster.constants import OVERRUN_SECONDS_MAX
+from quorate.base.values.constants import OVERRUN_SECONDS_MAX
+from quorate.base.values.payloads import Stored
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.bodies import BodiesMissing
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import HeldLease, Lease
-from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat
 from quorate.cluster.state_machine.scheduling.queries import HeldLeases, WorkerLeases
 from quorate.cluster.state_machine.tasks.commands import Fail

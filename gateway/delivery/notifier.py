@@ -16,9 +16,9 @@ from itertools import groupby
 from operator import attrgetter
 from typing import Protocol, TypeVar
 
-from quorate.cluster.constants import EVENT_KINDS, KEY_EVENT_KINDS
+from quorate.base.values.constants import EVENT_KINDS, KEY_EVENT_KINDS
+from quorate.base.values.events import Event
 from quorate.cluster.replica import Replica
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.gateway.delivery.evictions import Evictions
 

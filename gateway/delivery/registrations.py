@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from quorate.base.values.rule_versions import ASYNC_SLOTS_FROM, AT_MOST_ONCE_FROM
+from quorate.base.values.step_values import FIRST_REPLAY, newest_replay
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.model import WorkerStatus
-from quorate.cluster.state_machine.rule_versions import ASYNC_SLOTS_FROM, AT_MOST_ONCE_FROM
 from quorate.cluster.state_machine.scheduling.commands import Register
 from quorate.cluster.state_machine.scheduling.queries import GetWorker, WorkerView
-from quorate.cluster.state_machine.step_values import FIRST_REPLAY, newest_replay
 
 
 class Abilities(NamedTuple):

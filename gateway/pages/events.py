@@ -17,11 +17,11 @@ from typing import NamedTuple
 from aiohttp import web
 
 from quorate.base.errors import EventsLost
-from quorate.cluster.constants import EVENT_KINDS
+from quorate.base.values.constants import EVENT_KINDS
+from quorate.base.values.events import Event, Position
 from quorate.cluster.replication.event_stream import From, Watch
 from quorate.cluster.state_machine import event_dates
 from quorate.cluster.state_machine.event_queries import GetEventSpan
-from quorate.cluster.state_machine.events import Event, Position
 from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.gateway.access.callers import Caller
 from quorate.gateway.access.permits import current_caller, unchanged, while_allowed

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from functools import partial
 
+from quorate.base.values.rule_versions import DECLARATIONS_FROM
 from quorate.cluster.state_machine.flow_control.commands import SetQueue
 from quorate.cluster.state_machine.owners.in_force import Declare, PreviewDeclare, ReportUnapplied
 from quorate.cluster.state_machine.owners.unapplied import FindUnapplied
 from quorate.cluster.state_machine.records.settings import HELD
-from quorate.cluster.state_machine.rule_versions import DECLARATIONS_FROM
 from quorate.gateway.access.roles import OPERATE, WORK
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import ALL_QUEUES, OWN_QUEUES, Feature, Resource, fields_of

@@ -9,7 +9,7 @@ import json
 import math
 from typing import Any
 
-from quorate.cluster.constants import PAYLOAD_BYTES_MAX
+from quorate.base.values.constants import PAYLOAD_BYTES_MAX
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import Check
 from quorate.protocol.wire.encoding import (

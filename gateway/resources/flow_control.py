@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from quorate.cluster.constants import COUNT_MAX
+from quorate.base.values.constants import COUNT_MAX
 from quorate.cluster.state_machine.records.settings import Rate
 from quorate.protocol import types
 from quorate.protocol.validation import field_types

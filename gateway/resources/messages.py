@@ -5,8 +5,8 @@ from __future__ import annotations
 from hashlib import blake2b
 from typing import Any
 
+from quorate.base.values.new_task import NO_EXTRAS, Idempotency, NewTask
 from quorate.cluster.state_machine.messages.sending import Send
-from quorate.cluster.state_machine.new_task import NO_EXTRAS, Idempotency, NewTask
 from quorate.gateway.access.roles import SUBMIT
 from quorate.gateway.routing.calls import Body, BodyParser, Call
 from quorate.gateway.routing.resource import LOCATION, OWN_QUEUES, Resource, path_name

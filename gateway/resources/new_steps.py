@@ -6,9 +6,9 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, NamedTuple
 
-from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
-from quorate.cluster.state_machine.new_task import NewTask, forwarding_output
-from quorate.cluster.state_machine.step_values import (
+from quorate.base.values.events import EVENT_ERROR_MAX
+from quorate.base.values.new_task import NewTask, forwarding_output
+from quorate.base.values.step_values import (
     AFTER_EXCEPTION,
     AFTER_FAILURE,
     BATCH_STEPS_MAX,

@@ -5,7 +5,7 @@ The request that starts an operation gets its id. A finished operation can be re
 
 from __future__ import annotations
 
-from quorate.cluster.constants import OVER_SECONDS_MAX
+from quorate.base.values.constants import OVER_SECONDS_MAX
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.operations.bulk_operations import unknown
 from quorate.cluster.state_machine.operations.commands import CancelOperation, Started

@@ -11,7 +11,7 @@ from typing import cast
 
 from prometheus_client.core import GaugeMetricFamily, Metric
 
-from quorate.cluster.constants import LENGTH_MAX, TENANTS_WEIGHTED_MAX, WEIGHT_MAX
+from quorate.base.values.constants import LENGTH_MAX, TENANTS_WEIGHTED_MAX, WEIGHT_MAX
 from quorate.cluster.state_machine.flow_control.commands import SetQueue
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.commands import PurgeQueue

@@ -14,10 +14,8 @@ from typing import Any
 import msgspec
 
 from quorate.base.errors import QuorateError
-from quorate.cluster import codec
-from quorate.cluster.constants import PAYLOAD_BYTES_MAX
-from quorate.cluster.state_machine.model import COMPLETED, FAILED, FINAL
-from quorate.cluster.state_machine.new_task import (
+from quorate.base.values.constants import PAYLOAD_BYTES_MAX
+from quorate.base.values.new_task import (
     DEFAULT_NAMESPACE,
     NO_EXTRAS,
     Extras,
@@ -26,17 +24,9 @@ from quorate.cluster.state_machine.new_task import (
     UniqueAmong,
     spec_as_submitted,
 )
-from quorate.cluster.state_machine.payloads import format_of
-from quorate.cluster.state_machine.resubmitting.commands import (
-    DiscardedStep,
-    Resubmit,
-    SavedRun,
-    SavedStep,
-)
-from quorate.cluster.state_machine.resubmitting.exporting import RECORDS_MAX
-from quorate.cluster.state_machine.resubmitting.keys import CopyKeys, SavedKey
-from quorate.cluster.state_machine.rule_versions import AT_MOST_ONCE_FROM
-from quorate.cluster.state_machine.step_values import (
+from quorate.base.values.payloads import format_of
+from quorate.base.values.rule_versions import AT_MOST_ONCE_FROM
+from quorate.base.values.step_values import (
     CANCEL,
     DEPENDENCY_PREFIX,
     FIRST_REPLAY,
@@ -47,6 +37,16 @@ from quorate.cluster.state_machine.step_values import (
     StepStatus,
     signal_of,
 )
+from quorate.cluster import codec
+from quorate.cluster.state_machine.model import COMPLETED, FAILED, FINAL
+from quorate.cluster.state_machine.resubmitting.commands import (
+    DiscardedStep,
+    Resubmit,
+    SavedRun,
+    SavedStep,
+)
+from quorate.cluster.state_machine.resubmitting.exporting import RECORDS_MAX
+from quorate.cluster.state_machine.resubmitting.keys import CopyKeys, SavedKey
 from quorate.cluster.state_machine.tasks.forgetting import FindForgotten, MissingTask
 from quorate.gateway.access.roles import ADMIN, SUBMIT
 from quorate.gateway.resources.steps import check_replay

@@ -5,10 +5,10 @@ Each task is read as for `GET /tasks/{id}`, so the same rights and audit records
 
 from __future__ import annotations
 
-from quorate.cluster.constants import PAYLOAD_BYTES_MAX
+from quorate.base.values.constants import PAYLOAD_BYTES_MAX
+from quorate.base.values.payloads import unset_of
 from quorate.cluster.results import Consistency
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.payloads import unset_of
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.gateway.access.roles import READ, SUBMIT
 from quorate.gateway.routing.calls import Call

@@ -14,16 +14,16 @@ from typing import Any, cast
 
 import msgspec
 
-from quorate.cluster.results import Committed
-from quorate.cluster.state_machine.bodies import BodiesMissing
-from quorate.cluster.state_machine.commands import Refused
-from quorate.cluster.state_machine.step_values import (
+from quorate.base.values.step_values import (
     FIRST_REPLAY,
     OPEN,
     StepCursor,
     StepPage,
     newest_replay,
 )
+from quorate.cluster.results import Committed
+from quorate.cluster.state_machine.bodies import BodiesMissing
+from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewAttempt, NewStep
 from quorate.cluster.state_machine.workflows.queries import GetSteps
 from quorate.gateway.access.permits import renewed_caller

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from contextlib import suppress
 
+from quorate.base.values.events import Event
+from quorate.base.values.step_values import base_of
 from quorate.cluster.results import Consistency
 from quorate.cluster.state_machine.bodies import BodiesMissing
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import FINAL
 from quorate.cluster.state_machine.searches.queries import GetStatus
-from quorate.cluster.state_machine.step_values import base_of
 from quorate.cluster.state_machine.workflows.queries import GetNewestStep, NewestStep
 from quorate.gateway.access.roles import READ, SUBMIT
 from quorate.gateway.access.scopes import unknown_task

@@ -6,11 +6,9 @@ import re
 from dataclasses import replace
 from typing import cast
 
-from quorate.cluster.constants import PAYLOAD_BYTES_MAX
-from quorate.cluster.state_machine.model import FINAL
-from quorate.cluster.state_machine.rule_versions import FIFTH_REPLAY_FROM
-from quorate.cluster.state_machine.searches.queries import GetTask
-from quorate.cluster.state_machine.step_values import (
+from quorate.base.values.constants import PAYLOAD_BYTES_MAX
+from quorate.base.values.rule_versions import FIFTH_REPLAY_FROM
+from quorate.base.values.step_values import (
     FIFTH_REPLAY,
     FOURTH_REPLAY,
     SIGNAL_PREFIX,
@@ -18,6 +16,8 @@ from quorate.cluster.state_machine.step_values import (
     StepCursor,
     StepPage,
 )
+from quorate.cluster.state_machine.model import FINAL
+from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks import signal_reads
 from quorate.cluster.state_machine.tasks.commands import Wake
 from quorate.cluster.state_machine.workflows.commands import AddSteps, Restart, Signal, Suspend

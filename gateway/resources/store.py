@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from prometheus_client.core import Metric
 
-from quorate.cluster.constants import KEY_CHARACTERS_MAX
+from quorate.base.values.constants import KEY_CHARACTERS_MAX
 from quorate.cluster.results import Consistency, QueryResult
 from quorate.cluster.state_machine.store.commands import (
     TTL_SECONDS_MAX,

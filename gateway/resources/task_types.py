@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
 
-from quorate.cluster.constants import CLEAR_PLACES_MAX
-from quorate.cluster.state_machine.new_task import Batching, TypeOptions
+from quorate.base.values.constants import CLEAR_PLACES_MAX
+from quorate.base.values.new_task import Batching, TypeOptions
 from quorate.cluster.state_machine.owners.declared_types import DeclareTypes, ListDeclaredTypes
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.scheduling.queries import GetTypeOptions

@@ -8,7 +8,7 @@ from typing import cast
 
 from prometheus_client.core import Metric
 
-from quorate.cluster.constants import CHUNK_BYTES, CHUNKS_MAX
+from quorate.base.values.constants import CHUNK_BYTES, CHUNKS_MAX
 from quorate.cluster.results import QueryResult
 from quorate.cluster.state_machine.tasks.uploads import disk_bytes
 from quorate.cluster.state_machine.uploads.changes import AddChunk, DropUpload

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple, TypeVar
 
-from quorate.cluster.constants import (
+from quorate.base.values.constants import (
     ASYNC_SLOTS,
     DEFAULT_QUEUE,
     OVERRUN_SECONDS_MAX,
@@ -13,12 +13,12 @@ from quorate.cluster.constants import (
     WORKER_QUEUES_MAX,
     WORKER_TYPES_MAX,
 )
+from quorate.base.values.step_values import FIRST_REPLAY, NEWEST_REPLAY
 from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.scheduling.commands import (
     Register,
     SetTypeOptions,
 )
-from quorate.cluster.state_machine.step_values import FIRST_REPLAY, NEWEST_REPLAY
 from quorate.gateway.delivery.long_poll import PollRequest
 from quorate.gateway.delivery.registrations import Abilities
 from quorate.gateway.delivery.worker_push import Offering

@@ -6,12 +6,12 @@ from dataclasses import replace
 
 from prometheus_client.core import Metric
 
-from quorate.cluster.constants import (
+from quorate.base.values.constants import (
     ASYNC_SLOTS,
     WORKER_TYPES_MAX,
 )
+from quorate.base.values.rule_versions import ASYNC_SLOTS_FROM, AT_MOST_ONCE_FROM
 from quorate.cluster.state_machine.problems.remaining import CountRemaining, Remaining
-from quorate.cluster.state_machine.rule_versions import ASYNC_SLOTS_FROM, AT_MOST_ONCE_FROM
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
     Heartbeat,

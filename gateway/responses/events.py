@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine.events import Event
+from quorate.base.values.events import Event
 from quorate.gateway.schema import positions
 from quorate.protocol import types
 from quorate.protocol.wire import timestamps

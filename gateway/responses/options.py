@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import lru_cache
 
-from quorate.cluster.state_machine.new_task import NO_EXTRAS, Extras, Notify, TaskSpec
+from quorate.base.values.new_task import NO_EXTRAS, Extras, Notify, TaskSpec
 from quorate.gateway.access.permits import current_caller, may_name
 from quorate.gateway.access.roles import MONITOR
 from quorate.protocol.validation.task_options import OPTIONS, STORED, StoredOptions

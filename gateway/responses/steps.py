@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import cast
 
-from quorate.cluster.state_machine.step_values import StepCursor, StepPage, StepView
+from quorate.base.values.step_values import StepCursor, StepPage, StepView
 from quorate.gateway.responses.tasks import described_exception
 from quorate.gateway.schema.response_sizes import stored_bytes, text_bytes_max
 from quorate.gateway.schema.responses import add_unset, leave_out, stored

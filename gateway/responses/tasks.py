@@ -10,7 +10,7 @@ from typing import Any, Final, cast
 
 import msgspec
 
-from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask
+from quorate.base.values.new_task import NO_EXTRAS, NewTask
 from quorate.cluster.state_machine.searches.queries import TaskView
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.responses.options import returned_options

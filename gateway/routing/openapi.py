@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from importlib.metadata import version
 from typing import Any
 
-from quorate.cluster.constants import LARGE_BYTES_MAX
+from quorate.base.values.constants import LARGE_BYTES_MAX
 from quorate.gateway.access.roles import ALL, Roles
 from quorate.gateway.routing.calls import CONTENT_BYTES_MAX, BodyParser
 from quorate.gateway.routing.generated_clients import for_generators

@@ -14,7 +14,7 @@ from itertools import islice
 
 import msgpack
 
-from quorate.cluster.constants import BATCH_TASKS_MAX
+from quorate.base.values.constants import BATCH_TASKS_MAX
 from quorate.gateway.schema.problems import Problem
 from quorate.protocol.wire import c_encoding, pieces
 from quorate.protocol.wire.encoding import DEPTH_MAX, Format, Undecodable, decode

@@ -9,8 +9,8 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
+from quorate.base.values.events import Position
 from quorate.cluster.state_machine.event_history import START
-from quorate.cluster.state_machine.events import Position
 from quorate.protocol.validation import field_types
 
 _VERSION = "1"

@@ -26,7 +26,7 @@ from quorate.base.errors import (
     Overloaded,
     QuorateError,
 )
-from quorate.cluster.frozen_texts import FieldDetail
+from quorate.base.values.frozen_texts import FieldDetail
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.protocol.validation.fields import ERRORS_MAX, FieldValues, Shape
 from quorate.protocol.wire.frames import PATH, PROTOCOLS

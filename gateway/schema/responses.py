@@ -24,7 +24,7 @@ from typing import (
 
 from msgspec import Struct
 
-from quorate.cluster.state_machine import payloads
+from quorate.base.values import payloads
 from quorate.protocol.types.values import Keywords, MaybeLarge, Named
 from quorate.protocol.validation.field_types import Schema
 from quorate.protocol.wire.encoding import Stored

@@ -13,7 +13,7 @@ from typing import TypeVar
 
 from aiohttp import web
 
-from quorate.cluster.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
+from quorate.base.values.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
 from quorate.gateway.schema.problems import Problem, too_large
 from quorate.gateway.server.expectations import ask_for_body
 from quorate.protocol.wire.offload import INLINE_BYTES_MAX

@@ -11,9 +11,9 @@ from collections.abc import Mapping, Set
 from functools import lru_cache
 from typing import Any
 
+from quorate.base.values.new_task import TaskSpec
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.messages.sending import Send
-from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.resubmitting.commands import Resubmit
 from quorate.cluster.state_machine.schedules.commands import PutSchedule
 from quorate.cluster.state_machine.tasks.commands import Submit, SubmitEach

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from typing import Any, Protocol, TypeVar
 
 from quorate.base.errors import QuorateError
+from quorate.base.values.rule_versions import DECLARATIONS_FROM, NEWEST_VERSION
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Committed, Consistency, QueryResult
 from quorate.cluster.state_machine.audit.recording import Announce
@@ -27,7 +28,6 @@ from quorate.cluster.state_machine.owners.disowning import is_of_worker
 from quorate.cluster.state_machine.problems.observations import Observations
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.resubmitting.commands import Resubmit
-from quorate.cluster.state_machine.rule_versions import DECLARATIONS_FROM, NEWEST_VERSION
 from quorate.cluster.state_machine.searches.queries import GetTask, TaskView
 from quorate.cluster.state_machine.tasks.commands import Submit, SubmitEach
 from quorate.cluster.state_machine.tasks.required_encryption import EncryptionRules

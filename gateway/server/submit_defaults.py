@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import NamedTuple, TypeVar
 
 from quorate.base.errors import ConfigurationError
-from quorate.cluster.state_machine.new_task import Backoff, Policy
+from quorate.base.values.new_task import Backoff, Policy
 from quorate.protocol.validation.field_types import (
     Check,
     Invalid,

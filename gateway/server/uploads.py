@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from quorate.base.errors import NotCommitted, OutcomeUnknown, QuorateError
-from quorate.cluster.constants import CHUNK_BYTES, LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
+from quorate.base.values.constants import CHUNK_BYTES, LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
 from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.uploads.changes import AddChunk, DropUpload, Uploaded
 from quorate.gateway.access.permits import current_caller

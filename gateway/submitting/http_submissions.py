@@ -15,7 +15,7 @@ from functools import partial
 from aiohttp import web
 from msgspec import Struct
 
-from quorate.cluster.state_machine.new_task import NewTask
+from quorate.base.values.new_task import NewTask
 from quorate.cluster.state_machine.tasks.commands import SubmittedTask
 from quorate.gateway import time_slices
 from quorate.gateway.access.permits import Permit, set_permit

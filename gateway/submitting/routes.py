@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from multidict import CIMultiDict
 
+from quorate.base.values.new_task import NewTask
 from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.debounce.part import GetMerged
-from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Submit, Submitted, SubmittedTask
 from quorate.gateway.access.roles import SUBMIT

@@ -17,8 +17,8 @@ from functools import lru_cache
 from hashlib import blake2b
 from typing import Any
 
-from quorate.cluster.constants import BATCH_TASKS_MAX, PAYLOAD_BYTES_MAX
-from quorate.cluster.state_machine.new_task import (
+from quorate.base.values.constants import BATCH_TASKS_MAX, PAYLOAD_BYTES_MAX
+from quorate.base.values.new_task import (
     DIGEST_BYTES,
     EXTRAS_COMPARED_FROM,
     NO_EXTRAS,
@@ -35,7 +35,7 @@ from quorate.cluster.state_machine.new_task import (
     with_origin_tenant,
     without_defaults,
 )
-from quorate.cluster.state_machine.payloads import read_ticket
+from quorate.base.values.payloads import read_ticket
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.gateway.schema import problems
 from quorate.gateway.schema.problems import FieldError, Problem, invalid

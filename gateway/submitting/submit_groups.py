@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct
 
+from quorate.base.values.new_task import NewTask
 from quorate.cluster.state_machine.commands import Refusal, Refused
-from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.tasks.commands import SubmitEach, SubmittedTask
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.access.roles import Roles

@@ -11,10 +11,10 @@ import asyncio
 from collections.abc import Callable
 
 from quorate.base.errors import BodyUnavailable, NotCommitted, OutcomeUnknown
+from quorate.base.values.new_task import LEFT_OUT_BITS, NewTask, Policy
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.model import Lease
-from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS, NewTask, Policy
 from quorate.cluster.state_machine.searches.queries import GetStatus, GetTask, TaskView
 from quorate.cluster.state_machine.tasks.commands import Complete, Submit
 from quorate.gateway.delivery.notifier import Notifier, Wakeup

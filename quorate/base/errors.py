@@ -33,8 +33,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from quorate.cluster.state_machine.events import Position
-    from quorate.cluster.state_machine.payloads import Stored
+    from quorate.base.values.events import Position
+    from quorate.base.values.payloads import Stored
 
 
 class QuorateError(Exception):

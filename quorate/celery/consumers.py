@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 from kombu.message import Message
 from kombu.serialization import prepare_accept_content
 
+from quorate.base.values.constants import WORKER_QUEUES_MAX
 from quorate.celery import requests
 from quorate.celery.bindings import Binding
 from quorate.celery.deliveries import REJECTED, RETURNED, Delivery
@@ -24,7 +25,6 @@ from quorate.celery.leasing import Leasing
 from quorate.celery.link import Link
 from quorate.celery.listeners import Listener
 from quorate.celery.messages import Envelope, due_at
-from quorate.cluster.constants import WORKER_QUEUES_MAX
 from quorate.worker.outcomes import Completed, Failed
 from quorate.worker.retry import SECONDS_MAX, Retry
 

@@ -11,9 +11,9 @@ from celery import current_app
 from celery.utils.time import maybe_make_aware
 from kombu.utils import json
 
+from quorate.base.values.constants import CELERY_CANCELLED, CELERY_MESSAGE
 from quorate.celery.address import Address
 from quorate.client.submissions import requested
-from quorate.cluster.constants import CELERY_CANCELLED, CELERY_MESSAGE
 from quorate.protocol.wire.ids import normalized
 
 Object = dict[str, Any]

@@ -14,13 +14,13 @@ from typing import Any
 from celery.exceptions import WorkerShutdown
 from kombu.exceptions import OperationalError
 
+from quorate.base.values.constants import CELERY_CANCELLED
 from quorate.celery.deliveries import RETURNED, REVOKED, STARTED, Delivery, Obstacle
 from quorate.celery.inbox import Inbox
 from quorate.celery.link import OUTAGES, Link
 from quorate.celery.messages import RUNS_AS, envelope_of
 from quorate.celery.revocations import Revocations
 from quorate.client.errors import RequestRefused, TaskUnknown
-from quorate.cluster.constants import CELERY_CANCELLED
 from quorate.worker.outcomes import Completed, Failed, Outcome
 from quorate.worker.session.description import Description
 from quorate.worker.session.session_driver import SessionDriver

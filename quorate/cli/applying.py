@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from quorate.base.errors import ConfigurationError
+from quorate.base.values.constants import DEFAULT_QUEUE
 from quorate.cli.type_owners import (
     WORKERS,
     TypeOwners,
@@ -30,7 +31,6 @@ from quorate.client.declarations import Declaration
 from quorate.client.errors import Forbidden, InvalidRequest, RequestRefused
 from quorate.client.failover import Object
 from quorate.client.schedules import times_of
-from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.worker.kept_values import kept
 from quorate.worker.loading.declared import (

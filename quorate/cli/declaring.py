@@ -13,12 +13,12 @@ from collections.abc import Callable, Collection
 from contextlib import suppress
 
 from quorate.base.errors import NotCommitted, OutcomeUnknown
+from quorate.base.values.constants import UNDECLARED
 from quorate.cli import applying
 from quorate.cli.applying import ApplyOptions, StoredCheck
 from quorate.cli.type_owners import WORKERS
 from quorate.client.client import Client
 from quorate.client.errors import RequestRefused
-from quorate.cluster.constants import UNDECLARED
 from quorate.worker.loading.declared import Key, Modules, declared_in, digests_in, handlers_of
 from quorate.worker.loading.encryption_rules import apply_encryption_rules, rule_digests
 from quorate.worker.loading.unserved import listed

@@ -11,6 +11,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, ParamSpec, Self, TypeVar, Unpack, overload
 
+from quorate.base.values.constants import BATCH_TASKS_MAX
 from quorate.client.audit import Audit
 from quorate.client.blocking_submissions import DirectCall
 from quorate.client.bulk_actions import BulkActions
@@ -45,7 +46,6 @@ from quorate.client.submissions import (
 from quorate.client.topics import Topics
 from quorate.client.urls import parse_urls
 from quorate.client.work import Work
-from quorate.cluster.constants import BATCH_TASKS_MAX
 from quorate.conversion.annotations import short_repr
 from quorate.conversion.reports import UNDECLARED
 from quorate.protocol.wire.ids import new_id

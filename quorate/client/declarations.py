@@ -10,7 +10,7 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Literal, Required, TypedDict, Unpack
 
-from quorate.cluster.constants import (
+from quorate.base.values.constants import (
     COUNT_MAX,
     LENGTH_MAX,
     LIMITS_OF_TASK_MAX,

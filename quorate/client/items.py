@@ -15,8 +15,8 @@ from typing import Any
 import msgpack
 
 from quorate.base.system.clocks import monotonic_seconds
+from quorate.base.values.constants import BATCH_TASKS_MAX
 from quorate.client.submissions import Submission, Submittable, check_data, submission_of
-from quorate.cluster.constants import BATCH_TASKS_MAX
 from quorate.conversion.annotations import short_repr
 from quorate.conversion.refusals import UNSENDABLE
 from quorate.conversion.sizes import check_size

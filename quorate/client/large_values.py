@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any, Literal
 import msgpack
 
 from quorate.base.errors import QuorateError
+from quorate.base.values.constants import CHUNK_BYTES, LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
 from quorate.client.errors import RequestRefused, refusal
-from quorate.cluster.constants import CHUNK_BYTES, LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
 from quorate.conversion.sizes import Oversized, check_size
 from quorate.conversion.values import simplified
 from quorate.protocol.wire.encoding import Format, decode, decode_stored

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from quorate.cluster.constants import PAYLOAD_BYTES_MAX
+from quorate.base.values.constants import PAYLOAD_BYTES_MAX
 from quorate.conversion.sizes import Oversized, exceeds
 from quorate.protocol.validation.field_types import Invalid
 

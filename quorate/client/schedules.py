@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, Literal, TypedDict, Unpack, overload
 
+from quorate.base.values.constants import PAYLOAD_BYTES_MAX
 from quorate.client.blocking_methods import blocking
 from quorate.client.calls import Calls
 from quorate.client.failover import Object
 from quorate.client.long_fields import check_call_fields
 from quorate.client.portal import Portal
 from quorate.client.submissions import Submission, requested
-from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.conversion.encryption.envelopes import deterministic
 from quorate.conversion.sizes import check_size
 from quorate.protocol import types

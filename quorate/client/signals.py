@@ -8,8 +8,8 @@ from __future__ import annotations
 from types import GenericAlias, NoneType
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
+from quorate.base.values.constants import PAYLOAD_BYTES_MAX
 from quorate.client.current_run import begin_effect
-from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.conversion import results
 from quorate.conversion.annotations import Annotation, Misfit, short_repr
 from quorate.conversion.refusals import placed_plain

@@ -8,11 +8,11 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any
 
+from quorate.base.values.constants import KEY_CHARACTERS_MAX, PAYLOAD_BYTES_MAX
 from quorate.client.blocking_methods import blocking, iterating
 from quorate.client.calls import PAGE_LIMIT, Calls
 from quorate.client.errors import WriteConflict
 from quorate.client.following import WAIT_SECONDS
-from quorate.cluster.constants import KEY_CHARACTERS_MAX, PAYLOAD_BYTES_MAX
 from quorate.conversion.sizes import Oversized, check_size
 from quorate.protocol import types
 from quorate.protocol.wire.ids import new_id

@@ -18,12 +18,12 @@ from typing import (
     cast,
 )
 
+from quorate.base.values.constants import PAYLOAD_BYTES_MAX
 from quorate.client.change_times import new_time
 from quorate.client.declarations import LimitUnits, Queue, name_of, units_by_name
 from quorate.client.errors import RequestRefused, may_blame_value
 from quorate.client.long_fields import check_options
 from quorate.client.other_options import our_options
-from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.conversion.annotations import Annotation, short_repr
 from quorate.conversion.copies import copied
 from quorate.conversion.encryption.envelopes import deterministic, has_envelope, is_marked

@@ -8,9 +8,9 @@ from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
+from quorate.base.values.constants import PAYLOAD_BYTES_MAX
 from quorate.client.calls import Calls
 from quorate.client.errors import MessagesMissed
-from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.conversion.sizes import check_size
 
 if TYPE_CHECKING:

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Union, get_args, get_origin
 
 import msgpack
 
-from quorate.cluster.constants import PAYLOAD_BYTES_MAX
+from quorate.base.values.constants import PAYLOAD_BYTES_MAX
 from quorate.conversion import non_finite, unset_fields
 from quorate.conversion.dropped_fields import unknown_keys
 from quorate.conversion.encryption.envelopes import decrypt, encrypt, is_envelope

@@ -13,7 +13,7 @@ from typing import Any
 
 import msgspec
 
-from quorate.cluster.constants import LARGE_BYTES_MAX
+from quorate.base.values.constants import LARGE_BYTES_MAX
 
 # A value is *far past* a limit if it exceeds it by this much. Below that, an error can afford to
 # give the exact size.

@@ -23,7 +23,7 @@ from typing import Any
 
 import msgpack
 
-from quorate.cluster.constants import LARGE_BYTES_MAX
+from quorate.base.values.constants import LARGE_BYTES_MAX
 from quorate.conversion.encryption.envelopes import TAG, encrypt, opened
 from quorate.conversion.shapes.base import SCALARS
 from quorate.conversion.shapes.members import is_model

@@ -34,7 +34,7 @@ from uuid import UUID
 
 import msgpack
 
-from quorate.cluster.constants import LARGE_BYTES_MAX
+from quorate.base.values.constants import LARGE_BYTES_MAX
 from quorate.conversion.encryption.places import NOWHERE, encrypted_fields, is_in_use
 from quorate.conversion.placeholders import Placeholder
 from quorate.conversion.shapes.members import has_members

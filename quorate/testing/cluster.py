@@ -19,6 +19,7 @@ from typing import Any, Protocol, Self, TypeVar
 from aiohttp import web
 
 from quorate.base.system.support import IS_POSIX
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.client.declarations import Declaration
 from quorate.client.defaults import cluster_of_test
 from quorate.client.known_cluster import forget_clusters
@@ -28,7 +29,6 @@ from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.state_machine.archive.records import ArchiveSettings
 from quorate.cluster.state_machine.commands import RaiseVersion
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.app import create_app, open_app
 from quorate.gateway.server.listener import serve

@@ -12,12 +12,12 @@ from typing import Any, Generic, TypeVar, cast
 
 import msgpack
 
+from quorate.base.values.events import Event
+from quorate.base.values.payloads import Stored
 from quorate.client.errors import TaskFailed
 from quorate.cluster.state_machine.bodies import Bodies
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import FAILED, RETRYING
-from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.searches.queries import task_view
 from quorate.cluster.state_machine.uploads.queries import read_whole

@@ -12,12 +12,12 @@ from types import ModuleType
 from typing import Any, TypeVar
 
 from quorate.base.errors import ConfigurationError
+from quorate.base.values.step_values import StepKind
 from quorate.cli.checking.exports import read_export
 from quorate.cli.checking.findings import LEVELS, is_accepted
 from quorate.cli.checking.judging import can_start, judge_data, judge_steps
 from quorate.cli.checking.local_run import LocalRun, Program
 from quorate.client.read_only import read_only
-from quorate.cluster.state_machine.step_values import StepKind
 from quorate.conversion.encryption.envelopes import decrypt
 from quorate.worker.handler import Handler
 from quorate.worker.loading.handlers import by_type, handlers_in

@@ -10,8 +10,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any
 
+from quorate.base.values.constants import PAYLOAD_BYTES_MAX
 from quorate.client.submissions import ALL_ARGUMENTS
-from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.worker.batches import Rows
 from quorate.worker.cancellation import StopReason
 from quorate.worker.context import NotStarted

@@ -27,8 +27,8 @@ from typing import (
     overload,
 )
 
+from quorate.base.values.constants import BATCH_SIZE_MAX, BATCH_WAIT_SECONDS_MAX, LARGE_BYTES_MAX
 from quorate.client.submissions import SubmitOptions, TaskOptions
-from quorate.cluster.constants import BATCH_SIZE_MAX, BATCH_WAIT_SECONDS_MAX, LARGE_BYTES_MAX
 from quorate.conversion.annotations import Annotation, annotations_of, signature_of
 from quorate.conversion.results import ResultType, of_annotation
 from quorate.conversion.scrubbing import run_secrets

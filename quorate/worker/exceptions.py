@@ -17,7 +17,7 @@ from typing import Any
 
 import msgpack
 
-from quorate.cluster.constants import PAYLOAD_BYTES_MAX
+from quorate.base.values.constants import PAYLOAD_BYTES_MAX
 from quorate.conversion.scrubbing import run_secrets, scrubbed
 from quorate.exception_names import released_name
 from quorate.protocol.wire.encoding import INTEGER_MAX, INTEGER_MIN, Format, decode

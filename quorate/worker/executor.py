@@ -19,9 +19,9 @@ from types import MappingProxyType
 from typing import Any, NoReturn
 
 from quorate.base.system.clocks import monotonic_seconds
+from quorate.base.values.constants import PAYLOAD_BYTES_MAX
 from quorate.client.current_run import current_run
 from quorate.client.middleware import Middleware, entered
-from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.conversion.scrubbing import RunSecrets, run_secrets
 from quorate.worker.cancellation import StopReason
 from quorate.worker.context import Context, NotStarted

@@ -8,7 +8,7 @@ from typing import Any
 
 import msgpack
 
-from quorate.cluster.constants import PAYLOAD_BYTES_MAX
+from quorate.base.values.constants import PAYLOAD_BYTES_MAX
 from quorate.conversion import non_finite
 from quorate.conversion.annotations import Annotation
 from quorate.conversion.encryption.envelopes import encrypt

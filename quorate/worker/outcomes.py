@@ -12,7 +12,7 @@ from subprocess import CalledProcessError
 from typing import Any, Literal
 
 from quorate.base.system.signals import STATUS_CONTROL_C_EXIT
-from quorate.cluster.frozen_texts import REJECTED, ChosenRetry
+from quorate.base.values.frozen_texts import REJECTED, ChosenRetry
 from quorate.worker.context import GiveUp, NotStarted
 from quorate.worker.exceptions import (
     Description,

@@ -6,10 +6,10 @@ import inspect
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal, ParamSpec, Protocol, TypeVar, Unpack, cast, overload
 
+from quorate.base.values.constants import DEFAULT_QUEUE
 from quorate.client.declarations import name_of
 from quorate.client.other_options import our_options
 from quorate.client.submissions import SubmitOptions, TaskOptions, requested
-from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.conversion.annotations import short_repr, signature_of
 from quorate.conversion.reports import Report
 from quorate.runtime.mistakes import suggestion

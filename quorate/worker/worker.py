@@ -19,12 +19,12 @@ from typing import Any
 from quorate.base.errors import NoQuorum
 from quorate.base.system import signals
 from quorate.base.system.clocks import monotonic_seconds
+from quorate.base.values.constants import OVERRUN_SECONDS_MAX, PLACES_MAX
 from quorate.client.credentials import Credentials
 from quorate.client.declarations import Declaration
 from quorate.client.defaults import cluster_of_worker
 from quorate.client.middleware import Middleware
 from quorate.client.urls import parse_urls
-from quorate.cluster.constants import OVERRUN_SECONDS_MAX, PLACES_MAX
 from quorate.conversion.encryption import places
 from quorate.logs import is_on_terminal
 from quorate.runtime.event_loop import unless_set

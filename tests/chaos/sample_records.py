@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 
+from quorate.base.values.events import Event
 from quorate.chaos.checkers import CHECKERS
 from quorate.chaos.checkers.evidence import Evidence, Fault, Observation
 from quorate.chaos.checkers.verdicts import Status, Verdict, broken, held, inconclusive
 from quorate.chaos.lab.cluster import Expectation, OutputLine
 from quorate.chaos.lab.history import Row, Type
 from quorate.chaos.report import Record
-from quorate.cluster.state_machine.events import Event
 
 NODES = ("node1", "node2", "node3")
 BEGAN = datetime(2026, 1, 31, 12, 0, 0, tzinfo=UTC).timestamp()

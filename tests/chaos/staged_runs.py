@@ -12,14 +12,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from quorate.base.values.events import Event
+from quorate.base.values.new_task import Idempotency, NewTask, Policy
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.chaos.checkers.evidence import Entry, Evidence, Fault, Observation
 from quorate.chaos.lab.history import Row, Type
 from quorate.cluster import codec
 from quorate.cluster.state_machine.commands import Command, RaiseVersion, Refused
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Policy
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import (
     BeginTerm,
     Heartbeat,

@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
+from quorate.base.values.rule_versions import NEWEST_VERSION, OLDEST_SERVED_VERSION
 from quorate.chaos.checkers import CHECKERS, WORKFLOW_PROMISES, Evidence, check
 from quorate.chaos.checkers.evidence import ENDED, EVERYONE, REPLACED, STOPPED, Fault, Observation
 from quorate.chaos.checkers.verdicts import Status, worst
 from quorate.chaos.lab.history import Row, Type
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION, OLDEST_SERVED_VERSION
 from quorate.cluster.state_machine.scheduling.commands import Leave
 from quorate.cluster.state_machine.tasks.commands import Cancel, Retry
 from tests.chaos.staged_runs import StagedRun

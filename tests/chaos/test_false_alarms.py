@@ -2,13 +2,13 @@
 
 import pytest
 
+from quorate.base.values.events import Event
 from quorate.chaos.checkers import Evidence, check
 from quorate.chaos.checkers.evidence import Entry
 from quorate.chaos.checkers.tasks import idempotent
 from quorate.chaos.checkers.verdicts import Status
 from quorate.chaos.lab.history import Row, Type
 from quorate.cluster import codec
-from quorate.cluster.state_machine.events import Event
 
 
 class Story:

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from quorate.base.values.events import Event
 from quorate.chaos.checkers import Evidence, check
 from quorate.chaos.checkers.verdicts import Status
 from quorate.chaos.commands import headline
@@ -17,7 +18,6 @@ from quorate.chaos.lab.runner import ClusterSite, run
 from quorate.chaos.lab.setting import Setting
 from quorate.chaos.report import Record, page
 from quorate.chaos.report.record import of_experiment
-from quorate.cluster.state_machine.events import Event
 from tests.chaos.sample_records import PROMISES, broken_record
 
 pytestmark = pytest.mark.slow

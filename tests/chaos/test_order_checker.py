@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import pytest
 
+from quorate.base.values.events import Event
 from quorate.chaos.checkers import Evidence
 from quorate.chaos.checkers.leases import WORKER_LOST, order
 from quorate.chaos.checkers.verdicts import Status
 from quorate.chaos.lab.history import Row, Type
-from quorate.cluster.state_machine.events import Event
 
 EVENTS = {
     "dies": {"kind": "worker_lost"},

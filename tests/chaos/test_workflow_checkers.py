@@ -2,6 +2,7 @@
 
 import pytest
 
+from quorate.base.values.events import Event
 from quorate.chaos.checkers import WORKFLOW_PROMISES, Evidence, check
 from quorate.chaos.checkers.evidence import (
     FunctionCall,
@@ -12,7 +13,6 @@ from quorate.chaos.checkers.evidence import (
 )
 from quorate.chaos.checkers.verdicts import Status
 from quorate.chaos.lab.history import Row, Type
-from quorate.cluster.state_machine.events import Event
 
 STATUSES = {"leased": "processing", "step": "processing"} | dict.fromkeys(
     ("submitted", "ready", "released", "restarted"), "pending"

@@ -8,8 +8,8 @@ import pytest
 
 from quorate import Client, Limit, Queue, Submission, schedule, task
 from quorate.base.errors import ConfigurationError
+from quorate.base.values.new_task import TypeOptions
 from quorate.cli.applying import ApplyOptions, apply_declarations, apply_types
-from quorate.cluster.state_machine.new_task import TypeOptions
 from tests.intervals import DECADE
 
 pytestmark = pytest.mark.slow

@@ -12,11 +12,11 @@ from typing import Any, TypeVar
 
 import pytest
 
+from quorate.base.values.new_task import NewTask
 from quorate.cluster.host import Host, RealHost
 from quorate.cluster.replica import Replica
 from quorate.cluster.replication.status import Role
 from quorate.cluster.settings import ReplicaSettings
-from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.tasks.commands import Submit
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from tests.ports import next_port

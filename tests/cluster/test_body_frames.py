@@ -3,9 +3,9 @@
 import pytest
 
 from quorate.base.errors import StorageDamaged
+from quorate.base.values.payloads import Stored, digest_of
 from quorate.cluster import body_frames
 from quorate.cluster.bodies.pack import References
-from quorate.cluster.state_machine.payloads import Stored, digest_of
 
 
 def body(number, size):

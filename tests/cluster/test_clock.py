@@ -10,10 +10,10 @@ from collections.abc import Callable
 import pytest
 
 from quorate.base.errors import ChangeRefused
+from quorate.base.values.new_task import NewTask
 from quorate.cluster.host import RealHost
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Submit
 from tests.cluster.conftest import Cluster, MakeCluster, a_task

@@ -4,6 +4,18 @@ import msgpack
 import pytest
 
 from quorate.base.errors import StorageDamaged, UnsupportedVersion, WireError
+from quorate.base.values.new_task import (
+    Backoff,
+    Extras,
+    Idempotency,
+    NewTask,
+    Notify,
+    Policy,
+    TaskSpec,
+    TypeOptions,
+    Unique,
+    UniqueAmong,
+)
 from quorate.cluster import codec
 from quorate.cluster.replication.log_reader import describe
 from quorate.cluster.state_machine.archive.blocks import PackedBlock
@@ -45,18 +57,6 @@ from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance, End
 from quorate.cluster.state_machine.maintenance.refused_types import AcceptType, RefuseType
 from quorate.cluster.state_machine.messages.sending import Send
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import (
-    Backoff,
-    Extras,
-    Idempotency,
-    NewTask,
-    Notify,
-    Policy,
-    TaskSpec,
-    TypeOptions,
-    Unique,
-    UniqueAmong,
-)
 from quorate.cluster.state_machine.operations.archived_tasks import ActOnFound
 from quorate.cluster.state_machine.operations.commands import (
     ActOnTasks,

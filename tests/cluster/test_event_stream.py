@@ -7,11 +7,11 @@ import asyncio
 import pytest
 
 from quorate.base.errors import EventsLost
+from quorate.base.values.events import Position
 from quorate.cluster import codec
 from quorate.cluster.replication.event_stream import From, Watch, Watches
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.event_history import START
-from quorate.cluster.state_machine.events import Position
 from quorate.cluster.state_machine.machine import StateMachine
 from tests.cluster.conftest import a_task
 

@@ -7,11 +7,11 @@ import asyncio
 import pytest
 
 from quorate.base.errors import EntriesGone
+from quorate.base.values.new_task import NewTask
 from quorate.cluster.replica import Replica
 from quorate.cluster.replication import log_reader
 from quorate.cluster.results import Consistency
 from quorate.cluster.state_machine import event_history
-from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.tasks.commands import Submit
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from tests.cluster.conftest import MakeCluster, a_task

@@ -9,11 +9,11 @@ import shutil
 import pytest
 
 from quorate.base.errors import ChangeRefused, MemberUnknown, NoQuorum, OutcomeUnknown
+from quorate.base.values.new_task import NewTask
 from quorate.chaos.lab.tcp_proxy import Relay
 from quorate.cluster.replication import membership_changes
 from quorate.cluster.replication.status import MemberStatus, Role
 from quorate.cluster.results import Consistency
-from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.tasks.commands import Submit
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from tests.cluster.conftest import Cluster, MakeCluster, a_task

@@ -7,9 +7,9 @@ import tracemalloc
 
 import pytest
 
+from quorate.base.values.events import Event, Position
 from quorate.cluster.replication.recent_events import PLAIN_EVENTS, History
 from quorate.cluster.settings import KEPT_EVENTS
-from quorate.cluster.state_machine.events import Event, Position
 
 
 def random_group(rng, index):

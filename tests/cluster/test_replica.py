@@ -17,6 +17,7 @@ from quorate.base.errors import (
     OutcomeUnknown,
     StorageError,
 )
+from quorate.base.values.events import Position
 from quorate.cluster.host import RealHost
 from quorate.cluster.raft.storage import Directory, Draft
 from quorate.cluster.replica import Replica
@@ -26,7 +27,6 @@ from quorate.cluster.replication.status import Role
 from quorate.cluster.results import Consistency
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.state_machine.commands import Refused
-from quorate.cluster.state_machine.events import Position
 from quorate.cluster.state_machine.idempotency.records import Keys
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Cancel, Submitted

@@ -6,10 +6,10 @@ import asyncio
 
 import pytest
 
+from quorate.base.values.new_task import TaskSpec
 from quorate.cluster.replica import Replica
 from quorate.cluster.replication.schedule_planner import MOMENTS_MAX, _plan
 from quorate.cluster.state_machine.commands import Refused, Tick
-from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.schedules.commands import Plan, PlanSchedules, PutSchedule
 from quorate.cluster.state_machine.schedules.queries import (
     GetSchedule,

@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from quorate.base.errors import ChangeRefused, UnsupportedVersion
+from quorate.base.values.rule_versions import NEWEST_VERSION, OLDEST_SERVED_VERSION
 from quorate.cluster.replica import Replica
 from quorate.cluster.snapshots.file import index_of
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION, OLDEST_SERVED_VERSION
 from quorate.cluster.state_machine.scheduling.commands import Offer, Register
 from quorate.cluster.state_machine.searches.queries import GetTask
 from tests.cluster.conftest import Cluster, MakeCluster, a_task

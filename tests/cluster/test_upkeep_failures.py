@@ -3,6 +3,7 @@
 import pytest
 
 from quorate.base.errors import CommandTooLarge
+from quorate.base.values.new_task import NewTask, TaskSpec
 from quorate.cluster.replication import schedule_planner, sequencer, upkeep_failures
 from quorate.cluster.replication.disk_quotas import DiskQuotas
 from quorate.cluster.replication.upgrade import Upgrade
@@ -12,7 +13,6 @@ from quorate.cluster.state_machine.archive import blocks
 from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.archiving import removals
 from quorate.cluster.state_machine.idempotency.records import Keys
-from quorate.cluster.state_machine.new_task import NewTask, TaskSpec
 from quorate.cluster.state_machine.schedules.commands import PutSchedule
 from quorate.cluster.state_machine.schedules.records import Definition, Timing
 from quorate.cluster.state_machine.tasks.commands import DeleteTask, Retry, Submit

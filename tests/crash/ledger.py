@@ -15,9 +15,9 @@ import zlib
 from collections import Counter
 from collections.abc import AsyncIterator
 
+from quorate.base.values.new_task import NewTask
 from quorate.cluster.snapshots.offline import read_directory
 from quorate.cluster.state_machine.archive.records import Archive
-from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.scheduling.commands import Offer, Register
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Complete, Report, Submit

@@ -6,7 +6,7 @@ import asyncio
 from types import TracebackType
 from typing import Any, Self
 
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.transport.auth import Security
 from quorate.cluster.transport.wire import (
     FRAME_BYTES_MAX,

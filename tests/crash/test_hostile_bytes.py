@@ -18,7 +18,7 @@ import msgpack
 import pytest
 import pytest_asyncio
 
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.transport.mesh import UNAUTHENTICATED_MAX
 from quorate.cluster.transport.wire import FRAME_BYTES_MAX, Channel, pack_frame, pack_handshake
 from tests.crash.conftest import Report

@@ -10,7 +10,7 @@ from uuid import UUID
 import pytest
 
 from quorate import Context, Encrypted, Signal, task
-from quorate.cluster.state_machine.step_values import NEWEST_REPLAY
+from quorate.base.values.step_values import NEWEST_REPLAY
 from quorate.conversion.annotations import Annotation
 from quorate.conversion.scrubbing import RunSecrets
 from quorate.worker.steps import versions

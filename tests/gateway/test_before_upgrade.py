@@ -6,9 +6,9 @@ The tests declare features of their own, so that they do not depend on what the 
 import aiohttp
 import pytest
 
+from quorate.base.values.new_task import TaskSpec
+from quorate.base.values.rule_versions import NEWEST_VERSION, OLDEST_SERVED_VERSION
 from quorate.cluster.state_machine.commands import RaiseVersion
-from quorate.cluster.state_machine.new_task import TaskSpec
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION, OLDEST_SERVED_VERSION
 from quorate.cluster.state_machine.schedules.commands import PutSchedule
 from quorate.cluster.state_machine.schedules.records import Definition, Timing
 from quorate.gateway.access.roles import OPERATE

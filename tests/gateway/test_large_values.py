@@ -7,10 +7,10 @@ import json
 import aiohttp
 import pytest
 
+from quorate.base.values.constants import LARGE_BYTES_MAX
 from quorate.client.client import Client
 from quorate.client.errors import RequestRefused
 from quorate.client.submissions import Submission
-from quorate.cluster.constants import LARGE_BYTES_MAX
 from quorate.cluster.state_machine.uploads.records import Uploads
 from quorate.gateway.proxy.proxy import create_proxy
 from quorate.gateway.server import transfers, uploads

@@ -14,18 +14,18 @@ from typing import Any
 
 import pytest
 
+from quorate.base.values.events import Event, Position
+from quorate.base.values.new_task import Idempotency, NewTask, Policy
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.commands import Command, RaiseVersion, Refused, Tick
 from quorate.cluster.state_machine.event_history import Entry
 from quorate.cluster.state_machine.event_queries import EventsAfter, EventsGone
-from quorate.cluster.state_machine.events import Event, Position
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import HeldLease
-from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Policy
 from quorate.cluster.state_machine.operations.commands import PurgeQueue, RetryDead
 from quorate.cluster.state_machine.operations.queries import GetOperation
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import (
     BeginTerm,
     Drain,

@@ -5,7 +5,7 @@ import json
 
 import pytest
 
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.node.local.cluster import QUORATE
 from tests.upgrade.released import RELEASES, program
 

@@ -3,6 +3,8 @@
 import io
 import shutil
 
+from quorate.base.values.new_task import LEFT_OUT_BITS, NewTask, TypeOptions
+from quorate.base.values.rule_versions import OLDEST_SERVED_VERSION
 from quorate.cluster import codec
 from quorate.cluster.results import Consistency
 from quorate.cluster.snapshots import file
@@ -11,8 +13,6 @@ from quorate.cluster.snapshots.restore import read_backup, restore
 from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.commands import Tick
 from quorate.cluster.state_machine.memory import disk_quota
-from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS, NewTask, TypeOptions
-from quorate.cluster.state_machine.rule_versions import OLDEST_SERVED_VERSION
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import DeleteTask, Submit

@@ -8,7 +8,7 @@ from collections import Counter
 import pytest
 
 from quorate import Client
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.runtime.child_process import QUORATE
 from tests.typescript import node_handlers
 from tests.typescript.project import Project, Runtime

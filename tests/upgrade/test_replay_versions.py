@@ -1,7 +1,7 @@
 """Which workers run the workflows of the newest version of replays, before and after an upgrade."""
 
 from quorate import Client
-from quorate.cluster.state_machine.step_values import NEWEST_REPLAY
+from quorate.base.values.step_values import NEWEST_REPLAY
 from quorate.runtime.child_process import QUORATE
 from tests.upgrade import workflow_trees
 from tests.upgrade.conftest import install

@@ -13,9 +13,9 @@ from typing import Any, NamedTuple
 import pytest
 
 from quorate.base.errors import QuorateError
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.chaos.checkers import Evidence, check
 from quorate.chaos.experiments.sheet import PROMISES
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from tests.crash.conftest import Report
 from tests.ports import next_base
 from tests.upgrade.large_tasks import LargeTasks

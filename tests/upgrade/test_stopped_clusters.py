@@ -10,7 +10,7 @@ import uuid
 import aiohttp
 import pytest
 
-from quorate.cluster.state_machine.rule_versions import OLDEST_SERVED_VERSION
+from quorate.base.values.rule_versions import OLDEST_SERVED_VERSION
 from quorate.node.local.cluster import LocalCluster, LocalSettings
 from tests.ports import next_base
 from tests.upgrade.conftest import with_releases

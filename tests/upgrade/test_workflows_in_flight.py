@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from quorate import Client
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.runtime.child_process import QUORATE
 from tests.upgrade import workflow_groups, workflow_trees
 from tests.upgrade import workflows_of_0_3_0 as workflows

@@ -15,7 +15,7 @@ from typing import Any
 import msgpack
 import pytest
 
-from quorate.cluster.constants import LARGE_BYTES_MAX
+from quorate.base.values.constants import LARGE_BYTES_MAX
 from quorate.worker import executor
 from quorate.worker.context import Context, GiveUp, NotStarted
 from quorate.worker.executor import HandlerRun

@@ -7,6 +7,7 @@ from contextlib import ExitStack
 from types import MappingProxyType
 from typing import Any
 
+from quorate.base.values.new_task import TaskSpec
 from quorate.chaos.simulation.bugs.patching import (
     constant,
     planted,
@@ -18,7 +19,6 @@ from quorate.chaos.simulation.bugs.patching import (
 from quorate.cluster.replication.upkeep import Upkeep
 from quorate.cluster.state_machine.idempotency import idempotency_keys
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.operations import bulk_operations
 from quorate.cluster.state_machine.operations.records import Operation, OperationKind
 from quorate.cluster.state_machine.records.ready.partitions import Ready

@@ -11,17 +11,7 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from quorate.base.errors import BodyUnavailable, NotCaughtUp, NotCommitted
-from quorate.chaos.simulation.clients.caller import Caller, NotServed
-from quorate.chaos.simulation.clients.padding import label_of, padded
-from quorate.chaos.simulation.history import Attempt, History, Outcome, RequestKind
-from quorate.chaos.simulation.hosts.clock import Rng
-from quorate.chaos.simulation.hosts.node import Operation, SimulatedNode
-from quorate.cluster.codec import pack_command
-from quorate.cluster.replica import Replica
-from quorate.cluster.results import Consistency
-from quorate.cluster.state_machine.archive.records import Archive
-from quorate.cluster.state_machine.commands import Command
-from quorate.cluster.state_machine.new_task import (
+from quorate.base.values.new_task import (
     LEFT_OUT_BITS,
     NO_EXTRAS,
     Backoff,
@@ -33,6 +23,16 @@ from quorate.cluster.state_machine.new_task import (
     Unique,
     UniqueAmong,
 )
+from quorate.chaos.simulation.clients.caller import Caller, NotServed
+from quorate.chaos.simulation.clients.padding import label_of, padded
+from quorate.chaos.simulation.history import Attempt, History, Outcome, RequestKind
+from quorate.chaos.simulation.hosts.clock import Rng
+from quorate.chaos.simulation.hosts.node import Operation, SimulatedNode
+from quorate.cluster.codec import pack_command
+from quorate.cluster.replica import Replica
+from quorate.cluster.results import Consistency
+from quorate.cluster.state_machine.archive.records import Archive
+from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.scheduling.commands import Register
 from quorate.cluster.state_machine.searches.queries import DeadPage, GetTask, TaskPage

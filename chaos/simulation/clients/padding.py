@@ -8,7 +8,7 @@ from __future__ import annotations
 from hashlib import shake_128
 from zlib import crc32
 
-from quorate.cluster.state_machine.payloads import INLINE_BYTES_MAX
+from quorate.base.values.payloads import INLINE_BYTES_MAX
 
 SEPARATOR = b"~"
 

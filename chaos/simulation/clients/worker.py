@@ -8,6 +8,14 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial
 
+from quorate.base.values.new_task import TypeOptions
+from quorate.base.values.rule_versions import (
+    ADVANCING_FROM,
+    AT_MOST_ONCE_FROM,
+    NEWEST_VERSION,
+    OLDEST_SERVED_VERSION,
+)
+from quorate.base.values.step_values import FIRST_REPLAY, newest_replay
 from quorate.chaos.simulation.clients.clients import (
     DEADLY,
     LIMITS,
@@ -21,13 +29,6 @@ from quorate.chaos.simulation.hosts.clock import seeded_rng
 from quorate.chaos.simulation.hosts.node import SimulatedNode
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.model import Lease
-from quorate.cluster.state_machine.new_task import TypeOptions
-from quorate.cluster.state_machine.rule_versions import (
-    ADVANCING_FROM,
-    AT_MOST_ONCE_FROM,
-    NEWEST_VERSION,
-    OLDEST_SERVED_VERSION,
-)
 from quorate.cluster.state_machine.scheduling.commands import (
     Heartbeat,
     Leave,
@@ -37,7 +38,6 @@ from quorate.cluster.state_machine.scheduling.commands import (
     SetTypeOptions,
 )
 from quorate.cluster.state_machine.scheduling.queries import WorkerLeases
-from quorate.cluster.state_machine.step_values import FIRST_REPLAY, newest_replay
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Release, Report
 
 # How many tasks a worker prefetches beyond its slots. The worker asks for prefetching only in every

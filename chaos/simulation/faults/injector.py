@@ -9,6 +9,7 @@ from collections.abc import Callable
 from itertools import permutations, product
 from typing import TYPE_CHECKING
 
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.chaos.simulation.faults.corruption import corrupt
 from quorate.chaos.simulation.faults.crash_points import CRASH
 from quorate.chaos.simulation.faults.disk_copies import (
@@ -22,7 +23,6 @@ from quorate.chaos.simulation.faults.late_damage import damage_then_replace, dam
 from quorate.chaos.simulation.faults.upkeep import fail_upkeep
 from quorate.chaos.simulation.faults.wording import ENDINGS, moment_of
 from quorate.chaos.simulation.hosts.network import Link, both_ways
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 
 if TYPE_CHECKING:
     from quorate.chaos.simulation.hosts.cluster import Cluster

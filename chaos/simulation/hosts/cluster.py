@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from itertools import count
 
+from quorate.base.values.rule_versions import OLDEST_SERVED_VERSION
 from quorate.chaos.simulation.clients.cluster_admin import Operator
 from quorate.chaos.simulation.faults import injector
 from quorate.chaos.simulation.faults.crash_points import Crashes
@@ -21,7 +22,6 @@ from quorate.chaos.simulation.invariants.raft import Judge, engine_of
 from quorate.chaos.simulation.plan import Plan
 from quorate.chaos.simulation.workloads.bodies.invariants import BodyPromises
 from quorate.chaos.simulation.workloads.sizes.invariants import SizePromises
-from quorate.cluster.state_machine.rule_versions import OLDEST_SERVED_VERSION
 
 SUPERVISOR_SECONDS = (0.2, 1.5)  # The delay before a node that exited is restarted.
 

@@ -8,16 +8,16 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from quorate.base.values.events import Event
+from quorate.base.values.new_task import NO_EXTRAS, Idempotency, NewTask
+from quorate.base.values.rule_versions import NEXT_PAGES_FROM
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.commands import Refusal, Refused, Tick
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.idempotency.records import Keys
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.model import FINAL
-from quorate.cluster.state_machine.new_task import NO_EXTRAS, Idempotency, NewTask
-from quorate.cluster.state_machine.rule_versions import NEXT_PAGES_FROM
 from quorate.cluster.state_machine.tasks.commands import (
     SetKeyRetention,
     Submit,

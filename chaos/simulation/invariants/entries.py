@@ -8,12 +8,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple, Protocol
 
+from quorate.base.values.events import Event
 from quorate.chaos.simulation.clients.clients import tag_of
 from quorate.chaos.simulation.invariants.raft import Applied
 from quorate.cluster import codec
 from quorate.cluster.state_machine.archive.commands import WithRows
 from quorate.cluster.state_machine.commands import Command, NotLookedUp
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 
 Finding = tuple[str, str]  # The violated rule, and a description of the violation.

@@ -15,6 +15,7 @@ from itertools import accumulate
 from operator import attrgetter
 from typing import Any, NamedTuple
 
+from quorate.base.values.events import Event
 from quorate.chaos.simulation.clients.clients import tag_of
 from quorate.chaos.simulation.history import Attempt, Outcome, RequestKind
 from quorate.chaos.simulation.invariants.cluster_time import Timekeeping
@@ -23,7 +24,6 @@ from quorate.chaos.simulation.invariants.queues import Promises
 from quorate.chaos.simulation.invariants.raft import Applied
 from quorate.chaos.simulation.workloads.archive.invariants import ArchivePromises
 from quorate.chaos.simulation.workloads.output.invariants import judge_output
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.searches.queries import TaskPage
 from quorate.cluster.state_machine.tasks.commands import Accepted, Complete, Fail

@@ -10,8 +10,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from quorate.base.values.events import Event
 from quorate.cluster.state_machine.commands import Command
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks.commands import Complete, CompleteBatch, Fail, Release

@@ -11,6 +11,9 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from quorate.base.values.events import Event
+from quorate.base.values.new_task import TaskSpec
+from quorate.base.values.step_values import CANCEL
 from quorate.chaos.checkers.events import KEEPS_STATUS, shows_steps
 from quorate.chaos.simulation.invariants.duplicates import DuplicatePromises
 from quorate.chaos.simulation.invariants.entries import Finding, Invariant, Replies
@@ -20,10 +23,8 @@ from quorate.chaos.simulation.invariants.type_options import TypePromises
 from quorate.chaos.simulation.workloads.catalogue import WORKLOADS
 from quorate.chaos.simulation.workloads.descendants.invariants import DescendantPromises
 from quorate.chaos.simulation.workloads.erasure.invariants import SKIPS, ErasurePromises
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.operations.commands import (
     ActOnTasks,
     PurgeQueue,
@@ -41,7 +42,6 @@ from quorate.cluster.state_machine.scheduling.commands import (
     ResumeNode,
 )
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import CANCEL
 from quorate.cluster.state_machine.tasks.commands import (
     Accepted,
     Cancel,

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any
 
+from quorate.base.values.events import Event
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.statistics.queries import ListRefusedStarts
 from quorate.cluster.state_machine.tasks.commands import Accepted, Fail

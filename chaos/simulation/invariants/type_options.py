@@ -11,11 +11,11 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Any
 
+from quorate.base.values.events import Event
+from quorate.base.values.new_task import NewTask, TaskSpec
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.commands import Refusal, Refused
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import NewTask, TaskSpec
 from quorate.cluster.state_machine.schedules.commands import PutSchedule, ScheduleChanged
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.tasks.commands import Accepted, Fail, Submit

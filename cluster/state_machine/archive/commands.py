@@ -5,12 +5,12 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any, ClassVar
 
+from quorate.base.values.rule_versions import ARCHIVE_FROM
 from quorate.cluster.state_machine.archive import lookups, rows, terms
 from quorate.cluster.state_machine.archive.records import Archive, Found
 from quorate.cluster.state_machine.commands import Command, R_co
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.registry import REGISTRY, UPKEEP, answers, handles
-from quorate.cluster.state_machine.rule_versions import ARCHIVE_FROM
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
 

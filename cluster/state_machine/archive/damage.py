@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Container
 
+from quorate.base.values.payloads import Stored
 from quorate.cluster.state_machine import packing
 from quorate.cluster.state_machine.archive import rows
 from quorate.cluster.state_machine.archive.records import Block
-from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.records.tasks import Task
 
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Container
 from hashlib import blake2b
 from typing import Final, NamedTuple
 
-from quorate.cluster.state_machine.payloads import Stored
+from quorate.base.values.payloads import Stored
 
 POSTING_BYTES: Final = 8
 BUCKET_BYTES: Final = 300  # The memory of a bucket without its postings and pages.

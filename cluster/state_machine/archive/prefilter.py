@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import msgspec
 
-from quorate.cluster.state_machine import payloads
+from quorate.base.values import payloads
 from quorate.cluster.state_machine.archive import terms
 from quorate.cluster.state_machine.archive.records import Block
 from quorate.cluster.state_machine.packing import STORED_TYPE

@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
+from quorate.base.values.payloads import Stored
 from quorate.cluster.state_machine.archive.index import Index
 from quorate.cluster.state_machine.model import FAILED, TaskStatus
 from quorate.cluster.state_machine.packing import Manifest
-from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 NEVER: Final = 1 << 62

@@ -12,17 +12,17 @@ from typing import Any, Final
 
 import msgspec
 
-from quorate.cluster.state_machine import event_history, packing
-from quorate.cluster.state_machine.archive.records import TaskClass
-from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import (
+from quorate.base.values.new_task import (
     Extras,
     TaskSpec,
     values_of_extras,
     values_of_spec,
 )
+from quorate.base.values.payloads import Stored
+from quorate.cluster.state_machine import event_history, packing
+from quorate.cluster.state_machine.archive.records import TaskClass
+from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.packing import Packer
-from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.records import disk_use, step_rows
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.steps import Steps

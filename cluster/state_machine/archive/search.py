@@ -12,12 +12,12 @@ from collections.abc import Callable, Collection, Iterator
 from itertools import islice
 from typing import Final
 
+from quorate.base.values.payloads import Stored
 from quorate.cluster.state_machine.archive import blocks, damage, rows
 from quorate.cluster.state_machine.archive.block_filter import BlockFilter
 from quorate.cluster.state_machine.archive.prefilter import Prefilter
 from quorate.cluster.state_machine.archive.records import NEVER, Archive, Block, Found, TaskClass
 from quorate.cluster.state_machine.archive.scan import Scan
-from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import Sees
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.task_index import SearchStep, visible, with_error

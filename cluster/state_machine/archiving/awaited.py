@@ -6,6 +6,8 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import ClassVar, Final
 
+from quorate.base.values.rule_versions import ARCHIVE_FROM
+from quorate.base.values.step_values import OPEN
 from quorate.cluster.state_machine.archive.commands import ReadRows, WithRows, read_rows
 from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.commands import Command, Noted
@@ -14,10 +16,8 @@ from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.tasks import steps_of
 from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
-from quorate.cluster.state_machine.rule_versions import ARCHIVE_FROM
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import OPEN
 from quorate.cluster.state_machine.tasks import dependencies
 
 STEPS_MAX: Final = 16  # For one command.

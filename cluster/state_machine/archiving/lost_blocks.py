@@ -11,6 +11,8 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from typing import ClassVar, Final
 
+from quorate.base.values.payloads import Stored
+from quorate.base.values.rule_versions import DAMAGED_FROM
 from quorate.cluster.state_machine.archive import summaries
 from quorate.cluster.state_machine.archive.records import KEYS, Archive, Block
 from quorate.cluster.state_machine.archiving import repairs
@@ -20,11 +22,9 @@ from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.operations import archived_tasks
 from quorate.cluster.state_machine.operations.records import Operation, OperationKind
-from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
-from quorate.cluster.state_machine.rule_versions import DAMAGED_FROM
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import forgetting

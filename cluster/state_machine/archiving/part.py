@@ -6,6 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, ClassVar
 
+from quorate.base.values.rule_versions import ARCHIVE_FROM
 from quorate.cluster.state_machine.archive import rows, summaries
 from quorate.cluster.state_machine.archive.index import IndexPage
 from quorate.cluster.state_machine.archive.records import (
@@ -35,7 +36,6 @@ from quorate.cluster.state_machine.parts import (
 )
 from quorate.cluster.state_machine.records.tables import Tables
 from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import ARCHIVE_FROM
 from quorate.cluster.state_machine.scope import all_queues
 from quorate.cluster.state_machine.state import State
 

@@ -7,13 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from quorate.base.values.rule_versions import PROTECTED_FROM
 from quorate.cluster.state_machine.archive import summaries
 from quorate.cluster.state_machine.archive.records import DEAD, KEPT, Archive
 from quorate.cluster.state_machine.model import by_sort_key
 from quorate.cluster.state_machine.parts import Part
 from quorate.cluster.state_machine.records import disk_use, sizes
 from quorate.cluster.state_machine.records.tasks import Task, is_dead_letter, removal_ms
-from quorate.cluster.state_machine.rule_versions import PROTECTED_FROM
 from quorate.cluster.state_machine.state import State
 
 

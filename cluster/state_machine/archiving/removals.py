@@ -15,6 +15,9 @@ from dataclasses import dataclass
 from itertools import takewhile
 from typing import Any, ClassVar, Final, NamedTuple
 
+from quorate.base.values.events import Event
+from quorate.base.values.payloads import Stored
+from quorate.base.values.rule_versions import ARCHIVE_FROM, BOUNDED_BLOCKS_FROM
 from quorate.cluster.state_machine.archive import blocks, lookups, rows, summaries
 from quorate.cluster.state_machine.archive.blocks import Columns, PackedBlock
 from quorate.cluster.state_machine.archive.commands import WithRows
@@ -30,13 +33,10 @@ from quorate.cluster.state_machine.archive.records import (
 from quorate.cluster.state_machine.archiving import sealing
 from quorate.cluster.state_machine.commands import Command, Noted
 from quorate.cluster.state_machine.descriptions import all_fields
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.memory import disk_quota, quota
-from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
-from quorate.cluster.state_machine.rule_versions import ARCHIVE_FROM, BOUNDED_BLOCKS_FROM
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import forgetting, restoring

@@ -10,15 +10,15 @@ from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 from typing import ClassVar
 
+from quorate.base.values.payloads import Stored
+from quorate.base.values.rule_versions import BOUNDED_BLOCKS_FROM
 from quorate.cluster.state_machine.archive import blocks, damage, lookups, rows, summaries, terms
 from quorate.cluster.state_machine.archive.index import IndexPage
 from quorate.cluster.state_machine.archive.records import KEYS, Archive, Block
 from quorate.cluster.state_machine.archiving import removals
 from quorate.cluster.state_machine.commands import Command, Noted
-from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
-from quorate.cluster.state_machine.rule_versions import BOUNDED_BLOCKS_FROM
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
 

@@ -12,7 +12,13 @@ from __future__ import annotations
 from itertools import islice
 from typing import Final
 
-from quorate.cluster.state_machine import calendar, payloads
+from quorate.base.values import payloads
+from quorate.base.values.rule_versions import (
+    ARCHIVE_FROM,
+    BOUNDED_BLOCKS_FROM,
+    SYMPTOMS_FROM,
+)
+from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.archive import blocks, rows, summaries, terms
 from quorate.cluster.state_machine.archive.records import (
     DEAD,
@@ -33,11 +39,6 @@ from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import children_of
 from quorate.cluster.state_machine.records.task_index import PAGE_BITS
 from quorate.cluster.state_machine.records.tasks import Task, is_dead_letter, steps_of
-from quorate.cluster.state_machine.rule_versions import (
-    ARCHIVE_FROM,
-    BOUNDED_BLOCKS_FROM,
-    SYMPTOMS_FROM,
-)
 from quorate.cluster.state_machine.schedules.records import Schedules
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.store.records import Store

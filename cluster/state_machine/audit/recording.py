@@ -9,12 +9,12 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any, ClassVar
 
+from quorate.base.values.rule_versions import AUDIT_FROM, MESSAGE_TARGETS_FROM
 from quorate.cluster.state_machine.audit.trail import Record, Trail
 from quorate.cluster.state_machine.commands import Command, Noted, R_co, Refused, innermost
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.messages.sending import Sent
 from quorate.cluster.state_machine.registry import REGISTRY, SUBMISSION, UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import AUDIT_FROM, MESSAGE_TARGETS_FROM
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.scope import all_queues
 from quorate.cluster.state_machine.state import State

@@ -9,9 +9,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from quorate.cluster.constants import DEBOUNCE_AHEAD_US
-from quorate.cluster.frozen_texts import FieldDetail
-from quorate.cluster.state_machine import calendar, payloads
+from quorate.base.values import payloads
+from quorate.base.values.constants import DEBOUNCE_AHEAD_US
+from quorate.base.values.frozen_texts import FieldDetail
+from quorate.base.values.new_task import NO_EXTRAS, Debounce, NewTask
+from quorate.base.values.rule_versions import DEBOUNCE_FROM
+from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.debounce.records import (
     DebounceKey,
@@ -29,10 +32,8 @@ from quorate.cluster.state_machine.model import (
     arrival_of,
     sort_key_of,
 )
-from quorate.cluster.state_machine.new_task import NO_EXTRAS, Debounce, NewTask
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.tasks import Task
-from quorate.cluster.state_machine.rule_versions import DEBOUNCE_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import at_most_once, transitions, uploads
 from quorate.cluster.state_machine.type_options.records import OptionsByType

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from quorate.cluster.constants import DEBOUNCE_TAIL
+from quorate.base.values.constants import DEBOUNCE_TAIL
+from quorate.base.values.new_task import NO_EXTRAS, NewTask
 from quorate.cluster.state_machine.model import COMPLETED, FAILED
-from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.sorted_records import Ordered
 

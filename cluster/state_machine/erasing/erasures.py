@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import ClassVar, Final, Literal, NamedTuple
 
+from quorate.base.values.rule_versions import ERASING_FROM
 from quorate.cluster.state_machine.archive.records import Archive, Block
 from quorate.cluster.state_machine.archiving import removals
 from quorate.cluster.state_machine.commands import Command, Noted, Refused, too_early
@@ -26,7 +27,6 @@ from quorate.cluster.state_machine.operations.records import Operation, Operatio
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
-from quorate.cluster.state_machine.rule_versions import ERASING_FROM
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.workflows.records import Holds

@@ -12,8 +12,8 @@ from typing import Final
 
 import msgspec
 
+from quorate.base.values.events import Event
 from quorate.cluster.state_machine.event_history import ERASED
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.flow_control import changes, pauses, usage
 from quorate.cluster.state_machine.flow_control.commands import ResumeLimit, SetQueue
 from quorate.cluster.state_machine.records import sizes

@@ -4,6 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
+from quorate.base.values.rule_versions import (
+    DECLARATIONS_FROM,
+    FLOW_CONTROL_FROM,
+    MISSING_LIMITS_FROM,
+    OWNERS_FROM,
+)
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.flow_control import merging, pauses
@@ -33,12 +39,6 @@ from quorate.cluster.state_machine.records.ready.sub_queues import (
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS, LimitSettings
 from quorate.cluster.state_machine.records.tasks import SharedSpec
 from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import (
-    DECLARATIONS_FROM,
-    FLOW_CONTROL_FROM,
-    MISSING_LIMITS_FROM,
-    OWNERS_FROM,
-)
 from quorate.cluster.state_machine.scope import all_queues, of_queue
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.workflows.records import Workflows

@@ -5,7 +5,7 @@ The state machine does this, so that two simultaneous changes do not undo each o
 
 from __future__ import annotations
 
-from quorate.cluster.constants import TENANTS_WEIGHTED_MAX
+from quorate.base.values.constants import TENANTS_WEIGHTED_MAX
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.flow_control.commands import SetLimit, SetQueue
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from quorate.base.values.new_task import DEFAULT_NAMESPACE
+from quorate.base.values.rule_versions import MISSING_LIMITS_FROM, ROUND_ROBIN_FROM
 from quorate.cluster.state_machine.flow_control.changes import hold_for_missing, limit_queue
 from quorate.cluster.state_machine.flow_control.invariants import check
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.parts import (
     Loading,
     Part,
@@ -24,7 +25,6 @@ from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS, LimitSettings, QueueSettings
 from quorate.cluster.state_machine.records.tables import Tables
 from quorate.cluster.state_machine.records.turns import Tenant, Tenants
-from quorate.cluster.state_machine.rule_versions import MISSING_LIMITS_FROM, ROUND_ROBIN_FROM
 from quorate.cluster.state_machine.state import State
 
 

@@ -9,13 +9,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from quorate.base.values.events import EVENT_ERROR_MAX
+from quorate.base.values.new_task import DEFAULT_NAMESPACE
+from quorate.base.values.rule_versions import PAUSES_FROM
 from quorate.cluster.state_machine.commands import Noted, Refusal, Refused
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.event_history import ERASED
-from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
 from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.flow_control.commands import ResumeLimit, unknown_limit
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.parts import (
     Clock,
     Contents,
@@ -30,7 +31,6 @@ from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.limit_registry import Limit, Limits, Pause
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import PAUSES_FROM
 from quorate.cluster.state_machine.scope import all_queues
 from quorate.cluster.state_machine.state import State
 

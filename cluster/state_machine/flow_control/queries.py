@@ -8,7 +8,7 @@ from heapq import nsmallest
 from itertools import islice
 from typing import NamedTuple
 
-from quorate.cluster.constants import PAUSED_TENANTS_MAX
+from quorate.base.values.constants import PAUSED_TENANTS_MAX
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.flow_control.savings import first_of
 from quorate.cluster.state_machine.queries import Query, Sees

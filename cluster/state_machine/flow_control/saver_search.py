@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from quorate.base.values.rule_versions import ONE_ORDER_FROM, SAVINGS_FROM
 from quorate.cluster.state_machine.flow_control import lines, savings
 from quorate.cluster.state_machine.flow_control.savings import Claim, Saving, first_of, is_ahead
 from quorate.cluster.state_machine.memory import notification_space
@@ -27,7 +28,6 @@ from quorate.cluster.state_machine.records.ready.sub_queues import (
 )
 from quorate.cluster.state_machine.records.ready.tenant_bundles import TenantBundle
 from quorate.cluster.state_machine.records.tasks import Task
-from quorate.cluster.state_machine.rule_versions import ONE_ORDER_FROM, SAVINGS_FROM
 from quorate.cluster.state_machine.sorted_records import Ordered
 from quorate.cluster.state_machine.state import State
 

@@ -20,6 +20,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from quorate.base.values.rule_versions import ONE_ORDER_FROM
 from quorate.cluster.state_machine.flow_control import lines, usage
 from quorate.cluster.state_machine.memory import notification_space
 from quorate.cluster.state_machine.records.limit_registry import Limiters
@@ -27,7 +28,6 @@ from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.ready.precedence import weighted_order
 from quorate.cluster.state_machine.records.ready.sub_queues import SubQueue, TaskList
 from quorate.cluster.state_machine.records.tasks import Task
-from quorate.cluster.state_machine.rule_versions import ONE_ORDER_FROM
 from quorate.cluster.state_machine.state import State
 
 

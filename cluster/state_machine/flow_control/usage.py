@@ -13,17 +13,17 @@ from itertools import chain
 from operator import attrgetter
 from typing import Final
 
-from quorate.cluster.state_machine.flow_control import lines
-from quorate.cluster.state_machine.records.limit_registry import by_timer
-from quorate.cluster.state_machine.records.limiters import Limiter, Waiter, by_line_key
-from quorate.cluster.state_machine.records.ready.sub_queues import QueuePartition, TaskList
-from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
-from quorate.cluster.state_machine.rule_versions import (
+from quorate.base.values.rule_versions import (
     LINES_FROM,
     ONE_ORDER_FROM,
     REOPENING_FROM,
     SAVINGS_FROM,
 )
+from quorate.cluster.state_machine.flow_control import lines
+from quorate.cluster.state_machine.records.limit_registry import by_timer
+from quorate.cluster.state_machine.records.limiters import Limiter, Waiter, by_line_key
+from quorate.cluster.state_machine.records.ready.sub_queues import QueuePartition, TaskList
+from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
 from quorate.cluster.state_machine.state import State
 
 _by_name: Final = attrgetter("name")

@@ -14,11 +14,11 @@ from __future__ import annotations
 
 from typing import Final
 
+from quorate.base.values.rule_versions import HELD_BACK_FROM
 from quorate.cluster.state_machine.holding_back.records import Standing, Standings, Streak
 from quorate.cluster.state_machine.model import WorkerStatus
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun, batch_of
 from quorate.cluster.state_machine.records.workers import Work, Worker
-from quorate.cluster.state_machine.rule_versions import HELD_BACK_FROM
 from quorate.cluster.state_machine.state import State
 
 FAILURES_MIN: Final = 10  # From this length, a streak is long.

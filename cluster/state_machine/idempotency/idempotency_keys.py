@@ -8,6 +8,8 @@ submitter may see all queues.
 
 from __future__ import annotations
 
+from quorate.base.values.new_task import Idempotency, NewTask, is_same_body
+from quorate.base.values.rule_versions import DUPLICATE_SCOPES_FROM, KEY_RETENTION_FROM
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Noted, Refusal, Refused
 from quorate.cluster.state_machine.descriptions import all_fields
@@ -19,10 +21,8 @@ from quorate.cluster.state_machine.idempotency.records import (
     slot_of,
 )
 from quorate.cluster.state_machine.memory import quota
-from quorate.cluster.state_machine.new_task import Idempotency, NewTask, is_same_body
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import DUPLICATE_SCOPES_FROM, KEY_RETENTION_FROM
 from quorate.cluster.state_machine.scope import all_queues
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks.commands import SetKeyRetention

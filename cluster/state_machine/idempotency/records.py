@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from hashlib import blake2b
 from typing import Any, NamedTuple
 
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.base.values.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.sharded_dict import Table
 
 # How long a key is remembered after the submission, in wall time, unless `SetKeyRetention` has set

@@ -5,12 +5,12 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import ClassVar
 
+from quorate.base.values.rule_versions import MAINTENANCE_FROM
 from quorate.cluster.state_machine.commands import Command, Noted, Refusal, Refused
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.maintenance.mode import new_restriction
 from quorate.cluster.state_machine.maintenance.records import REFUSED_TYPES_MAX, Maintenance
 from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import MAINTENANCE_FROM
 from quorate.cluster.state_machine.scope import all_queues
 from quorate.cluster.state_machine.state import State
 

@@ -10,12 +10,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from quorate.base.values.new_task import DEFAULT_NAMESPACE
+from quorate.base.values.rule_versions import NOTIFICATION_SPACE_FROM
 from quorate.cluster.state_machine.memory import disk_quota
 from quorate.cluster.state_machine.model import COMPLETED
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.parts import Contents, Loading, Part, Section
 from quorate.cluster.state_machine.records.tasks import Task
-from quorate.cluster.state_machine.rule_versions import NOTIFICATION_SPACE_FROM
 from quorate.cluster.state_machine.state import State
 
 # With notifications, unfinished tasks may fill this many sixteenths of a quota. That is more than

@@ -17,19 +17,19 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.cluster.state_machine import payloads
-from quorate.cluster.state_machine.archive.records import Archive
-from quorate.cluster.state_machine.commands import Refusal, Refused
-from quorate.cluster.state_machine.idempotency.records import Keys
-from quorate.cluster.state_machine.memory import disk_quota
-from quorate.cluster.state_machine.new_task import NewTask, TaskSpec
-from quorate.cluster.state_machine.records import sizes
-from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
-from quorate.cluster.state_machine.rule_versions import (
+from quorate.base.values import payloads
+from quorate.base.values.new_task import NewTask, TaskSpec
+from quorate.base.values.rule_versions import (
     BOUNDED_BLOCKS_FROM,
     HEADROOM_FROM,
     KEY_RETENTION_FROM,
 )
+from quorate.cluster.state_machine.archive.records import Archive
+from quorate.cluster.state_machine.commands import Refusal, Refused
+from quorate.cluster.state_machine.idempotency.records import Keys
+from quorate.cluster.state_machine.memory import disk_quota
+from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
 from quorate.cluster.state_machine.schedules.records import Schedules
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.store.records import Store

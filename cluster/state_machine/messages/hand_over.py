@@ -9,13 +9,13 @@ and all are read if each task reads at least one.
 
 from __future__ import annotations
 
+from quorate.base.values.new_task import NO_EXTRAS, NewTask, UniqueAmong
+from quorate.base.values.step_values import THIRD_REPLAY, signal_of
 from quorate.cluster.state_machine.model import COMPLETED
-from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask, UniqueAmong
 from quorate.cluster.state_machine.parts import Part
 from quorate.cluster.state_machine.records.steps import Step, Steps, outcome_size
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import THIRD_REPLAY, signal_of
 from quorate.cluster.state_machine.submitting import adding, origins
 from quorate.cluster.state_machine.tasks import steps, transitions, warning_texts
 from quorate.cluster.state_machine.unique import duplicates

@@ -8,6 +8,15 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any, ClassVar, Final, NamedTuple
 
+from quorate.base.values.new_task import (
+    NO_EXTRAS,
+    UNKNOWN_CONTENT_TYPE,
+    Idempotency,
+    NewTask,
+    Unique,
+)
+from quorate.base.values.rule_versions import MESSAGES_FROM, NAMED_IDS_FROM
+from quorate.base.values.step_values import THIRD_REPLAY
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.archive.terms import KEY_PREFIX
 from quorate.cluster.state_machine.commands import Command, Refusal, Refused, too_early
@@ -15,21 +24,12 @@ from quorate.cluster.state_machine.descriptions import summarized, task_fields
 from quorate.cluster.state_machine.idempotency import idempotency_keys
 from quorate.cluster.state_machine.idempotency.records import slot_of
 from quorate.cluster.state_machine.maintenance.records import Maintenance
-from quorate.cluster.state_machine.new_task import (
-    NO_EXTRAS,
-    UNKNOWN_CONTENT_TYPE,
-    Idempotency,
-    NewTask,
-    Unique,
-)
 from quorate.cluster.state_machine.queue_patterns import Patterns
 from quorate.cluster.state_machine.records.steps import StepOutcome, Steps
 from quorate.cluster.state_machine.records.tasks import Task, steps_of, tenant_of
 from quorate.cluster.state_machine.registry import SUBMISSION, handles
-from quorate.cluster.state_machine.rule_versions import MESSAGES_FROM, NAMED_IDS_FROM
 from quorate.cluster.state_machine.scope import new_tasks
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import THIRD_REPLAY
 from quorate.cluster.state_machine.submitting import origins, submissions
 from quorate.cluster.state_machine.submitting.triage import require_looked_up
 from quorate.cluster.state_machine.tasks import steps

@@ -13,15 +13,15 @@ from collections.abc import Callable, Container
 from itertools import pairwise
 from typing import Final, NamedTuple
 
+from quorate.base.values.rule_versions import TREES_FROM
+from quorate.base.values.step_values import OPEN
 from quorate.cluster.state_machine.operations.records import Operation, OperationKind
 from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.cluster.state_machine.records.steps import Step
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.task_index import with_error
 from quorate.cluster.state_machine.records.tasks import Task
-from quorate.cluster.state_machine.rule_versions import TREES_FROM
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import OPEN
 from quorate.cluster.state_machine.tasks import compensations, family
 from quorate.cluster.state_machine.workflows.records import Deletions
 

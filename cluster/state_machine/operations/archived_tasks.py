@@ -15,6 +15,13 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Any, ClassVar, Final
 
+from quorate.base.values.payloads import Stored
+from quorate.base.values.rule_versions import (
+    ARCHIVE_FROM,
+    CHILD_RETRIES_FROM,
+    SAFE_RESUME_FROM,
+    TREES_FROM,
+)
 from quorate.cluster.state_machine.archive import lookups, rows
 from quorate.cluster.state_machine.archive.block_filter import classes_of
 from quorate.cluster.state_machine.archive.commands import WithRows
@@ -33,7 +40,6 @@ from quorate.cluster.state_machine.operations.filtered_actions import (
 )
 from quorate.cluster.state_machine.operations.overtaking import Overtaking
 from quorate.cluster.state_machine.operations.records import Operation, OperationKind, Operations
-from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
@@ -41,12 +47,6 @@ from quorate.cluster.state_machine.records.task_index import SearchStep
 from quorate.cluster.state_machine.records.tasks import Task, is_dead_letter, steps_of
 from quorate.cluster.state_machine.records.text_search import with_content
 from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
-from quorate.cluster.state_machine.rule_versions import (
-    ARCHIVE_FROM,
-    CHILD_RETRIES_FROM,
-    SAFE_RESUME_FROM,
-    TREES_FROM,
-)
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import (

@@ -11,6 +11,22 @@ from collections.abc import Callable, Iterator, Mapping
 from types import MappingProxyType
 from typing import NamedTuple
 
+from quorate.base.values.payloads import digest_of
+from quorate.base.values.rule_versions import (
+    BULK_KEYS_FROM,
+    CHILD_RETRIES_FROM,
+    DEBOUNCE_FROM,
+    ERASING_FROM,
+    FILTERS_FROM,
+    FORWARD_RESUME_FROM,
+    HELD_CANCEL_FROM,
+    INCIDENTS_FROM,
+    MAINTENANCE_FROM,
+    RESUME_FROM,
+    SETTLING_FROM,
+    TREES_FROM,
+    WAKING_FROM,
+)
 from quorate.cluster.state_machine.commands import Noted, Refusal, Refused, too_early
 from quorate.cluster.state_machine.debounce.records import DebounceKeys
 from quorate.cluster.state_machine.descriptions import all_fields
@@ -39,25 +55,9 @@ from quorate.cluster.state_machine.operations.records import (
     Operations,
 )
 from quorate.cluster.state_machine.packing import Packer
-from quorate.cluster.state_machine.payloads import digest_of
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import (
-    BULK_KEYS_FROM,
-    CHILD_RETRIES_FROM,
-    DEBOUNCE_FROM,
-    ERASING_FROM,
-    FILTERS_FROM,
-    FORWARD_RESUME_FROM,
-    HELD_CANCEL_FROM,
-    INCIDENTS_FROM,
-    MAINTENANCE_FROM,
-    RESUME_FROM,
-    SETTLING_FROM,
-    TREES_FROM,
-    WAKING_FROM,
-)
 from quorate.cluster.state_machine.scope import ChoosesName, Scope, UsesQueue, UsesRecord, of_queue
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import retries, transitions

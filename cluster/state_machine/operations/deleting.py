@@ -11,22 +11,22 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from quorate.base.values.new_task import NO_EXTRAS
+from quorate.base.values.rule_versions import (
+    DELETING_FROM,
+    TREES_FROM,
+    UNDELETED_WORKFLOWS_FROM,
+)
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.model import PROCESSING
-from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.operations.records import Operation, Operations
 from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.cluster.state_machine.records.task_index import PAGE_BITS
 from quorate.cluster.state_machine.records.tasks import Task, is_dead_letter
 from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import (
-    DELETING_FROM,
-    TREES_FROM,
-    UNDELETED_WORKFLOWS_FROM,
-)
 from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import cancellation, leases, restoring, transitions

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator, Mapping
 from types import MappingProxyType
 from typing import NamedTuple
 
+from quorate.base.values.rule_versions import ERASING_FROM, SHORT_SEARCHES_FROM
 from quorate.cluster.state_machine.archive.records import TaskClass
 from quorate.cluster.state_machine.debounce.records import DebounceKeys
 from quorate.cluster.state_machine.model import FAILED, PROCESSING, TaskStatus
@@ -22,7 +23,6 @@ from quorate.cluster.state_machine.records import text_search
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.task_index import SearchStep
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
-from quorate.cluster.state_machine.rule_versions import ERASING_FROM, SHORT_SEARCHES_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import (
     cancel_requests,

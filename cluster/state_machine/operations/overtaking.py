@@ -9,12 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from functools import cached_property
 
+from quorate.base.values.rule_versions import OVERTAKEN_FROM
 from quorate.cluster.state_machine.archive.search import BLOCK_WORK, Search
 from quorate.cluster.state_machine.model import COMPLETED
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.tasks import Task, key_of
-from quorate.cluster.state_machine.rule_versions import OVERTAKEN_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks.child_retries import Relatives
 

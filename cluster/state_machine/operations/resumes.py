@@ -10,15 +10,15 @@ from bisect import bisect_right
 from dataclasses import replace
 from typing import Literal, NamedTuple
 
-from quorate.cluster.state_machine.model import FAILED
-from quorate.cluster.state_machine.operations.commands import ActOnTasks
-from quorate.cluster.state_machine.operations.records import Operation
-from quorate.cluster.state_machine.records.tasks import Task
-from quorate.cluster.state_machine.rule_versions import (
+from quorate.base.values.rule_versions import (
     FORWARD_RESUME_FROM,
     KEPT_CANCEL_FROM,
     SAFE_RESUME_FROM,
 )
+from quorate.cluster.state_machine.model import FAILED
+from quorate.cluster.state_machine.operations.commands import ActOnTasks
+from quorate.cluster.state_machine.operations.records import Operation
+from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.schedules.records import Overlap, Schedules
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import (

@@ -9,6 +9,7 @@ from __future__ import annotations
 from itertools import groupby
 from typing import Any, NamedTuple
 
+from quorate.base.values.rule_versions import OUTPUT_FROM
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Refused, too_early
 from quorate.cluster.state_machine.memory import quota
@@ -25,7 +26,6 @@ from quorate.cluster.state_machine.records.sources import Source, Sources
 from quorate.cluster.state_machine.records.streams import Stream
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import OUTPUT_FROM
 from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import forwarding, leases, step_output

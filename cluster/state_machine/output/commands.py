@@ -8,8 +8,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import ClassVar, NamedTuple
 
+from quorate.base.values.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.commands import Command, Refused
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 
 OUTPUT_BYTES_MAX = 1 << 20  # For each task, as `Stream.size` counts it.
 LOGS_BYTES_MAX = 64 << 10

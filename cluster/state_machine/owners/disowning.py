@@ -9,6 +9,8 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import ClassVar, NamedTuple
 
+from quorate.base.values.new_task import DEFAULT_NAMESPACE
+from quorate.base.values.rule_versions import OWNERS_FROM
 from quorate.cluster.state_machine.commands import Command, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.flow_control import changes as flow_control
@@ -18,13 +20,11 @@ from quorate.cluster.state_machine.flow_control.commands import (
     SetQueue,
     unknown_limit,
 )
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.owners.records import Owners, fenced
 from quorate.cluster.state_machine.records.limit_registry import Limit
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS
 from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import OWNERS_FROM
 from quorate.cluster.state_machine.schedules import changes as schedules
 from quorate.cluster.state_machine.schedules.commands import DeleteSchedule, PutSchedule
 from quorate.cluster.state_machine.schedules.queries import GetSchedule

@@ -16,7 +16,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, ClassVar, NamedTuple
 
-from quorate.cluster.constants import UNDECLARED
+from quorate.base.values.constants import UNDECLARED
+from quorate.base.values.rule_versions import DECLARATIONS_FROM
 from quorate.cluster.state_machine.commands import Command, Noted, Refused
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.memory import quota
@@ -32,7 +33,6 @@ from quorate.cluster.state_machine.parts import Contents, Loading, Part, Row, Se
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
-from quorate.cluster.state_machine.rule_versions import DECLARATIONS_FROM
 from quorate.cluster.state_machine.scope import Hides, all_queues, of_worker
 from quorate.cluster.state_machine.state import State
 

@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
+from quorate.base.values.rule_versions import OWNERS_FROM
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.model import LOST
 from quorate.cluster.state_machine.records.workers import Worker
-from quorate.cluster.state_machine.rule_versions import OWNERS_FROM
 
 OWNERS_MAX: Final = 100  # How many owners one item may have.
 _NAMED_MAX: Final = 3  # How many owners an event names.

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from quorate.cluster.constants import UNDECLARED
+from quorate.base.values.constants import UNDECLARED
+from quorate.base.values.payloads import digest_of_rule
 from quorate.cluster.state_machine.owners.disowning import Kind, find
 from quorate.cluster.state_machine.owners.records import Declarations, Digests
-from quorate.cluster.state_machine.payloads import digest_of_rule
 from quorate.cluster.state_machine.queries import Query, Sees
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Generator
 from typing import Final, NamedTuple
 
-from quorate.cluster.state_machine import payloads
+from quorate.base.values import payloads
 from quorate.cluster.state_machine.problems.census import CHUNK, Viewpoint, Work, chunks
 from quorate.cluster.state_machine.records.ready.worker_groups import Profile
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, steps_of

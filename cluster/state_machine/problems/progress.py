@@ -12,8 +12,8 @@ from collections.abc import Hashable, Iterable
 from itertools import islice
 from typing import Final, NamedTuple
 
+from quorate.base.values.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.model import PENDING
-from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.problems import history
 from quorate.cluster.state_machine.problems.census import (
     CHUNK,

@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections import Counter
 from typing import Final, NamedTuple
 
-from quorate.cluster.frozen_texts import ChosenRetry
+from quorate.base.values.frozen_texts import ChosenRetry
+from quorate.base.values.step_values import OPEN
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.model import PROCESSING, RETRYING
 from quorate.cluster.state_machine.problems.census import (
@@ -41,7 +42,6 @@ from quorate.cluster.state_machine.statistics.records import (
     row_in,
     unpack,
 )
-from quorate.cluster.state_machine.step_values import OPEN
 from quorate.cluster.state_machine.workflows.records import Workflows
 
 REFUSED_STARTS: Final = "refused_starts"

@@ -8,6 +8,7 @@ from __future__ import annotations
 from itertools import islice
 from typing import Final
 
+from quorate.base.values.step_values import signal_of
 from quorate.cluster.state_machine.model import BLOCKED
 from quorate.cluster.state_machine.problems.census import (
     Problems,
@@ -19,7 +20,6 @@ from quorate.cluster.state_machine.problems.census import (
 )
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.statistics.known_signals import KnownSignals
-from quorate.cluster.state_machine.step_values import signal_of
 from quorate.cluster.state_machine.tasks import signal_reads
 
 UNREAD_SIGNALS: Final = "unread_signals"

@@ -18,7 +18,7 @@ from typing import Any, Final
 
 import msgspec
 
-from quorate.cluster.state_machine.payloads import JSON, MSGPACK
+from quorate.base.values.payloads import JSON, MSGPACK
 
 # The entry of a task's `meta` that names its positional `args`, separated by commas.
 PARAMETERS_ENTRY: Final = "django_parameters"

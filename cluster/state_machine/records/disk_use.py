@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from quorate.cluster.state_machine import payloads
+from quorate.base.values import payloads
 from quorate.cluster.state_machine.model import FINAL, KeptException, by_sort_key
 from quorate.cluster.state_machine.records.protected import Protected
 from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES

@@ -7,6 +7,12 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
+from quorate.base.values.rule_versions import (
+    FILTERS_FROM,
+    FORWARD_RESUME_FROM,
+    INCIDENTS_FROM,
+    INNERMOST_ERRORS_FROM,
+)
 from quorate.cluster.state_machine.model import BLOCKED, FAILED
 from quorate.cluster.state_machine.records.error_groups import (
     ANY_STEP,
@@ -26,12 +32,6 @@ from quorate.cluster.state_machine.records.error_patterns import (
 )
 from quorate.cluster.state_machine.records.steps import StepOutcome
 from quorate.cluster.state_machine.records.tasks import Task
-from quorate.cluster.state_machine.rule_versions import (
-    FILTERS_FROM,
-    FORWARD_RESUME_FROM,
-    INCIDENTS_FROM,
-    INNERMOST_ERRORS_FROM,
-)
 
 _CAUSE_WORK: Final = CAUSE_FACTOR * PATTERN_WORK
 _STEPS_MAX: Final = 100  # Further retrying steps of a task are not compared.

@@ -17,7 +17,7 @@ from __future__ import annotations
 import re
 from typing import Final, NamedTuple
 
-from quorate.cluster.frozen_texts import StepFailure
+from quorate.base.values.frozen_texts import StepFailure
 from quorate.cluster.state_machine.records.error_patterns import first_line, masked, shortened
 
 NO_VARIANT: Final = "-"

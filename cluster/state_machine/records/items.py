@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final, NamedTuple
 
-from quorate.cluster.constants import BATCH_SIZE_MAX
+from quorate.base.values.constants import BATCH_SIZE_MAX
 
 # All items of a batch but one are *riders*: they need no slot of their own. A worker with this many
 # riders gets no more tasks, so that its heartbeats can list all its leases.

@@ -11,9 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from quorate.cluster.state_machine import event_history
-from quorate.cluster.state_machine.model import FINAL, KeptException
-from quorate.cluster.state_machine.new_task import (
+from quorate.base.values.new_task import (
     SPEC_FIELDS_V3,
     TYPE_OPTIONS_FIELDS_V3,
     Extras,
@@ -21,7 +19,11 @@ from quorate.cluster.state_machine.new_task import (
     TaskSpec,
     TypeOptions,
 )
-from quorate.cluster.state_machine.payloads import INLINE_BYTES_MAX, Joined, Payload, unset_of
+from quorate.base.values.payloads import INLINE_BYTES_MAX, Joined, Payload, unset_of
+from quorate.base.values.rule_versions import STORED_FROM
+from quorate.base.values.step_values import OPEN
+from quorate.cluster.state_machine import event_history
+from quorate.cluster.state_machine.model import FINAL, KeptException
 from quorate.cluster.state_machine.records.steps import (
     Resumable,
     SharedOutcome,
@@ -32,8 +34,6 @@ from quorate.cluster.state_machine.records.steps import (
 from quorate.cluster.state_machine.records.streams import Stream
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.records.workers import Worker
-from quorate.cluster.state_machine.rule_versions import STORED_FROM
-from quorate.cluster.state_machine.step_values import OPEN
 
 BLOB_BYTES: Final = 40  # Overhead of a `bytes` object, including rounding.
 STORED_BYTES: Final = 240  # A reference to a body, with its numbers and its digest.

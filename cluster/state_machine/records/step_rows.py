@@ -9,8 +9,9 @@ from collections.abc import Callable
 from operator import attrgetter
 from typing import Any, Final
 
+from quorate.base.values.new_task import Backoff, without_defaults
+from quorate.base.values.step_values import StepKind, StepStatus
 from quorate.cluster.state_machine.model import due_key
-from quorate.cluster.state_machine.new_task import Backoff, without_defaults
 from quorate.cluster.state_machine.records.steps import (
     SUPERSEDED,
     Attempts,
@@ -20,7 +21,6 @@ from quorate.cluster.state_machine.records.steps import (
     Steps,
     Wait,
 )
-from quorate.cluster.state_machine.step_values import StepKind, StepStatus
 
 # The stored attributes, in their stored order.
 _HEAD_FIELDS: Final = (

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from mypy_extensions import mypyc_attr
 
-from quorate.cluster.state_machine import payloads
-from quorate.cluster.state_machine.new_task import Backoff
-from quorate.cluster.state_machine.payloads import Body, Payload
-from quorate.cluster.state_machine.step_values import (
+from quorate.base.values import payloads
+from quorate.base.values.new_task import Backoff
+from quorate.base.values.payloads import Body, Payload
+from quorate.base.values.step_values import (
     BEGUN_PREFIX,
     DEPENDENCY_PREFIX,
     LARGE_DIVISOR,

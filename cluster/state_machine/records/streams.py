@@ -11,7 +11,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable
 from typing import Any, Final, NamedTuple
 
-from quorate.cluster.state_machine.payloads import INLINE_BYTES_MAX, Body, Stored
+from quorate.base.values.payloads import INLINE_BYTES_MAX, Body, Stored
 from quorate.cluster.state_machine.records.sources import Sources
 
 VALUE_BYTES: Final = 8  # What each value takes in addition to its own bytes.

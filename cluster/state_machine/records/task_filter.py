@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
+from quorate.base.values.new_task import NO_EXTRAS, without_defaults
+from quorate.base.values.rule_versions import FILTERS_FROM, INCIDENTS_FROM
 from quorate.cluster.state_machine.model import BLOCKED, FINAL, TaskStatus
-from quorate.cluster.state_machine.new_task import NO_EXTRAS, without_defaults
 from quorate.cluster.state_machine.records.error_filters import ErrorFilter, FormerErrorFilter
 from quorate.cluster.state_machine.records.tasks import Task, steps_of, tenant_of
-from quorate.cluster.state_machine.rule_versions import FILTERS_FROM, INCIDENTS_FROM
 
 Pair = tuple[str, str]
 

@@ -15,8 +15,8 @@ from itertools import islice
 from operator import attrgetter
 from typing import Final, NamedTuple, TypeVar
 
+from quorate.base.values.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.model import FAILED, RETRYING, TaskStatus
-from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.records.error_groups import Cause
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.tasks import Task

@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING, Any
 
 from mypy_extensions import mypyc_attr
 
+from quorate.base.values.new_task import Extras, NewTask, TaskSpec
+from quorate.base.values.payloads import Body, Payload
 from quorate.cluster.state_machine.model import (
     FAILED,
     PENDING,
@@ -18,8 +20,6 @@ from quorate.cluster.state_machine.model import (
     KeptException,
     TaskStatus,
 )
-from quorate.cluster.state_machine.new_task import Extras, NewTask, TaskSpec
-from quorate.cluster.state_machine.payloads import Body, Payload
 from quorate.cluster.state_machine.records.items import NEW_ITEM, Item
 from quorate.cluster.state_machine.records.steps import Steps
 from quorate.cluster.state_machine.records.streams import Stream

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from quorate.cluster.state_machine import payloads
-from quorate.cluster.state_machine.new_task import NO_EXTRAS
-from quorate.cluster.state_machine.payloads import Payload
+from quorate.base.values import payloads
+from quorate.base.values.new_task import NO_EXTRAS
+from quorate.base.values.payloads import Payload
 from quorate.cluster.state_machine.records.argument_search import Argument, data_of, with_names
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.task_index import SearchStep

@@ -15,9 +15,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
+from quorate.base.values.rule_versions import ONE_ORDER_FROM
 from quorate.cluster.state_machine.records.limiters import Waiter
 from quorate.cluster.state_machine.records.ready.turn_order import TurnOrder
-from quorate.cluster.state_machine.rule_versions import ONE_ORDER_FROM
 
 if TYPE_CHECKING:
     from quorate.cluster.state_machine.records.ready.sub_queues import QueuePartition, TaskList

@@ -6,10 +6,10 @@ from bisect import bisect_left
 from dataclasses import dataclass, field
 from typing import Final
 
-from quorate.cluster.constants import ASYNC_SLOTS
+from quorate.base.values.constants import ASYNC_SLOTS
+from quorate.base.values.new_task import Batching
+from quorate.base.values.step_values import FIRST_REPLAY
 from quorate.cluster.state_machine.model import WorkerStatus
-from quorate.cluster.state_machine.new_task import Batching
-from quorate.cluster.state_machine.step_values import FIRST_REPLAY
 
 # The scheduler treats the abilities of a worker as tags. Users cannot write these.
 STEPS_TAG: Final = "\0steps"

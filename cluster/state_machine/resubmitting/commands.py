@@ -12,8 +12,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any, ClassVar, Final, NamedTuple
 
+from quorate.base.values.new_task import NewTask
 from quorate.cluster.state_machine.commands import Command, Noted, Refused
-from quorate.cluster.state_machine.new_task import NewTask
 
 # The fields of `SavedRun` that `Steps` has too.
 OF_STEPS: Final = (

@@ -10,12 +10,14 @@ from typing import Final
 
 import msgspec
 
-from quorate.cluster.frozen_texts import DORMANT, INCOMPLETE, RESUBMITTED
-from quorate.cluster.state_machine import calendar, payloads
+from quorate.base.values import payloads
+from quorate.base.values.frozen_texts import DORMANT, INCOMPLETE, RESUBMITTED
+from quorate.base.values.new_task import NO_EXTRAS, NewTask
+from quorate.base.values.payloads import Payload
+from quorate.base.values.step_values import OPEN, StepKind, StepStatus
+from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.model import COMPLETED, FAILED, TaskStatus, due_ms
-from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask
-from quorate.cluster.state_machine.payloads import Payload
 from quorate.cluster.state_machine.records.steps import (
     STEPS_AT_STAKE,
     Step,
@@ -33,7 +35,6 @@ from quorate.cluster.state_machine.resubmitting.commands import (
     SavedStep,
 )
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import OPEN, StepKind, StepStatus
 from quorate.cluster.state_machine.tasks import compensations
 from quorate.cluster.state_machine.uploads.queries import read_whole
 

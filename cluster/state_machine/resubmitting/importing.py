@@ -11,14 +11,22 @@ from collections import deque
 from dataclasses import replace
 from typing import Any
 
-from quorate.cluster.state_machine import calendar, payloads
+from quorate.base.values import payloads
+from quorate.base.values.new_task import NO_EXTRAS, NewTask
+from quorate.base.values.payloads import Payload
+from quorate.base.values.rule_versions import (
+    FIRST_STATUS_FROM,
+    RESUBMIT_FROM,
+    RESUME_FROM,
+    SAFE_RESUME_FROM,
+)
+from quorate.base.values.step_values import RETRIES_FROM, StepKind, StepStatus, signal_of
+from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Noted, Refusal, Refused
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import TaskStatus, due_key
-from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask
-from quorate.cluster.state_machine.payloads import Payload
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import (
     Attempts,
@@ -43,15 +51,8 @@ from quorate.cluster.state_machine.resubmitting.commands import (
     SavedRun,
     SavedStep,
 )
-from quorate.cluster.state_machine.rule_versions import (
-    FIRST_STATUS_FROM,
-    RESUBMIT_FROM,
-    RESUME_FROM,
-    SAFE_RESUME_FROM,
-)
 from quorate.cluster.state_machine.scope import all_queues
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import RETRIES_FROM, StepKind, StepStatus, signal_of
 from quorate.cluster.state_machine.submitting import origins
 from quorate.cluster.state_machine.tasks import (
     family,

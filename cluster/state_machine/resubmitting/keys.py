@@ -9,17 +9,17 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any, ClassVar, Final, NamedTuple
 
+from quorate.base.values.new_task import NO_EXTRAS, NewTask, TaskSpec, Unique, UniqueAmong
+from quorate.base.values.rule_versions import RESUBMIT_FROM, SCOPED_KEYS_FROM
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.archive.terms import KEY_PREFIX
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.idempotency import idempotency_keys
 from quorate.cluster.state_machine.idempotency.records import KeyRecord, Keys
 from quorate.cluster.state_machine.memory import quota
-from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask, TaskSpec, Unique, UniqueAmong
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.tasks import Task, tenant_of
 from quorate.cluster.state_machine.registry import SUBMISSION, handles
-from quorate.cluster.state_machine.rule_versions import RESUBMIT_FROM, SCOPED_KEYS_FROM
 from quorate.cluster.state_machine.scope import Scope, UsesQueue
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.unique import duplicates

@@ -4,23 +4,23 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from quorate.cluster.state_machine import calendar
-from quorate.cluster.state_machine.archive import lookups
-from quorate.cluster.state_machine.commands import Refusal, Refused
-from quorate.cluster.state_machine.descriptions import all_fields
-from quorate.cluster.state_machine.memory import quota
-from quorate.cluster.state_machine.new_task import TaskSpec
-from quorate.cluster.state_machine.owners.records import Owners, claim, described, fenced
-from quorate.cluster.state_machine.queue_patterns import matches
-from quorate.cluster.state_machine.records import sizes
-from quorate.cluster.state_machine.records.tasks import is_dead_letter
-from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import (
+from quorate.base.values.new_task import TaskSpec
+from quorate.base.values.rule_versions import (
     EXACT_SCHEDULES_FROM,
     OWNED_TYPES_FROM,
     RESUMED_RUNS_FROM,
     SCHEDULES_FROM,
 )
+from quorate.cluster.state_machine import calendar
+from quorate.cluster.state_machine.archive import lookups
+from quorate.cluster.state_machine.commands import Refusal, Refused
+from quorate.cluster.state_machine.descriptions import all_fields
+from quorate.cluster.state_machine.memory import quota
+from quorate.cluster.state_machine.owners.records import Owners, claim, described, fenced
+from quorate.cluster.state_machine.queue_patterns import matches
+from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.tasks import is_dead_letter
+from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.schedules import due_occurrences
 from quorate.cluster.state_machine.schedules.commands import (
     DeleteSchedule,

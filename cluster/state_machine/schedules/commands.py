@@ -8,9 +8,9 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any, ClassVar, NamedTuple
 
+from quorate.base.values.new_task import DEFAULT_NAMESPACE, NewTask
 from quorate.cluster.state_machine.commands import Command, Noted, Refused
 from quorate.cluster.state_machine.descriptions import summarized, task_fields
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, NewTask
 from quorate.cluster.state_machine.schedules.records import Definition
 from quorate.cluster.state_machine.tasks.commands import SubmittedTask
 

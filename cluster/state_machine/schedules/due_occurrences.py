@@ -10,20 +10,20 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Mapping
 from types import MappingProxyType
 
-from quorate.cluster.state_machine import calendar
-from quorate.cluster.state_machine.archive import lookups
-from quorate.cluster.state_machine.commands import Noted, Refusal, Refused
-from quorate.cluster.state_machine.maintenance.records import Maintenance
-from quorate.cluster.state_machine.model import due_ms
-from quorate.cluster.state_machine.new_task import NewTask
-from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import (
+from quorate.base.values.new_task import NewTask
+from quorate.base.values.rule_versions import (
     BACKLOG_FROM,
     DIAGNOSES_FROM,
     SCHEDULES_FROM,
     TYPE_QUEUES_FROM,
     WAITING_RUNS_FROM,
 )
+from quorate.cluster.state_machine import calendar
+from quorate.cluster.state_machine.archive import lookups
+from quorate.cluster.state_machine.commands import Noted, Refusal, Refused
+from quorate.cluster.state_machine.maintenance.records import Maintenance
+from quorate.cluster.state_machine.model import due_ms
+from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.schedules.commands import Plan, PlanSchedules
 from quorate.cluster.state_machine.schedules.records import (
     CatchUp,

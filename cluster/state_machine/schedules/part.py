@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from operator import attrgetter
 
+from quorate.base.values.new_task import TaskSpec
+from quorate.base.values.rule_versions import SET_BACKS_FROM
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.layouts import Layout
 from quorate.cluster.state_machine.model import Correction
-from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.parts import (
     Clock,
     Contents,
@@ -19,7 +20,6 @@ from quorate.cluster.state_machine.parts import (
     batches,
 )
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
-from quorate.cluster.state_machine.rule_versions import SET_BACKS_FROM
 from quorate.cluster.state_machine.schedules import due_occurrences
 from quorate.cluster.state_machine.schedules.invariants import check
 from quorate.cluster.state_machine.schedules.records import Definition, Overlap, Schedule, Schedules

@@ -15,14 +15,14 @@ from hashlib import blake2b
 from operator import attrgetter
 from typing import Any, NamedTuple
 
-from quorate.cluster.state_machine.model import Correction, due_key
-from quorate.cluster.state_machine.new_task import (
+from quorate.base.values.new_task import (
     DEFAULT_NAMESPACE,
     Extras,
     TaskSpec,
     values_of_extras,
     values_of_spec,
 )
+from quorate.cluster.state_machine.model import Correction, due_key
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.sorted_records import Ordered
 

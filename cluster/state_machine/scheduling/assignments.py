@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from quorate.base.values.rule_versions import HALVING_FROM
 from quorate.cluster.state_machine.records.ready.sub_queues import SubQueue
 from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroup, by_load
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.workers import Worker
-from quorate.cluster.state_machine.rule_versions import HALVING_FROM
 from quorate.cluster.state_machine.scheduling import batches, isolation, stepping_aside
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import last_attempts, leases, transitions

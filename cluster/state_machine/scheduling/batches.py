@@ -13,7 +13,8 @@ from heapq import nsmallest
 from itertools import islice
 from typing import Final
 
-from quorate.cluster.state_machine import payloads
+from quorate.base.values import payloads
+from quorate.base.values.new_task import Batching
 from quorate.cluster.state_machine.flow_control import saver_search, savings
 from quorate.cluster.state_machine.memory import notification_space
 from quorate.cluster.state_machine.model import (
@@ -22,7 +23,6 @@ from quorate.cluster.state_machine.model import (
     arrival_of,
     by_sort_key,
 )
-from quorate.cluster.state_machine.new_task import Batching
 from quorate.cluster.state_machine.records.items import Item
 from quorate.cluster.state_machine.records.ready.gathering import type_of
 from quorate.cluster.state_machine.records.ready.sub_queues import QueuePartition, TaskList

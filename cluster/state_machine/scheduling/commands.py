@@ -5,11 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any, ClassVar, NamedTuple
 
+from quorate.base.values.new_task import DEFAULT_NAMESPACE, TypeOptions
+from quorate.base.values.step_values import FIRST_REPLAY
 from quorate.cluster.state_machine.commands import Command, Noted, Refused, Ticked
 from quorate.cluster.state_machine.descriptions import all_fields, summarized
 from quorate.cluster.state_machine.model import HeldLease, Lease
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, TypeOptions
-from quorate.cluster.state_machine.step_values import FIRST_REPLAY
 
 
 class Registered(NamedTuple):

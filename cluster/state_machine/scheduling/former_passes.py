@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from heapq import heappop, heappush
 from typing import Final
 
+from quorate.base.values.rule_versions import POOLS_FROM, TENANT_TURNS_FROM
 from quorate.cluster.state_machine.flow_control import saver_search, savings, usage
 from quorate.cluster.state_machine.flow_control.lines import LimitLine, TenantLine
 from quorate.cluster.state_machine.records.limiters import Waiter
@@ -23,7 +24,6 @@ from quorate.cluster.state_machine.records.ready.sub_queues import (
 )
 from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroup
 from quorate.cluster.state_machine.records.ready.worker_pools import Pool
-from quorate.cluster.state_machine.rule_versions import POOLS_FROM, TENANT_TURNS_FROM
 from quorate.cluster.state_machine.scheduling import assignments
 from quorate.cluster.state_machine.scheduling.hidden_lists import HiddenLists
 from quorate.cluster.state_machine.state import State

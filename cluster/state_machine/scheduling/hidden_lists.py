@@ -15,6 +15,7 @@ chooses among the lists that contain a task (`records/ready/sub_queues.py`):
 
 from __future__ import annotations
 
+from quorate.base.values.rule_versions import ONE_ORDER_FROM
 from quorate.cluster.state_machine.flow_control import saver_search, savings
 from quorate.cluster.state_machine.flow_control.saver_search import Findings
 from quorate.cluster.state_machine.flow_control.savings import Claim, Saving, list_of
@@ -26,7 +27,6 @@ from quorate.cluster.state_machine.records.ready.sub_queues import Lane, SubQueu
 from quorate.cluster.state_machine.records.ready.tenant_bundles import TenantBundle
 from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroup
 from quorate.cluster.state_machine.records.tasks import Task
-from quorate.cluster.state_machine.rule_versions import ONE_ORDER_FROM
 from quorate.cluster.state_machine.state import State
 
 

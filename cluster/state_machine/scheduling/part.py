@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
+from quorate.base.values.new_task import DEFAULT_NAMESPACE, Batching
+from quorate.base.values.rule_versions import ONE_ORDER_FROM
 from quorate.cluster.state_machine.layouts import Layout
 from quorate.cluster.state_machine.model import WorkerStatus
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, Batching
 from quorate.cluster.state_machine.parts import (
     Clock,
     Contents,
@@ -33,7 +34,6 @@ from quorate.cluster.state_machine.records.ready.worker_groups import (
 )
 from quorate.cluster.state_machine.records.tables import Tables
 from quorate.cluster.state_machine.records.workers import Worker
-from quorate.cluster.state_machine.rule_versions import ONE_ORDER_FROM
 from quorate.cluster.state_machine.scheduling import (
     invariants,
     queue_invariants,

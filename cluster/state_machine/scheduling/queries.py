@@ -8,6 +8,8 @@ from dataclasses import dataclass
 from heapq import nsmallest
 from typing import NamedTuple
 
+from quorate.base.values.new_task import TypeOptions
+from quorate.base.values.step_values import FIRST_REPLAY
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.model import (
     ARRIVALS_PER_MS,
@@ -19,7 +21,6 @@ from quorate.cluster.state_machine.model import (
     TaskStatus,
     WorkerStatus,
 )
-from quorate.cluster.state_machine.new_task import TypeOptions
 from quorate.cluster.state_machine.paging import page_of
 from quorate.cluster.state_machine.queries import READ_BYTES_MAX, Query, Sees
 from quorate.cluster.state_machine.records.queues import Queue
@@ -29,7 +30,6 @@ from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import Hides, all_queues, no_queue, of_queue, of_worker
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import FIRST_REPLAY
 from quorate.cluster.state_machine.tasks import leases
 from quorate.cluster.state_machine.type_options.records import OptionsByType
 

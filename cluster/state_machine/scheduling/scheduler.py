@@ -12,7 +12,12 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.cluster.state_machine import payloads
+from quorate.base.values import payloads
+from quorate.base.values.rule_versions import (
+    KEYS_PREFETCHED_FROM,
+    ONE_ORDER_FROM,
+    URGENCY_FROM,
+)
 from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.memory import notification_space
@@ -22,11 +27,6 @@ from quorate.cluster.state_machine.records.items import RIDERS_MAX
 from quorate.cluster.state_machine.records.ready.sub_queues import SubQueue
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.workers import Worker
-from quorate.cluster.state_machine.rule_versions import (
-    KEYS_PREFETCHED_FROM,
-    ONE_ORDER_FROM,
-    URGENCY_FROM,
-)
 from quorate.cluster.state_machine.scheduling import (
     assignments,
     batches,

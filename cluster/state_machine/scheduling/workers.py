@@ -19,22 +19,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from quorate.cluster.state_machine.commands import Noted, Refusal, Refused, Ticked
-from quorate.cluster.state_machine.descriptions import all_fields
-from quorate.cluster.state_machine.holding_back import streaks
-from quorate.cluster.state_machine.model import (
-    DELIVERIES_KILLED_MAX,
-    LOST,
-    SLOTS_MAX,
-    TaskStatus,
-    WorkerStatus,
-)
-from quorate.cluster.state_machine.new_task import Batching, TypeOptions
-from quorate.cluster.state_machine.records import sizes
-from quorate.cluster.state_machine.records.tasks import Task
-from quorate.cluster.state_machine.records.workers import Worker
-from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import (
+from quorate.base.values.new_task import Batching, TypeOptions
+from quorate.base.values.rule_versions import (
     AT_MOST_ONCE_FROM,
     BATCH_HANDLERS_FROM,
     HALVING_FROM,
@@ -49,6 +35,21 @@ from quorate.cluster.state_machine.rule_versions import (
     TIMEOUTS_PREFETCHED_FROM,
     WHOLE_LEASES_FROM,
 )
+from quorate.base.values.step_values import newest_replay
+from quorate.cluster.state_machine.commands import Noted, Refusal, Refused, Ticked
+from quorate.cluster.state_machine.descriptions import all_fields
+from quorate.cluster.state_machine.holding_back import streaks
+from quorate.cluster.state_machine.model import (
+    DELIVERIES_KILLED_MAX,
+    LOST,
+    SLOTS_MAX,
+    TaskStatus,
+    WorkerStatus,
+)
+from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.records.workers import Worker
+from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.scheduling import (
     batches,
     dropped_leases,
@@ -75,7 +76,6 @@ from quorate.cluster.state_machine.scheduling.commands import (
 from quorate.cluster.state_machine.scheduling.queries import GetWorker
 from quorate.cluster.state_machine.scope import ChoosesName, Scope, UsesQueue, all_queues, of_worker
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import newest_replay
 from quorate.cluster.state_machine.tasks import leases, overruns, suspects, timeouts, transitions
 from quorate.cluster.state_machine.type_options.records import OptionsByType
 

@@ -10,15 +10,16 @@ from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 from typing import ClassVar, Literal, NamedTuple
 
-from quorate.cluster.state_machine import calendar, payloads
+from quorate.base.values import payloads
+from quorate.base.values.new_task import NO_EXTRAS, Extras, NewTask, TaskSpec
+from quorate.base.values.payloads import Stored
+from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.archive.search import Search
 from quorate.cluster.state_machine.model import FAILED, RaisedException, TaskStatus
-from quorate.cluster.state_machine.new_task import NO_EXTRAS, Extras, NewTask, TaskSpec
 from quorate.cluster.state_machine.operations import filtered_actions
 from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, READ_BYTES_MAX, Query, Sees
 from quorate.cluster.state_machine.records.steps import StepCounts
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter

@@ -11,13 +11,13 @@ from collections.abc import Callable, Collection, Container, Iterator
 from dataclasses import dataclass
 from typing import ClassVar, Final, Literal, NamedTuple
 
+from quorate.base.values.payloads import Stored
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.archive.records import NEVER, Archive
 from quorate.cluster.state_machine.archive.search import BLOCK_WORK, Search
 from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.operations import ancestors, deleting, filtered_actions
 from quorate.cluster.state_machine.operations.records import Operation, OperationKind
-from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query, Sees
 from quorate.cluster.state_machine.records.steps import children_of
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter

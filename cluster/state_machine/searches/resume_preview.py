@@ -10,11 +10,21 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import ClassVar, Final, Literal, NamedTuple
 
+from quorate.base.values.new_task import NO_EXTRAS
+from quorate.base.values.rule_versions import SAFE_RESUME_FROM
+from quorate.base.values.step_values import (
+    CANCEL,
+    KEY_SEPARATOR,
+    THIRD_REPLAY,
+    TIMEOUT_PREFIX,
+    TIMER_PREFIX,
+    StepKind,
+    StepStatus,
+)
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.archive.search import BLOCK_WORK, Search
 from quorate.cluster.state_machine.commands import Refused, too_early
 from quorate.cluster.state_machine.model import FAILED
-from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.operations import ancestors, resumes
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.filtered_actions import ACTIONS
@@ -26,18 +36,8 @@ from quorate.cluster.state_machine.records.steps import ERASED, UNWANTED, Step, 
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.records.text_search import with_content
 from quorate.cluster.state_machine.registry import answers
-from quorate.cluster.state_machine.rule_versions import SAFE_RESUME_FROM
 from quorate.cluster.state_machine.scope import Hides, UsesQueue, no_queue
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import (
-    CANCEL,
-    KEY_SEPARATOR,
-    THIRD_REPLAY,
-    TIMEOUT_PREFIX,
-    TIMER_PREFIX,
-    StepKind,
-    StepStatus,
-)
 from quorate.cluster.state_machine.tasks import (
     compensations,
     dependencies,

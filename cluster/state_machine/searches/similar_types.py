@@ -5,7 +5,7 @@ from __future__ import annotations
 from itertools import islice
 from typing import Final
 
-from quorate.cluster.constants import DEFAULT_QUEUE
+from quorate.base.values.constants import DEFAULT_QUEUE
 from quorate.cluster.state_machine.records.tasks import SharedSpec
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.type_options.records import OptionsByType

@@ -5,6 +5,13 @@ from __future__ import annotations
 from itertools import islice
 from typing import NamedTuple
 
+from quorate.base.values.step_values import (
+    FIFTH_REPLAY,
+    FOURTH_REPLAY,
+    SECOND_REPLAY,
+    SIGNAL_PREFIX,
+    THIRD_REPLAY,
+)
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.flow_control import saver_search
 from quorate.cluster.state_machine.flow_control.queries import missing_for
@@ -27,13 +34,6 @@ from quorate.cluster.state_machine.records.tasks import (
 from quorate.cluster.state_machine.scheduling import batches, isolation
 from quorate.cluster.state_machine.searches.similar_types import similar_type
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import (
-    FIFTH_REPLAY,
-    FOURTH_REPLAY,
-    SECOND_REPLAY,
-    SIGNAL_PREFIX,
-    THIRD_REPLAY,
-)
 from quorate.cluster.state_machine.tasks import headroom, last_attempts
 
 

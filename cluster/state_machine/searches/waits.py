@@ -13,6 +13,13 @@ from itertools import islice
 from types import MappingProxyType
 from typing import Final, Literal, NamedTuple
 
+from quorate.base.values.step_values import (
+    DEPENDENCY_PREFIX,
+    PATCH_PREFIX,
+    SIGNAL_PREFIX,
+    TIMER_PREFIX,
+    StepKind,
+)
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.model import BLOCKED
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query, Sees
@@ -25,13 +32,6 @@ from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import Hides, of_optional_queue
 from quorate.cluster.state_machine.searches.waiting import blocked_on, blocked_until_ms
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import (
-    DEPENDENCY_PREFIX,
-    PATCH_PREFIX,
-    SIGNAL_PREFIX,
-    TIMER_PREFIX,
-    StepKind,
-)
 
 WaitKind = Literal["signal", "sleep", "child", "function", "dependency"]
 

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from operator import attrgetter
 from typing import Any
 
+from quorate.base.values.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.parts import Contents, Section, TablesSection
 from quorate.cluster.state_machine.snapshot.format import NumberedSection, format_of
 from quorate.cluster.state_machine.state import State

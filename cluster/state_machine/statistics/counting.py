@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine.model import ARRIVALS_PER_MS, arrival_of
-from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, TaskRun, is_dead_letter
-from quorate.cluster.state_machine.rule_versions import (
+from quorate.base.values.rule_versions import (
     DIAGNOSES_FROM,
     REFUSED_STARTS_FROM,
     SYMPTOMS_FROM,
 )
+from quorate.cluster.state_machine.model import ARRIVALS_PER_MS, arrival_of
+from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, TaskRun, is_dead_letter
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics import repeats
 from quorate.cluster.state_machine.statistics.lapses import Group, Lapses

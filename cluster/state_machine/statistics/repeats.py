@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
+from quorate.base.values.step_values import StepKind
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun
-from quorate.cluster.state_machine.step_values import StepKind
 
 _FUNCTION: Final = StepKind.FUNCTION
 _STEPS_MAX: Final = 64  # Only a workflow's newest steps are examined.

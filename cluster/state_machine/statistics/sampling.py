@@ -9,8 +9,8 @@ from __future__ import annotations
 from itertools import islice
 from typing import Final
 
+from quorate.base.values.rule_versions import QUIET_TYPES_FROM, STATISTICS_FROM
 from quorate.cluster.state_machine.model import ARRIVALS_PER_MS, PENDING, PROCESSING
-from quorate.cluster.state_machine.rule_versions import QUIET_TYPES_FROM, STATISTICS_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics.records import (
     OTHER,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from operator import attrgetter
 
-from quorate.cluster.state_machine import payloads
+from quorate.base.values import payloads
 from quorate.cluster.state_machine.parts import (
     Clock,
     Contents,

@@ -7,7 +7,8 @@ from dataclasses import dataclass
 from itertools import takewhile
 from typing import Final, NamedTuple
 
-from quorate.cluster.state_machine import calendar, payloads
+from quorate.base.values import payloads
+from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.paging import page_of
 from quorate.cluster.state_machine.queries import Query, Sees
 from quorate.cluster.state_machine.registry import answers

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, TypeVar
 
-from quorate.cluster.state_machine import payloads
+from quorate.base.values import payloads
+from quorate.base.values.rule_versions import STORE_FROM
 from quorate.cluster.state_machine.commands import Refused, too_early
-from quorate.cluster.state_machine.rule_versions import STORE_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.store.commands import ClearBucket, Write
 from quorate.cluster.state_machine.store.records import RECEIPT_BYTES, Receipt, Store

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from operator import attrgetter
 from typing import Final, NamedTuple
 
-from quorate.cluster.state_machine import payloads
-from quorate.cluster.state_machine.payloads import Body
+from quorate.base.values import payloads
+from quorate.base.values.payloads import Body
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.sorted_records import Ordered
 

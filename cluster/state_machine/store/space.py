@@ -6,7 +6,7 @@ handler can still write when waiting tasks have filled the cluster.
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine import payloads
+from quorate.base.values import payloads
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.memory import disk_quota, quota
 from quorate.cluster.state_machine.records import sizes

@@ -9,11 +9,11 @@ from __future__ import annotations
 from types import MappingProxyType
 from typing import Final
 
+from quorate.base.values.payloads import JSON, MSGPACK
+from quorate.base.values.rule_versions import STORE_FROM
 from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.descriptions import all_fields
-from quorate.cluster.state_machine.payloads import JSON, MSGPACK
 from quorate.cluster.state_machine.registry import SUBMISSION, UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import STORE_FROM
 from quorate.cluster.state_machine.scope import of_bucket
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.store import receipts, space

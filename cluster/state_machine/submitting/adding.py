@@ -6,18 +6,19 @@ from collections.abc import Sequence
 from hashlib import blake2b
 from typing import Final
 
-from quorate.cluster.state_machine import calendar, payloads
+from quorate.base.values import payloads
+from quorate.base.values.new_task import Extras, NewTask, UniqueAmong
+from quorate.base.values.payloads import Payload
+from quorate.base.values.rule_versions import DATES_FROM, PAST_DATES_FROM
+from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.debounce import debouncing
 from quorate.cluster.state_machine.idempotency import idempotency_keys
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import BLOCKED, PENDING, SCHEDULED
-from quorate.cluster.state_machine.new_task import Extras, NewTask, UniqueAmong
-from quorate.cluster.state_machine.payloads import Payload
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.records import keys, sizes
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, blank_task
-from quorate.cluster.state_machine.rule_versions import DATES_FROM, PAST_DATES_FROM
 from quorate.cluster.state_machine.scheduling import scheduler
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics import counting

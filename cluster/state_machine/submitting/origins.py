@@ -12,13 +12,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from quorate.base.values.new_task import Extras, NewTask, with_origin_tenant
+from quorate.base.values.rule_versions import ERASING_FROM, OWN_QUEUES_FROM
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.maintenance.records import Maintenance
-from quorate.cluster.state_machine.new_task import Extras, NewTask, with_origin_tenant
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.records.tasks import Task, tenant_of
-from quorate.cluster.state_machine.rule_versions import ERASING_FROM, OWN_QUEUES_FROM
 from quorate.cluster.state_machine.state import State
 
 # It names no tenant, because steps and events keep this text.

@@ -9,11 +9,8 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from quorate.cluster.state_machine import payloads
-from quorate.cluster.state_machine.archive import lookups
-from quorate.cluster.state_machine.commands import Refusal, Refused
-from quorate.cluster.state_machine.idempotency import idempotency_keys
-from quorate.cluster.state_machine.new_task import (
+from quorate.base.values import payloads
+from quorate.base.values.new_task import (
     EXTRAS_COMPARED_FROM,
     LEFT_OUT_BITS,
     NO_EXTRAS,
@@ -25,6 +22,9 @@ from quorate.cluster.state_machine.new_task import (
     spec_as_submitted,
     with_origin_tenant,
 )
+from quorate.cluster.state_machine.archive import lookups
+from quorate.cluster.state_machine.commands import Refusal, Refused
+from quorate.cluster.state_machine.idempotency import idempotency_keys
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from quorate.base.values.new_task import NewTask, TaskSpec
+from quorate.base.values.rule_versions import HIDDEN_OPTIONS_FROM, SUBMIT_EACH_FROM
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.descriptions import task_fields
 from quorate.cluster.state_machine.maintenance.records import Maintenance
-from quorate.cluster.state_machine.new_task import NewTask, TaskSpec
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.registry import SUBMISSION, handles
-from quorate.cluster.state_machine.rule_versions import HIDDEN_OPTIONS_FROM, SUBMIT_EACH_FROM
 from quorate.cluster.state_machine.scope import new_tasks
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.submitting import adding, origins

@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from quorate.base.values.new_task import Extras, Idempotency, NewTask, is_same_body
+from quorate.base.values.rule_versions import ERASING_FROM
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.archive.terms import KEY_PREFIX
@@ -16,11 +18,9 @@ from quorate.cluster.state_machine.debounce.records import DebounceKeys
 from quorate.cluster.state_machine.idempotency import idempotency_keys
 from quorate.cluster.state_machine.idempotency.records import slot_of
 from quorate.cluster.state_machine.memory import quota
-from quorate.cluster.state_machine.new_task import Extras, Idempotency, NewTask, is_same_body
 from quorate.cluster.state_machine.queue_patterns import Patterns
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.tasks import Task
-from quorate.cluster.state_machine.rule_versions import ERASING_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.submitting import origins, same_id
 from quorate.cluster.state_machine.tasks import dependencies, uploads

@@ -15,10 +15,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.cluster.constants import CELERY_CANCELLED, CELERY_MESSAGE
-from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS, TaskSpec
+from quorate.base.values.constants import CELERY_CANCELLED, CELERY_MESSAGE
+from quorate.base.values.new_task import LEFT_OUT_BITS, TaskSpec
+from quorate.base.values.rule_versions import AT_MOST_ONCE_FROM
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun, is_dead_letter
-from quorate.cluster.state_machine.rule_versions import AT_MOST_ONCE_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.type_options.records import OptionsByType
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from hashlib import blake2b
 
-from quorate.cluster.state_machine.new_task import Backoff
+from quorate.base.values.new_task import Backoff
 
 
 def backoff_ms(backoff: Backoff, *, task_id: str, attempt: int) -> int:

@@ -8,11 +8,19 @@ from __future__ import annotations
 
 from itertools import pairwise
 
+from quorate.base.values.new_task import NO_EXTRAS
+from quorate.base.values.rule_versions import HELD_CANCEL_FROM, STEPS_FROM
+from quorate.base.values.step_values import (
+    CANCEL,
+    OPEN,
+    THIRD_REPLAY,
+    StepKind,
+    StepStatus,
+)
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.model import COMPLETED, FAILED, TaskStatus
-from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import (
     DETACHED,
@@ -25,16 +33,8 @@ from quorate.cluster.state_machine.records.steps import (
 )
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import HELD_CANCEL_FROM, STEPS_FROM
 from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import (
-    CANCEL,
-    OPEN,
-    THIRD_REPLAY,
-    StepKind,
-    StepStatus,
-)
 from quorate.cluster.state_machine.tasks import (
     cancellation,
     child_retries,

@@ -8,6 +8,19 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from quorate.base.values.rule_versions import (
+    CHILD_RETRIES_FROM,
+    OWN_QUEUES_FROM,
+    SPARED_FROM,
+)
+from quorate.base.values.step_values import (
+    CANCEL,
+    CLEANUP,
+    THIRD_REPLAY,
+    WARNING_CHARACTERS_MAX,
+    StepKind,
+    StepStatus,
+)
 from quorate.cluster.state_machine.model import BLOCKED, LOST, PROCESSING, RETRYING, TaskStatus
 from quorate.cluster.state_machine.queue_patterns import Patterns
 from quorate.cluster.state_machine.records.steps import (
@@ -18,20 +31,7 @@ from quorate.cluster.state_machine.records.steps import (
     children_of,
 )
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun
-from quorate.cluster.state_machine.rule_versions import (
-    CHILD_RETRIES_FROM,
-    OWN_QUEUES_FROM,
-    SPARED_FROM,
-)
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import (
-    CANCEL,
-    CLEANUP,
-    THIRD_REPLAY,
-    WARNING_CHARACTERS_MAX,
-    StepKind,
-    StepStatus,
-)
 from quorate.cluster.state_machine.tasks import (
     leases,
     overruns,

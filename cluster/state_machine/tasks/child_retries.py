@@ -12,16 +12,16 @@ from itertools import pairwise
 from operator import attrgetter
 from typing import Final, NamedTuple
 
+from quorate.base.values.new_task import NO_EXTRAS
+from quorate.base.values.rule_versions import OWING_CHILDREN_FROM
+from quorate.base.values.step_values import CANCEL, THIRD_REPLAY, StepStatus
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.debounce.records import DebounceKeys
 from quorate.cluster.state_machine.model import COMPLETED, FAILED
-from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.records.steps import ABANDONED, ERASED, NO_FATE, Step, Steps
 from quorate.cluster.state_machine.records.tasks import Task, key_of, steps_of
-from quorate.cluster.state_machine.rule_versions import OWING_CHILDREN_FROM
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import CANCEL, THIRD_REPLAY, StepStatus
 from quorate.cluster.state_machine.tasks import compensations, family, step_losses
 
 _NO_STEPS: Final = Steps(0)

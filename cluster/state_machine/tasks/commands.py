@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import ClassVar, NamedTuple
 
+from quorate.base.values.new_task import DEFAULT_NAMESPACE, UNKNOWN_CONTENT_TYPE, NewTask
 from quorate.cluster.state_machine.commands import Command, Noted, Refused
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, UNKNOWN_CONTENT_TYPE, NewTask
 
 
 class SubmittedTask(NamedTuple):

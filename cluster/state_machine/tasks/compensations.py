@@ -15,13 +15,9 @@ from collections.abc import Iterator, Sequence
 from itertools import filterfalse
 from typing import Final
 
-from quorate.cluster.state_machine.model import FAILED, TaskStatus
-from quorate.cluster.state_machine.payloads import digest_of
-from quorate.cluster.state_machine.records.error_groups import step_label
-from quorate.cluster.state_machine.records.steps import Step, Steps
-from quorate.cluster.state_machine.records.tasks import Task, steps_of
-from quorate.cluster.state_machine.rule_versions import FORWARD_RESUME_FROM
-from quorate.cluster.state_machine.step_values import (
+from quorate.base.values.payloads import digest_of
+from quorate.base.values.rule_versions import FORWARD_RESUME_FROM
+from quorate.base.values.step_values import (
     AFTER_FAILURE,
     BEGUN_PREFIX,
     CANCEL,
@@ -33,6 +29,10 @@ from quorate.cluster.state_machine.step_values import (
     StepKind,
     StepStatus,
 )
+from quorate.cluster.state_machine.model import FAILED, TaskStatus
+from quorate.cluster.state_machine.records.error_groups import step_label
+from quorate.cluster.state_machine.records.steps import Step, Steps
+from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.tasks import step_losses
 from quorate.cluster.state_machine.tasks.step_losses import undoes
 

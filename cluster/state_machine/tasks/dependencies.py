@@ -8,30 +8,30 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
-from quorate.cluster.frozen_texts import BY_DEPENDENCY, FieldDetail
-from quorate.cluster.state_machine import payloads
-from quorate.cluster.state_machine.archive import lookups
-from quorate.cluster.state_machine.archive.records import Archive
-from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
-from quorate.cluster.state_machine.memory import disk_quota, quota
-from quorate.cluster.state_machine.model import BLOCKED, COMPLETED, FAILED, TaskStatus
-from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask
-from quorate.cluster.state_machine.queue_patterns import Patterns, matches
-from quorate.cluster.state_machine.records import disk_use, sizes
-from quorate.cluster.state_machine.records.steps import Step, StepOutcome, outcome_size
-from quorate.cluster.state_machine.records.tasks import Task
-from quorate.cluster.state_machine.rule_versions import (
+from quorate.base.values import payloads
+from quorate.base.values.frozen_texts import BY_DEPENDENCY, FieldDetail
+from quorate.base.values.new_task import NO_EXTRAS, NewTask
+from quorate.base.values.rule_versions import (
     KEPT_DEPENDANTS_FROM,
     STEPS_FROM,
 )
-from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import (
+from quorate.base.values.step_values import (
     DEPENDENCY_PREFIX,
     FIFTH_REPLAY,
     STEPS_BYTES_MAX,
     StepKind,
     StepStatus,
 )
+from quorate.cluster.state_machine.archive import lookups
+from quorate.cluster.state_machine.archive.records import Archive
+from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
+from quorate.cluster.state_machine.memory import disk_quota, quota
+from quorate.cluster.state_machine.model import BLOCKED, COMPLETED, FAILED, TaskStatus
+from quorate.cluster.state_machine.queue_patterns import Patterns, matches
+from quorate.cluster.state_machine.records import disk_use, sizes
+from quorate.cluster.state_machine.records.steps import Step, StepOutcome, outcome_size
+from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import (
     cancellation,
     headroom,

@@ -7,6 +7,7 @@ failed stays failed. Their children follow a few in each log entry (`workflows/r
 
 from __future__ import annotations
 
+from quorate.base.values.step_values import CANCEL, DEPENDENCY_PREFIX, StepStatus
 from quorate.cluster.state_machine.model import BLOCKED, TaskStatus
 from quorate.cluster.state_machine.records.steps import (
     DETACHED,
@@ -17,7 +18,6 @@ from quorate.cluster.state_machine.records.steps import (
 )
 from quorate.cluster.state_machine.records.tasks import Task, ends_cancelled, steps_of
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import CANCEL, DEPENDENCY_PREFIX, StepStatus
 from quorate.cluster.state_machine.tasks import (
     cancellation,
     dependencies,

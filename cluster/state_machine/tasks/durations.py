@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from quorate.base.values.rule_versions import DURATIONS_FROM
 from quorate.cluster.state_machine.model import ARRIVALS_PER_MS, arrival_of
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun
-from quorate.cluster.state_machine.rule_versions import DURATIONS_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics import counting
 

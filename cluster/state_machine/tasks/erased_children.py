@@ -8,8 +8,9 @@ from __future__ import annotations
 
 from itertools import pairwise
 
+from quorate.base.values.new_task import NO_EXTRAS
+from quorate.base.values.step_values import RETRIES_FROM, THIRD_REPLAY
 from quorate.cluster.state_machine.model import COMPLETED
-from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.records.steps import (
     DETACHED,
     ERASED,
@@ -19,7 +20,6 @@ from quorate.cluster.state_machine.records.steps import (
 )
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import RETRIES_FROM, THIRD_REPLAY
 from quorate.cluster.state_machine.tasks import family, restoring, step_retries, steps
 
 

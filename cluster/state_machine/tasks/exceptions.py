@@ -6,7 +6,7 @@ stored when memory is short. A task keeps only the exceptions of its newest atte
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine import payloads
+from quorate.base.values import payloads
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.records import disk_use, sizes
 from quorate.cluster.state_machine.records.tasks import TaskRun

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine.new_task import NO_EXTRAS
+from quorate.base.values.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.records.steps import Step
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.state import State

@@ -9,13 +9,13 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from quorate.base.values.rule_versions import FORGOTTEN_FROM
 from quorate.cluster.state_machine.archive.records import KEPT, Block, section_of_retention
 from quorate.cluster.state_machine.idempotency.records import DeletedTasks
 from quorate.cluster.state_machine.parts import Contents, Loading, Part, Row, Section
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.registry import answers
-from quorate.cluster.state_machine.rule_versions import FORGOTTEN_FROM
 from quorate.cluster.state_machine.scope import Hides, no_queue
 from quorate.cluster.state_machine.state import State
 

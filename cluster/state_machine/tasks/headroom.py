@@ -16,13 +16,13 @@ from __future__ import annotations
 
 from typing import Final
 
+from quorate.base.values.step_values import FIFTH_REPLAY
 from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.memory import disk_quota
 from quorate.cluster.state_machine.parts import Loading, Part, Row, Section, batches
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import FIFTH_REPLAY
 from quorate.cluster.state_machine.tasks import family, step_space
 
 MEMORY: Final = "memory_bytes_max"

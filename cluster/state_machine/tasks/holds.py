@@ -10,11 +10,11 @@ After the task's end, its hold keeps other tasks away, just as an overrun of the
 
 from __future__ import annotations
 
+from quorate.base.values.new_task import TaskSpec
+from quorate.base.values.rule_versions import HOLDS_FROM
 from quorate.cluster.state_machine.model import PENDING
-from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.tasks import Task, key_of
-from quorate.cluster.state_machine.rule_versions import HOLDS_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import transitions
 from quorate.cluster.state_machine.workflows.records import Hold, Holds

@@ -12,12 +12,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from quorate.cluster.constants import WORKER_TAIL
+from quorate.base.values.constants import WORKER_TAIL
+from quorate.base.values.rule_versions import LAST_ATTEMPTS_FROM
 from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroup
 from quorate.cluster.state_machine.records.steps import NO_ATTEMPTS, Step
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
 from quorate.cluster.state_machine.records.workers import Worker
-from quorate.cluster.state_machine.rule_versions import LAST_ATTEMPTS_FROM
 from quorate.cluster.state_machine.state import State
 
 SEVERAL: Final = ""  # The value of `failed_only_on` once two tails have failed.

@@ -6,11 +6,11 @@ with the task, and a search finds it.
 
 from __future__ import annotations
 
-from quorate.cluster.frozen_texts import IN_SPITE_OF_CANCEL
+from quorate.base.values.frozen_texts import IN_SPITE_OF_CANCEL
+from quorate.base.values.rule_versions import LATE_STEPS_FROM
+from quorate.base.values.step_values import CANCEL, CLEANUP, StepKind, StepStatus
 from quorate.cluster.state_machine.records.steps import Step, Steps
-from quorate.cluster.state_machine.rule_versions import LATE_STEPS_FROM
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import CANCEL, CLEANUP, StepKind, StepStatus
 
 
 def error_of(state: State, steps: Steps) -> str | None:

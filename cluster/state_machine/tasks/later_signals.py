@@ -11,17 +11,17 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from quorate.cluster.state_machine.records import sizes
-from quorate.cluster.state_machine.records.steps import Step, Steps
-from quorate.cluster.state_machine.records.tasks import Task
-from quorate.cluster.state_machine.rule_versions import DISCARDED_SIGNALS_FROM, STORED_SIGNALS_FROM
-from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import (
+from quorate.base.values.rule_versions import DISCARDED_SIGNALS_FROM, STORED_SIGNALS_FROM
+from quorate.base.values.step_values import (
     REJECTION_PREFIX,
     SIGNAL_PREFIX,
     StepKind,
     signal_of,
 )
+from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.steps import Step, Steps
+from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import step_output, steps, transitions
 
 DISCARDED: Final = ""  # In `Steps.signal_ids`, this stands for the step of a discarded signal.

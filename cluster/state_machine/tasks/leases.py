@@ -17,8 +17,17 @@ from __future__ import annotations
 from itertools import islice
 from typing import Final
 
-from quorate.cluster.constants import ASYNC_SLOTS
-from quorate.cluster.state_machine import calendar, payloads
+from quorate.base.values import payloads
+from quorate.base.values.constants import ASYNC_SLOTS
+from quorate.base.values.new_task import NO_EXTRAS
+from quorate.base.values.rule_versions import (
+    PROGRESS_KEPT_FROM,
+    STOPPING_FROM,
+    THIRD_REPLAY_FROM,
+    WHOLE_LEASES_FROM,
+)
+from quorate.base.values.step_values import FIFTH_REPLAY, SECOND_REPLAY, StepPage
+from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.holding_back import streaks
@@ -34,7 +43,6 @@ from quorate.cluster.state_machine.model import (
     arrival_of,
     due_key,
 )
-from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.queries import READ_BYTES_MAX
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.items import RIDERS_MAX
@@ -47,14 +55,7 @@ from quorate.cluster.state_machine.records.tasks import (
     item_of,
 )
 from quorate.cluster.state_machine.records.workers import Worker
-from quorate.cluster.state_machine.rule_versions import (
-    PROGRESS_KEPT_FROM,
-    STOPPING_FROM,
-    THIRD_REPLAY_FROM,
-    WHOLE_LEASES_FROM,
-)
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import FIFTH_REPLAY, SECOND_REPLAY, StepPage
 from quorate.cluster.state_machine.tasks import (
     at_most_once,
     durations,

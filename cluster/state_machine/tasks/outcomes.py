@@ -7,25 +7,12 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.cluster.constants import PAYLOAD_BYTES_MAX
-from quorate.cluster.frozen_texts import FieldDetail
-from quorate.cluster.state_machine import payloads
-from quorate.cluster.state_machine.archive import lookups
-from quorate.cluster.state_machine.archive.records import Archive
-from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
-from quorate.cluster.state_machine.descriptions import all_fields
-from quorate.cluster.state_machine.flow_control import pauses
-from quorate.cluster.state_machine.holding_back import streaks
-from quorate.cluster.state_machine.memory import quota
-from quorate.cluster.state_machine.model import COMPLETED, PROCESSING, TaskStatus
-from quorate.cluster.state_machine.new_task import Backoff
-from quorate.cluster.state_machine.payloads import Payload
-from quorate.cluster.state_machine.records import sizes
-from quorate.cluster.state_machine.records.limit_registry import Limits
-from quorate.cluster.state_machine.records.steps import Step
-from quorate.cluster.state_machine.records.tasks import Task, TaskRun, batch_of, ends_cancelled
-from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import (
+from quorate.base.values import payloads
+from quorate.base.values.constants import PAYLOAD_BYTES_MAX
+from quorate.base.values.frozen_texts import FieldDetail
+from quorate.base.values.new_task import Backoff
+from quorate.base.values.payloads import Payload
+from quorate.base.values.rule_versions import (
     CHOSEN_RETRIES_FROM,
     COMPLETE_BATCH_FROM,
     EXCEPTIONS_KEPT_FROM,
@@ -36,6 +23,19 @@ from quorate.cluster.state_machine.rule_versions import (
     UNSTARTED_RETRIED_FROM,
     WHOLE_LEASES_FROM,
 )
+from quorate.cluster.state_machine.archive import lookups
+from quorate.cluster.state_machine.archive.records import Archive
+from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
+from quorate.cluster.state_machine.descriptions import all_fields
+from quorate.cluster.state_machine.flow_control import pauses
+from quorate.cluster.state_machine.holding_back import streaks
+from quorate.cluster.state_machine.memory import quota
+from quorate.cluster.state_machine.model import COMPLETED, PROCESSING, TaskStatus
+from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.limit_registry import Limits
+from quorate.cluster.state_machine.records.steps import Step
+from quorate.cluster.state_machine.records.tasks import Task, TaskRun, batch_of, ends_cancelled
+from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.scope import Scope, UsesTasks, of_task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics import counting

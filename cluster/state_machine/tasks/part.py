@@ -7,16 +7,18 @@ from functools import partial
 from operator import attrgetter
 from typing import Any
 
-from quorate.cluster.state_machine import event_history, payloads
-from quorate.cluster.state_machine.archive.records import Archive
-from quorate.cluster.state_machine.layouts import Layout
-from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import (
+from quorate.base.values import payloads
+from quorate.base.values.new_task import (
     Extras,
     TaskSpec,
     values_of_extras,
     values_of_spec,
 )
+from quorate.base.values.rule_versions import BOUNDED_BLOCKS_FROM
+from quorate.cluster.state_machine import event_history
+from quorate.cluster.state_machine.archive.records import Archive
+from quorate.cluster.state_machine.layouts import Layout
+from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.parts import (
     Clock,
     Contents,
@@ -41,7 +43,6 @@ from quorate.cluster.state_machine.records.tasks import (
     Task,
     TaskRun,
 )
-from quorate.cluster.state_machine.rule_versions import BOUNDED_BLOCKS_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import deadlines, overruns, restoring, timeouts
 from quorate.cluster.state_machine.tasks.invariants import check

@@ -8,10 +8,10 @@ from itertools import groupby
 from operator import attrgetter
 from typing import NamedTuple
 
+from quorate.base.values.events import Event, Position, worker_and_actor
 from quorate.cluster.state_machine import calendar, event_dates, event_history
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.event_history import Entry
-from quorate.cluster.state_machine.events import Event, Position, worker_and_actor
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.durations import DurationsRow

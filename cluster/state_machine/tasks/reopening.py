@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.cluster.frozen_texts import STOPPED, StopReason
+from quorate.base.values.frozen_texts import STOPPED, StopReason
 from quorate.cluster.state_machine.model import PROCESSING
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import DETACHED, RETRIED, Resumable, Step, Steps

@@ -9,6 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import ClassVar, NamedTuple
 
+from quorate.base.values.rule_versions import REQUIRED_ENCRYPTION_FROM
 from quorate.cluster.state_machine.commands import Command, Noted, Refused
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.memory import quota
@@ -16,7 +17,6 @@ from quorate.cluster.state_machine.parts import Contents, Loading, Part, Row, Se
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
-from quorate.cluster.state_machine.rule_versions import REQUIRED_ENCRYPTION_FROM
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
 

@@ -5,8 +5,20 @@ Nodes send only *resumes*: see `Retry.resuming`. Old logs have retries with othe
 
 from __future__ import annotations
 
-from quorate.cluster.frozen_texts import FieldDetail
-from quorate.cluster.state_machine import payloads
+from quorate.base.values import payloads
+from quorate.base.values.frozen_texts import FieldDetail
+from quorate.base.values.new_task import replaceable_values
+from quorate.base.values.rule_versions import (
+    CHILD_RETRIES_FROM,
+    DISCARDED_SIGNALS_FROM,
+    FORWARD_RESUME_FROM,
+    LONGER_TIMEOUTS_FROM,
+    RESUME_FROM,
+    SAFE_RESUME_FROM,
+    SETTLING_FROM,
+    THIRD_REPLAY_FROM,
+)
+from quorate.base.values.step_values import CANCEL
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.archive.records import NEVER
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
@@ -14,7 +26,6 @@ from quorate.cluster.state_machine.debounce.records import DebounceKeys
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import BLOCKED, COMPLETED, FAILED, TaskStatus
-from quorate.cluster.state_machine.new_task import replaceable_values
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.records import disk_use, keys, sizes
 from quorate.cluster.state_machine.records.steps import Step, Steps
@@ -26,19 +37,8 @@ from quorate.cluster.state_machine.records.tasks import (
     steps_of,
 )
 from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import (
-    CHILD_RETRIES_FROM,
-    DISCARDED_SIGNALS_FROM,
-    FORWARD_RESUME_FROM,
-    LONGER_TIMEOUTS_FROM,
-    RESUME_FROM,
-    SAFE_RESUME_FROM,
-    SETTLING_FROM,
-    THIRD_REPLAY_FROM,
-)
 from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import CANCEL
 from quorate.cluster.state_machine.tasks import (
     child_retries,
     compensations,

@@ -6,6 +6,7 @@ waits for a limit are not shortened.
 
 from __future__ import annotations
 
+from quorate.base.values.rule_versions import ENDED_DELAYS_FROM, INCIDENTS_FROM
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
@@ -13,7 +14,6 @@ from quorate.cluster.state_machine.model import BLOCKED, RETRYING, SCHEDULED
 from quorate.cluster.state_machine.records.steps import Step
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import ENDED_DELAYS_FROM, INCIDENTS_FROM
 from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, step_attempts, steps, transitions

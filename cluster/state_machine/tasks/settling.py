@@ -13,7 +13,19 @@ from __future__ import annotations
 from operator import attrgetter
 from typing import Final, NamedTuple
 
-from quorate.cluster.state_machine import payloads
+from quorate.base.values import payloads
+from quorate.base.values.step_values import (
+    ACCEPTED,
+    BEGUN_PREFIX,
+    FIFTH_REPLAY,
+    FOURTH_REPLAY,
+    GIVEN,
+    OPEN,
+    THIRD_REPLAY,
+    WARNING_CHARACTERS_MAX,
+    StepKind,
+    StepStatus,
+)
 from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import PENDING, RETRYING
@@ -27,18 +39,6 @@ from quorate.cluster.state_machine.records.steps import (
 )
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import (
-    ACCEPTED,
-    BEGUN_PREFIX,
-    FIFTH_REPLAY,
-    FOURTH_REPLAY,
-    GIVEN,
-    OPEN,
-    THIRD_REPLAY,
-    WARNING_CHARACTERS_MAX,
-    StepKind,
-    StepStatus,
-)
 from quorate.cluster.state_machine.tasks import (
     compensations,
     outcomes,

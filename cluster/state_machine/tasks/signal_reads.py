@@ -9,17 +9,17 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Final
 
-from quorate.cluster.state_machine.model import BLOCKED, COMPLETED, PENDING
-from quorate.cluster.state_machine.records.steps import Step, Steps
-from quorate.cluster.state_machine.records.tasks import Task
-from quorate.cluster.state_machine.rule_versions import DIAGNOSES_FROM
-from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.statistics.known_signals import KnownSignals
-from quorate.cluster.state_machine.step_values import (
+from quorate.base.values.rule_versions import DIAGNOSES_FROM
+from quorate.base.values.step_values import (
     FOURTH_REPLAY,
     SIGNAL_PREFIX,
     signal_step,
 )
+from quorate.cluster.state_machine.model import BLOCKED, COMPLETED, PENDING
+from quorate.cluster.state_machine.records.steps import Step, Steps
+from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.statistics.known_signals import KnownSignals
 
 NAMES_MAX: Final = 16  # Nothing is recorded for a task with more names. This bounds its memory.
 

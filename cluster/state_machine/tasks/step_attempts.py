@@ -8,8 +8,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.cluster.constants import WORKER_TAIL
-from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
+from quorate.base.values.constants import WORKER_TAIL
+from quorate.base.values.events import EVENT_ERROR_MAX
+from quorate.base.values.step_values import FIRST_REPLAY, THIRD_REPLAY, StepStatus
 from quorate.cluster.state_machine.model import BLOCKED, PROCESSING, due_key
 from quorate.cluster.state_machine.records.steps import (
     NO_ATTEMPTS,
@@ -20,7 +21,6 @@ from quorate.cluster.state_machine.records.steps import (
 )
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import FIRST_REPLAY, THIRD_REPLAY, StepStatus
 from quorate.cluster.state_machine.tasks import last_attempts, step_limits, steps, transitions
 from quorate.cluster.state_machine.tasks.backoff import backoff_ms
 from quorate.cluster.state_machine.workflows.records import Workflows

@@ -5,15 +5,15 @@ The task is `retrying` as after any failed attempt, but a change of any of its s
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine import payloads
-from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
+from quorate.base.values import payloads
+from quorate.base.values.events import EVENT_ERROR_MAX
+from quorate.base.values.step_values import OPEN, STEPS_BYTES_MAX, StepStatus
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import RETRYING, due_ms
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import NO_ATTEMPTS, Step, StepOutcome, Steps
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import OPEN, STEPS_BYTES_MAX, StepStatus
 from quorate.cluster.state_machine.tasks import step_attempts, step_space, steps, transitions
 from quorate.cluster.state_machine.tasks.commands import Fail
 

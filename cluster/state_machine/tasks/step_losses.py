@@ -12,19 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.records.steps import (
-    DETACHED,
-    ERASED,
-    ID_AT_STAKE,
-    NO_STAKE,
-    STEPS_AT_STAKE,
-    WITHDRAWN,
-    Step,
-    Steps,
-)
-from quorate.cluster.state_machine.records.tasks import Task, steps_of
-from quorate.cluster.state_machine.step_values import (
+from quorate.base.values.step_values import (
     BEGUN_PREFIX,
     CANCEL,
     CLEANUP,
@@ -39,6 +27,18 @@ from quorate.cluster.state_machine.step_values import (
     StepKind,
     StepStatus,
 )
+from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.records.steps import (
+    DETACHED,
+    ERASED,
+    ID_AT_STAKE,
+    NO_STAKE,
+    STEPS_AT_STAKE,
+    WITHDRAWN,
+    Step,
+    Steps,
+)
+from quorate.cluster.state_machine.records.tasks import Task, steps_of
 
 _NAMED_MAX: Final = 10  # The most steps that one message names.
 # The prefixes of the steps that Quorate adds for its own bookkeeping.

@@ -11,12 +11,12 @@ from __future__ import annotations
 
 from itertools import groupby
 
+from quorate.base.values.rule_versions import FORWARDING_FROM
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.sources import CUTS_MAX, Source, Sources
 from quorate.cluster.state_machine.records.steps import Step, Steps
 from quorate.cluster.state_machine.records.streams import Stream
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun
-from quorate.cluster.state_machine.rule_versions import FORWARDING_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import forwarding, transitions
 from quorate.cluster.state_machine.workflows.records import Workflows

@@ -4,7 +4,16 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.cluster.state_machine import payloads
+from quorate.base.values import payloads
+from quorate.base.values.step_values import (
+    BEGUN_PREFIX,
+    FIFTH_REPLAY,
+    OPEN,
+    StepCursor,
+    StepKind,
+    StepPage,
+    StepView,
+)
 from quorate.cluster.state_machine.model import due_ms
 from quorate.cluster.state_machine.records.limit_registry import Limits
 from quorate.cluster.state_machine.records.steps import (
@@ -16,15 +25,6 @@ from quorate.cluster.state_machine.records.steps import (
 )
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import (
-    BEGUN_PREFIX,
-    FIFTH_REPLAY,
-    OPEN,
-    StepCursor,
-    StepKind,
-    StepPage,
-    StepView,
-)
 from quorate.cluster.state_machine.tasks import headroom, signal_reads, step_limits, step_output
 
 PAGE_BYTES_MAX: Final = 1 << 20  # A larger step gets a page of its own.

@@ -12,20 +12,7 @@ from __future__ import annotations
 from collections.abc import Container
 from typing import Final
 
-from quorate.cluster.state_machine.queue_patterns import Patterns
-from quorate.cluster.state_machine.records import sizes
-from quorate.cluster.state_machine.records.steps import (
-    ABANDONED,
-    DETACHED,
-    ERASED,
-    NO_STAKE,
-    WITHDRAWN,
-    Resumable,
-    Step,
-    Steps,
-)
-from quorate.cluster.state_machine.records.tasks import Task, TaskRun
-from quorate.cluster.state_machine.rule_versions import (
+from quorate.base.values.rule_versions import (
     CHILD_IDS_FROM,
     CHILD_RETRIES_FROM,
     FIFTH_REPLAY_FROM,
@@ -37,8 +24,7 @@ from quorate.cluster.state_machine.rule_versions import (
     SAFE_RESUME_FROM,
     UNSEEN_ENDS_FROM,
 )
-from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import (
+from quorate.base.values.step_values import (
     ANEW_MAX,
     BEGUN_PREFIX,
     CANCEL,
@@ -60,6 +46,20 @@ from quorate.cluster.state_machine.step_values import (
     StepKind,
     StepStatus,
 )
+from quorate.cluster.state_machine.queue_patterns import Patterns
+from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.steps import (
+    ABANDONED,
+    DETACHED,
+    ERASED,
+    NO_STAKE,
+    WITHDRAWN,
+    Resumable,
+    Step,
+    Steps,
+)
+from quorate.cluster.state_machine.records.tasks import Task, TaskRun
+from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import (
     family,
     step_losses,

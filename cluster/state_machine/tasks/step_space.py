@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.cluster.state_machine import payloads
+from quorate.base.values import payloads
+from quorate.base.values.rule_versions import STEP_SPACE_FROM
+from quorate.base.values.step_values import CANCEL
 from quorate.cluster.state_machine.memory import disk_quota
 from quorate.cluster.state_machine.records.steps import (
     StepOutcome,
@@ -14,9 +16,7 @@ from quorate.cluster.state_machine.records.steps import (
     outcome_weight,
 )
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
-from quorate.cluster.state_machine.rule_versions import STEP_SPACE_FROM
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import CANCEL
 
 RESERVE_PARTS: Final = 64  # Copied results leave one in this many bytes of the disk quota free.
 

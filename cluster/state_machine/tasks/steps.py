@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from quorate.base.values.step_values import FIFTH_REPLAY, OPEN, StepStatus
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.model import FINAL, RETRYING, SCHEDULED
 from quorate.cluster.state_machine.records import disk_use, sizes
@@ -26,7 +27,6 @@ from quorate.cluster.state_machine.records.steps import (
 )
 from quorate.cluster.state_machine.records.tasks import Task, waits_for_space
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import FIFTH_REPLAY, OPEN, StepStatus
 from quorate.cluster.state_machine.tasks import step_limits, transitions, urgency
 from quorate.cluster.state_machine.workflows.records import Workflows
 

@@ -24,6 +24,7 @@ counts, because it gets to its end in this way. It stays a suspect, and `LOSSES_
 
 from __future__ import annotations
 
+from quorate.base.values.rule_versions import ADVANCING_FROM
 from quorate.cluster.state_machine.model import (
     DELIVERIES_KILLED_MAX,
     PENDING,
@@ -33,7 +34,6 @@ from quorate.cluster.state_machine.model import (
 )
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun, ends_cancelled
 from quorate.cluster.state_machine.records.workers import Worker
-from quorate.cluster.state_machine.rule_versions import ADVANCING_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, step_attempts, transitions
 

@@ -12,14 +12,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from quorate.cluster.state_machine.model import due_ms
-from quorate.cluster.state_machine.records.tasks import Task, TaskRun
-from quorate.cluster.state_machine.records.workers import Worker
-from quorate.cluster.state_machine.rule_versions import (
+from quorate.base.values.rule_versions import (
     FAILURES_COUNTED_FROM,
     OVERDUE_FROM,
     OVERRUNS_FROM,
 )
+from quorate.cluster.state_machine.model import due_ms
+from quorate.cluster.state_machine.records.tasks import Task, TaskRun
+from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.state import State, by_timeout
 from quorate.cluster.state_machine.tasks import leases, outcomes, overruns, transitions
 

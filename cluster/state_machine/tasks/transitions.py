@@ -8,8 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from quorate.base.values.events import EVENT_ERROR_MAX
+from quorate.base.values.new_task import TaskSpec
+from quorate.base.values.rule_versions import (
+    CHILDREN_KEPT_FROM,
+    DELETED_KEYS_FROM,
+    TREES_FROM,
+)
+from quorate.base.values.step_values import StepStatus
 from quorate.cluster.state_machine.archive.records import NEVER
-from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
 from quorate.cluster.state_machine.idempotency.records import DeletedTasks
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import (
@@ -27,7 +34,6 @@ from quorate.cluster.state_machine.model import (
     due_key,
     sort_key_of,
 )
-from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.records import keys, sizes
 from quorate.cluster.state_machine.records.ready.gathering import is_gathering
 from quorate.cluster.state_machine.records.steps import Step, children_of
@@ -40,15 +46,9 @@ from quorate.cluster.state_machine.records.tasks import (
     removal_ms,
     steps_of,
 )
-from quorate.cluster.state_machine.rule_versions import (
-    CHILDREN_KEPT_FROM,
-    DELETED_KEYS_FROM,
-    TREES_FROM,
-)
 from quorate.cluster.state_machine.sorted_records import Ordered
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics import counting, lapses
-from quorate.cluster.state_machine.step_values import StepStatus
 from quorate.cluster.state_machine.tasks import forgetting, last_attempts, late_steps
 from quorate.cluster.state_machine.workflows.records import KEEPS_DEPENDANT, KeptChildren, Release
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine import payloads
+from quorate.base.values import payloads
+from quorate.base.values.new_task import NO_EXTRAS, NewTask
+from quorate.base.values.payloads import Payload
 from quorate.cluster.state_machine.commands import Refusal, Refused
-from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask
-from quorate.cluster.state_machine.payloads import Payload
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.uploads.records import Upload, Uploads

@@ -7,12 +7,12 @@ A workflow stays urgent until something else wakes it, so a lost lease does not 
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine.new_task import with_urgency
+from quorate.base.values.new_task import with_urgency
+from quorate.base.values.rule_versions import URGENCY_FROM
+from quorate.base.values.step_values import OPEN, StepKind
 from quorate.cluster.state_machine.records.steps import ABANDONED, Step
 from quorate.cluster.state_machine.records.tasks import Task
-from quorate.cluster.state_machine.rule_versions import URGENCY_FROM
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import OPEN, StepKind
 from quorate.cluster.state_machine.tasks import transitions
 
 

@@ -6,16 +6,16 @@ workflow by itself: versions are optional, and mixed during a deployment.
 
 from __future__ import annotations
 
+from quorate.base.values.rule_versions import WAKING_FROM
+from quorate.base.values.step_values import DEPENDENCY_PREFIX, signal_step
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.records.steps import Steps
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import WAKING_FROM
 from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import DEPENDENCY_PREFIX, signal_step
 from quorate.cluster.state_machine.tasks import leases, steps, urgency
 from quorate.cluster.state_machine.tasks.commands import Accepted, Wake
 

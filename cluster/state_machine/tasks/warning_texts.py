@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from quorate.base.values.step_values import WARNINGS_MAX
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import WARNINGS_MAX
 from quorate.cluster.state_machine.tasks import steps
 
 

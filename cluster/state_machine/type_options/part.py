@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, TypeOptions
+from quorate.base.values.new_task import DEFAULT_NAMESPACE, TypeOptions
 from quorate.cluster.state_machine.parts import Contents, Loading, Part, Row, Section, batches
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.state import State

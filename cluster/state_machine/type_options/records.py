@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, Final
 
-from quorate.cluster.constants import DEFAULT_QUEUE
-from quorate.cluster.state_machine.new_task import (
+from quorate.base.values.constants import DEFAULT_QUEUE
+from quorate.base.values.new_task import (
     LEFT_OUT_BITS,
     POLICY,
     NewTask,

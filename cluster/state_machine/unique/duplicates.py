@@ -23,9 +23,8 @@ from hashlib import blake2b
 from operator import attrgetter
 from typing import Final
 
-from quorate.cluster.state_machine import payloads
-from quorate.cluster.state_machine.model import PROCESSING, TaskStatus
-from quorate.cluster.state_machine.new_task import (
+from quorate.base.values import payloads
+from quorate.base.values.new_task import (
     DIGEST_BYTES,
     NO_EXTRAS,
     NewTask,
@@ -34,17 +33,18 @@ from quorate.cluster.state_machine.new_task import (
     UniqueAmong,
     with_origin_tenant,
 )
-from quorate.cluster.state_machine.queue_patterns import Patterns, matches
-from quorate.cluster.state_machine.records import sizes
-from quorate.cluster.state_machine.records.tables import by_number
-from quorate.cluster.state_machine.records.tasks import Task, tenant_of
-from quorate.cluster.state_machine.rule_versions import (
+from quorate.base.values.rule_versions import (
     CANCELLED_UNIQUE_FROM,
     DUPLICATE_SCOPES_FROM,
     NEXT_PAGES_FROM,
     NEXT_RUNS_FROM,
     SCOPED_KEYS_FROM,
 )
+from quorate.cluster.state_machine.model import PROCESSING, TaskStatus
+from quorate.cluster.state_machine.queue_patterns import Patterns, matches
+from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.tables import by_number
+from quorate.cluster.state_machine.records.tasks import Task, tenant_of
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.type_options.records import OptionsByType
 from quorate.cluster.state_machine.unique.records import (

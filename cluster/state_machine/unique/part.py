@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.base.values.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.parts import (
     Clock,
     Contents,

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from quorate.cluster.state_machine.new_task import NewTask, TaskSpec, Unique
+from quorate.base.values.new_task import NewTask, TaskSpec, Unique
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, tenant_of
 from quorate.cluster.state_machine.sorted_records import Ordered
 

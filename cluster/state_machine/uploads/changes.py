@@ -5,16 +5,16 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import ClassVar, Final, NamedTuple
 
-from quorate.cluster.constants import CHUNK_BYTES, CHUNKS_MAX
-from quorate.cluster.state_machine import payloads
+from quorate.base.values import payloads
+from quorate.base.values.constants import CHUNK_BYTES, CHUNKS_MAX
+from quorate.base.values.new_task import DEFAULT_NAMESPACE
+from quorate.base.values.rule_versions import LARGE_FROM
 from quorate.cluster.state_machine.commands import Command, Noted, Refusal, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import PROCESSING
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.registry import SUBMISSION, UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import LARGE_FROM
 from quorate.cluster.state_machine.scope import Scope, UsesTask, no_queue
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import uploads

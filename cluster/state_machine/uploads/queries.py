@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from quorate.cluster.state_machine import payloads
+from quorate.base.values import payloads
+from quorate.base.values.payloads import Payload
 from quorate.cluster.state_machine.archive import lookups
-from quorate.cluster.state_machine.payloads import Payload
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.steps import StepOutcome
 from quorate.cluster.state_machine.records.tasks import Task, steps_of

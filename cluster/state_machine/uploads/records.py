@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from quorate.cluster.state_machine.payloads import Body
+from quorate.base.values.payloads import Body
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 

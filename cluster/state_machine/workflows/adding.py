@@ -10,35 +10,17 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any, Final
 
-from quorate.cluster.constants import PAYLOAD_BYTES_MAX
-from quorate.cluster.state_machine import payloads
-from quorate.cluster.state_machine.commands import Refused
-from quorate.cluster.state_machine.descriptions import task_fields
-from quorate.cluster.state_machine.maintenance.records import Maintenance
-from quorate.cluster.state_machine.memory import quota
-from quorate.cluster.state_machine.model import FAILED, due_key
-from quorate.cluster.state_machine.new_task import NewTask
-from quorate.cluster.state_machine.payloads import Payload
-from quorate.cluster.state_machine.records import sizes
-from quorate.cluster.state_machine.records.steps import (
-    NO_ATTEMPTS,
-    Attempts,
-    Step,
-    StepOutcome,
-    Steps,
-    body_weight,
-)
-from quorate.cluster.state_machine.records.tasks import Task, steps_of
-from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import (
+from quorate.base.values import payloads
+from quorate.base.values.constants import PAYLOAD_BYTES_MAX
+from quorate.base.values.new_task import NewTask
+from quorate.base.values.payloads import Payload
+from quorate.base.values.rule_versions import (
     CHILD_IDS_FROM,
     SAFE_RESUME_FROM,
     STAYS_FROM,
     STEPS_FROM,
 )
-from quorate.cluster.state_machine.scope import Scope, new_tasks, of_task
-from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import (
+from quorate.base.values.step_values import (
     ANCESTORS_MAX,
     BEGUN_PREFIX,
     CANCEL,
@@ -50,6 +32,24 @@ from quorate.cluster.state_machine.step_values import (
     StepKind,
     StepStatus,
 )
+from quorate.cluster.state_machine.commands import Refused
+from quorate.cluster.state_machine.descriptions import task_fields
+from quorate.cluster.state_machine.maintenance.records import Maintenance
+from quorate.cluster.state_machine.memory import quota
+from quorate.cluster.state_machine.model import FAILED, due_key
+from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.steps import (
+    NO_ATTEMPTS,
+    Attempts,
+    Step,
+    StepOutcome,
+    Steps,
+    body_weight,
+)
+from quorate.cluster.state_machine.records.tasks import Task, steps_of
+from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.scope import Scope, new_tasks, of_task
+from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import (
     cancellation,
     dependencies,

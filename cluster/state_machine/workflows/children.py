@@ -5,16 +5,18 @@ If a child cannot be created, for example because it could never start, its step
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine.archive import lookups
-from quorate.cluster.state_machine.commands import NotLookedUp, Refusal, Refused
-from quorate.cluster.state_machine.maintenance.records import Maintenance
-from quorate.cluster.state_machine.new_task import (
+from quorate.base.values.new_task import (
     LEFT_OUT_BITS,
     NO_EXTRAS,
     NewTask,
     TaskSpec,
     as_child,
 )
+from quorate.base.values.rule_versions import CHILD_RETRIES_FROM
+from quorate.base.values.step_values import StepStatus
+from quorate.cluster.state_machine.archive import lookups
+from quorate.cluster.state_machine.commands import NotLookedUp, Refusal, Refused
+from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.queue_patterns import Patterns
 from quorate.cluster.state_machine.records.steps import (
     ERASED,
@@ -25,9 +27,7 @@ from quorate.cluster.state_machine.records.steps import (
     Steps,
 )
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, key_of, tenant_of
-from quorate.cluster.state_machine.rule_versions import CHILD_RETRIES_FROM
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import StepStatus
 from quorate.cluster.state_machine.submitting import origins
 from quorate.cluster.state_machine.submitting.adding import add_unchecked
 from quorate.cluster.state_machine.submitting.triage import require_looked_up

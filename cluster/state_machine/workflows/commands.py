@@ -5,15 +5,15 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any, ClassVar, NamedTuple
 
-from quorate.cluster.state_machine.commands import Command, Refused
-from quorate.cluster.state_machine.new_task import (
+from quorate.base.values.new_task import (
     DEFAULT_NAMESPACE,
     UNKNOWN_CONTENT_TYPE,
     Backoff,
     NewTask,
     without_defaults,
 )
-from quorate.cluster.state_machine.step_values import FIRST_REPLAY
+from quorate.base.values.step_values import FIRST_REPLAY
+from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.tasks.commands import Accepted
 
 

@@ -6,15 +6,15 @@ can affect many tasks is left to timers, which keep to the work budget of each l
 
 from __future__ import annotations
 
+from quorate.base.values.new_task import NO_EXTRAS
+from quorate.base.values.rule_versions import OWN_QUEUES_FROM, TREES_FROM
+from quorate.base.values.step_values import OPEN, StepStatus
 from quorate.cluster.state_machine.model import due_ms
-from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.operations import deleting
 from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.cluster.state_machine.records.steps import ERASED, Step
 from quorate.cluster.state_machine.records.tasks import Task
-from quorate.cluster.state_machine.rule_versions import OWN_QUEUES_FROM, TREES_FROM
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import OPEN, StepStatus
 from quorate.cluster.state_machine.tasks import (
     cancellation,
     child_retries,

@@ -6,8 +6,8 @@ from collections import Counter
 from collections.abc import Iterator
 from functools import partial
 
+from quorate.base.values.new_task import TaskSpec
 from quorate.cluster.state_machine.layouts import Layout
-from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.parts import (
     Contents,
     Loading,

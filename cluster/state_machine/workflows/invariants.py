@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 from operator import attrgetter
 
+from quorate.base.values.new_task import NO_EXTRAS
+from quorate.base.values.step_values import OPEN
 from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.model import BLOCKED
-from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import SUPERSEDED, Steps
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import OPEN
 from quorate.cluster.state_machine.tasks import cancellation, child_retries, family
 from quorate.cluster.state_machine.workflows.records import (
     CANCELS,

@@ -23,6 +23,20 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import ClassVar, Final
 
+from quorate.base.values.new_task import (
+    DEFAULT_NAMESPACE,
+    LEFT_OUT_BITS,
+    NO_EXTRAS,
+    Policy,
+    TaskSpec,
+)
+from quorate.base.values.rule_versions import (
+    CHILDREN_KEPT_FROM,
+    OWING_CHILDREN_FROM,
+    PROTECTED_FROM,
+    TREES_FROM,
+)
+from quorate.base.values.step_values import StepStatus
 from quorate.cluster.state_machine.archive import blocks, lookups
 from quorate.cluster.state_machine.archive.commands import WithRows
 from quorate.cluster.state_machine.archive.records import NEVER, Archive
@@ -31,13 +45,6 @@ from quorate.cluster.state_machine.commands import Command, Noted
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.model import COMPLETED, FAILED
-from quorate.cluster.state_machine.new_task import (
-    DEFAULT_NAMESPACE,
-    LEFT_OUT_BITS,
-    NO_EXTRAS,
-    Policy,
-    TaskSpec,
-)
 from quorate.cluster.state_machine.parts import (
     Clock,
     Contents,
@@ -53,15 +60,8 @@ from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.steps import Step, children_of
 from quorate.cluster.state_machine.records.tasks import Task, removal_ms, steps_of
 from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
-from quorate.cluster.state_machine.rule_versions import (
-    CHILDREN_KEPT_FROM,
-    OWING_CHILDREN_FROM,
-    PROTECTED_FROM,
-    TREES_FROM,
-)
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import StepStatus
 from quorate.cluster.state_machine.tasks import (
     cancel_requests,
     child_retries,

@@ -4,11 +4,9 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from quorate.cluster.constants import DEFAULT_QUEUE
-from quorate.cluster.state_machine import calendar, payloads
-from quorate.cluster.state_machine.maintenance.records import Maintenance
-from quorate.cluster.state_machine.memory import notification_space
-from quorate.cluster.state_machine.new_task import (
+from quorate.base.values import payloads
+from quorate.base.values.constants import DEFAULT_QUEUE
+from quorate.base.values.new_task import (
     LEFT_OUT_BITS,
     NO_EXTRAS,
     Extras,
@@ -16,9 +14,12 @@ from quorate.cluster.state_machine.new_task import (
     Notify,
     TaskSpec,
 )
-from quorate.cluster.state_machine.payloads import Payload
+from quorate.base.values.payloads import Payload
+from quorate.base.values.rule_versions import ERASING_FROM, NOTIFIED_UNSET_FROM
+from quorate.cluster.state_machine import calendar
+from quorate.cluster.state_machine.maintenance.records import Maintenance
+from quorate.cluster.state_machine.memory import notification_space
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun, tenant_of
-from quorate.cluster.state_machine.rule_versions import ERASING_FROM, NOTIFIED_UNSET_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.submitting import adding, origins
 from quorate.cluster.state_machine.tasks import steps, transitions

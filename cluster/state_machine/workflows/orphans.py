@@ -10,12 +10,13 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, ClassVar, Final
 
+from quorate.base.values.new_task import DEFAULT_NAMESPACE, NO_EXTRAS
+from quorate.base.values.rule_versions import TREES_FROM
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.archive.commands import WithRows
 from quorate.cluster.state_machine.archive.search import Search
 from quorate.cluster.state_machine.commands import Command, Noted
 from quorate.cluster.state_machine.model import FAILED
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, NO_EXTRAS
 from quorate.cluster.state_machine.operations import deleting
 from quorate.cluster.state_machine.operations.archived_tasks import Selection
 from quorate.cluster.state_machine.parts import (
@@ -33,7 +34,6 @@ from quorate.cluster.state_machine.parts import (
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
-from quorate.cluster.state_machine.rule_versions import TREES_FROM
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.workflows.records import Deletion, Deletions, Orphans

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.base.values.new_task import DEFAULT_NAMESPACE
+from quorate.base.values.step_values import OPEN
 from quorate.cluster.state_machine.parts import (
     Clock,
     Contents,
@@ -28,7 +29,6 @@ from quorate.cluster.state_machine.records.steps import (
 from quorate.cluster.state_machine.records.tables import Tables
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import OPEN
 from quorate.cluster.state_machine.tasks import steps, transitions
 from quorate.cluster.state_machine.workflows import endings, invariants
 from quorate.cluster.state_machine.workflows.records import Cancellation, Ending, Workflows

@@ -5,14 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from quorate.cluster.state_machine.archive import lookups
-from quorate.cluster.state_machine.commands import Refused
-from quorate.cluster.state_machine.queries import Query
-from quorate.cluster.state_machine.records.tasks import steps_of
-from quorate.cluster.state_machine.registry import answers
-from quorate.cluster.state_machine.scope import Hides, no_queue
-from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import (
+from quorate.base.values.step_values import (
     BATCH_STEPS_MAX,
     StepCursor,
     StepPage,
@@ -20,6 +13,13 @@ from quorate.cluster.state_machine.step_values import (
     StepView,
     base_of,
 )
+from quorate.cluster.state_machine.archive import lookups
+from quorate.cluster.state_machine.commands import Refused
+from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.records.tasks import steps_of
+from quorate.cluster.state_machine.registry import answers
+from quorate.cluster.state_machine.scope import Hides, no_queue
+from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import later_signals, retries, step_pages
 
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from operator import attrgetter
 from typing import Final, NamedTuple
 
-from quorate.cluster.state_machine.new_task import TaskSpec
+from quorate.base.values.new_task import TaskSpec
 from quorate.cluster.state_machine.queue_patterns import Patterns
 from quorate.cluster.state_machine.records.sources import Source
 from quorate.cluster.state_machine.records.steps import SharedOutcome, Step, StepOutcome

@@ -15,13 +15,31 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from quorate.cluster.frozen_texts import BY_DEPENDENCY, STOPPED, StopReason
-from quorate.cluster.state_machine import payloads
+from quorate.base.values import payloads
+from quorate.base.values.frozen_texts import BY_DEPENDENCY, STOPPED, StopReason
+from quorate.base.values.new_task import NO_EXTRAS, NewTask, spec_as_submitted
+from quorate.base.values.rule_versions import (
+    BULK_KEYS_FROM,
+    CHILD_RETRIES_FROM,
+    RESUME_FROM,
+    SAFE_RESUME_FROM,
+)
+from quorate.base.values.step_values import (
+    CANCEL,
+    CLEANUP,
+    OPEN,
+    PATCH_PREFIX,
+    STEPS_MAX,
+    THIRD_REPLAY,
+    TIMER_PREFIX,
+    WARNING_CHARACTERS_MAX,
+    StepKind,
+    StepStatus,
+)
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import NotLookedUp, Refusal, Refused
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import BLOCKED, COMPLETED, FAILED, PROCESSING
-from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask, spec_as_submitted
 from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.cluster.state_machine.records import disk_use, sizes
 from quorate.cluster.state_machine.records.steps import (
@@ -38,25 +56,7 @@ from quorate.cluster.state_machine.records.steps import (
     Steps,
 )
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
-from quorate.cluster.state_machine.rule_versions import (
-    BULK_KEYS_FROM,
-    CHILD_RETRIES_FROM,
-    RESUME_FROM,
-    SAFE_RESUME_FROM,
-)
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import (
-    CANCEL,
-    CLEANUP,
-    OPEN,
-    PATCH_PREFIX,
-    STEPS_MAX,
-    THIRD_REPLAY,
-    TIMER_PREFIX,
-    WARNING_CHARACTERS_MAX,
-    StepKind,
-    StepStatus,
-)
 from quorate.cluster.state_machine.tasks import (
     cancellation,
     child_retries,

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from typing import Final
 
+from quorate.base.values.step_values import OPEN, StepStatus
 from quorate.cluster.state_machine.records import keys
 from quorate.cluster.state_machine.records.steps import STEPS_AT_STAKE, Step, StepOutcome
 from quorate.cluster.state_machine.records.tasks import Task, key_of, steps_of
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import OPEN, StepStatus
 from quorate.cluster.state_machine.tasks import (
     dormancy,
     family,

@@ -4,24 +4,24 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from quorate.cluster.constants import PAYLOAD_BYTES_MAX
-from quorate.cluster.frozen_texts import FieldDetail
-from quorate.cluster.state_machine import payloads
+from quorate.base.values import payloads
+from quorate.base.values.constants import PAYLOAD_BYTES_MAX
+from quorate.base.values.frozen_texts import FieldDetail
+from quorate.base.values.new_task import with_steps
+from quorate.base.values.rule_versions import ADVANCING_FROM, STEPS_FROM
+from quorate.base.values.step_values import CANCEL, SIGNAL_PREFIX, StepKind, signal_step
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.holding_back import streaks
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import BLOCKED, PENDING, TaskStatus
-from quorate.cluster.state_machine.new_task import with_steps
 from quorate.cluster.state_machine.records import keys, sizes
 from quorate.cluster.state_machine.records.steps import Steps, children_of
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import ADVANCING_FROM, STEPS_FROM
 from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import CANCEL, SIGNAL_PREFIX, StepKind, signal_step
 from quorate.cluster.state_machine.tasks import (
     cancellation,
     exceptions,

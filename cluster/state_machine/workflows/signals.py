@@ -4,8 +4,23 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.cluster.constants import PAYLOAD_BYTES_MAX
-from quorate.cluster.state_machine import payloads
+from quorate.base.values import payloads
+from quorate.base.values.constants import PAYLOAD_BYTES_MAX
+from quorate.base.values.rule_versions import (
+    HEADROOM_FROM,
+    NAMED_IDS_FROM,
+    STEPS_FROM,
+    STORED_SIGNALS_FROM,
+)
+from quorate.base.values.step_values import (
+    SIGNAL_IDS_MAX,
+    STEPS_BYTES_MAX,
+    STEPS_MAX,
+    StepKind,
+    StepStatus,
+    signal_key,
+    signal_of,
+)
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.maintenance.records import Maintenance
@@ -15,23 +30,8 @@ from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import Step, StepOutcome, Steps
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.registry import SUBMISSION, handles
-from quorate.cluster.state_machine.rule_versions import (
-    HEADROOM_FROM,
-    NAMED_IDS_FROM,
-    STEPS_FROM,
-    STORED_SIGNALS_FROM,
-)
 from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import (
-    SIGNAL_IDS_MAX,
-    STEPS_BYTES_MAX,
-    STEPS_MAX,
-    StepKind,
-    StepStatus,
-    signal_key,
-    signal_of,
-)
 from quorate.cluster.state_machine.tasks import (
     later_signals,
     outcomes,

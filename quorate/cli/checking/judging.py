@@ -9,11 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from itertools import islice
 
-from quorate.cli.checking.findings import Finding
-from quorate.cli.checking.local_run import LocalRun, Program, Start
-from quorate.cli.checking.saved_tasks import SavedTask
-from quorate.cli.checking.step_use import may_use_steps
-from quorate.cluster.state_machine.step_values import (
+from quorate.base.values.step_values import (
     AFTER_FAILURE,
     BEGUN_PREFIX,
     DEPENDENCY_PREFIX,
@@ -24,6 +20,10 @@ from quorate.cluster.state_machine.step_values import (
     StepStatus,
     base_of,
 )
+from quorate.cli.checking.findings import Finding
+from quorate.cli.checking.local_run import LocalRun, Program, Start
+from quorate.cli.checking.saved_tasks import SavedTask
+from quorate.cli.checking.step_use import may_use_steps
 from quorate.conversion.annotations import Annotation
 from quorate.conversion.dropped_fields import dropped_fields
 from quorate.conversion.step_results import without_types

@@ -10,10 +10,10 @@ from dataclasses import dataclass, field
 from operator import attrgetter
 from typing import Any, Literal
 
+from quorate.base.values.step_values import BEGUN_PREFIX, PATCH_PREFIX, base_of
 from quorate.cli.checking.findings import EXAMPLES_MAX, LEVELS, Finding
 from quorate.cli.checking.local_run import LocalRun
 from quorate.cli.checking.saved_tasks import SavedTask
-from quorate.cluster.state_machine.step_values import BEGUN_PREFIX, PATCH_PREFIX, base_of
 from quorate.worker.handler import Handler
 from quorate.worker.session.actions import Object
 

@@ -15,9 +15,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
+from quorate.base.values.step_values import StepKind
 from quorate.cli.checking.saved_tasks import SavedTask
 from quorate.client.read_only import refused_calls
-from quorate.cluster.state_machine.step_values import StepKind
 from quorate.conversion.results import ResultType
 from quorate.worker.context import Context, GiveUp
 from quorate.worker.executor import HandlerRun

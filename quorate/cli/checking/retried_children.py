@@ -6,13 +6,13 @@ for in their place. This module only reads.
 
 from __future__ import annotations
 
+from quorate.base.values.constants import LARGE_BYTES_MAX
+from quorate.base.values.step_values import base_of
 from quorate.cli.checking.findings import Finding
 from quorate.cli.checking.local_run import LocalRun
 from quorate.cli.checking.saved_tasks import SavedTask
 from quorate.client.client import Client
 from quorate.client.errors import RequestRefused, TaskUnknown
-from quorate.cluster.constants import LARGE_BYTES_MAX
-from quorate.cluster.state_machine.step_values import base_of
 from quorate.worker.handler import Handler
 from quorate.worker.kept_values import kept_with_size
 from quorate.worker.session.actions import Object

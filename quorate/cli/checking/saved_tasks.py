@@ -6,8 +6,7 @@ from collections import Counter
 from typing import Any, NamedTuple
 
 from quorate.base.errors import ConfigurationError
-from quorate.client.client import Client
-from quorate.cluster.state_machine.step_values import (
+from quorate.base.values.step_values import (
     DEPENDENCY_PREFIX,
     FIRST_REPLAY,
     NEWEST_REPLAY,
@@ -15,6 +14,7 @@ from quorate.cluster.state_machine.step_values import (
     SIGNAL_PREFIX,
     StepKind,
 )
+from quorate.client.client import Client
 from quorate.protocol import types
 from quorate.worker.session.actions import Object
 from quorate.worker.steps.core.journal import is_handler_step

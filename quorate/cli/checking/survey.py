@@ -13,6 +13,7 @@ from itertools import chain, product
 from typing import Any
 
 from quorate.base.errors import ConfigurationError
+from quorate.base.values.constants import DEFAULT_QUEUE
 from quorate.cli.applying import ApplyOptions, renamed_schedules
 from quorate.cli.checking.findings import Finding, Findings
 from quorate.cli.checking.judging import can_start, judge_data, judge_steps
@@ -24,7 +25,6 @@ from quorate.client.client import Client
 from quorate.client.declarations import Queue, name_of
 from quorate.client.errors import RequestRefused, TaskUnknown
 from quorate.client.filters import TaskFilters
-from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.gateway.access.roles import Role, queues_with
 from quorate.protocol import types

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 
+from quorate.base.values.constants import BATCH_TASKS_MAX
+from quorate.base.values.step_values import DEPENDENCIES_MAX
 from quorate.cli.commands.output import as_json
 from quorate.cli.commands.records import Unreadable, json_records, rows_or_json_records
 from quorate.client.submissions import ALL_ARGUMENTS, Submission
-from quorate.cluster.constants import BATCH_TASKS_MAX
-from quorate.cluster.state_machine.step_values import DEPENDENCIES_MAX
 from quorate.protocol.wire.encoding import Format, encode
 from quorate.protocol.wire.ids import new_id
 

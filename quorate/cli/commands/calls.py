@@ -14,11 +14,11 @@ from typing import Any, TypeVar, cast
 import click
 from click.core import ParameterSource
 
+from quorate.base.values.constants import OVER_SECONDS_MAX
 from quorate.cli.commands.options import Span, client_options
 from quorate.cli.commands.output import as_json
 from quorate.client.client import Client
 from quorate.client.errors import TaskUnknown
-from quorate.cluster.constants import OVER_SECONDS_MAX
 from quorate.protocol import types
 from quorate.runtime.terminal import echo, echo_progress, escaped_line
 from quorate.runtime.wording import format_count

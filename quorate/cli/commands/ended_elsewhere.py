@@ -16,6 +16,15 @@ from datetime import datetime
 from itertools import chain, islice
 
 from quorate.base.errors import StorageDamaged
+from quorate.base.values.payloads import format_of
+from quorate.base.values.step_values import (
+    DEPENDENCY_PREFIX,
+    RETRIES_FROM,
+    StepKind,
+    StepStatus,
+    signal_id_of,
+    signal_of,
+)
 from quorate.cli.commands.calls import LOOKUPS_MAX, number_of_tasks, task_if_known
 from quorate.cli.commands.output import as_json
 from quorate.cli.commands.twins import SETTLED, Twins
@@ -24,18 +33,9 @@ from quorate.client.errors import TaskUnknown
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.archive.blocks import finished_ms
 from quorate.cluster.state_machine.model import COMPLETED, FAILED, FINAL
-from quorate.cluster.state_machine.payloads import format_of
 from quorate.cluster.state_machine.records.steps import Step, StepOutcome, Steps
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import (
-    DEPENDENCY_PREFIX,
-    RETRIES_FROM,
-    StepKind,
-    StepStatus,
-    signal_id_of,
-    signal_of,
-)
 from quorate.cluster.state_machine.tasks import compensations, step_losses
 from quorate.cluster.state_machine.uploads.queries import read_whole
 from quorate.protocol import types

@@ -8,10 +8,10 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any
 
+from quorate.base.values.frozen_texts import IN_SPITE_OF_CANCEL
 from quorate.cli.commands.filters import as_arguments
 from quorate.client.client import Client
 from quorate.client.errors import RequestRefused
-from quorate.cluster.frozen_texts import IN_SPITE_OF_CANCEL
 from quorate.runtime.terminal import echo
 
 WAIT_SECONDS = 5.0  # For workflows whose steps are running.

@@ -7,6 +7,7 @@ from typing import Any, TypeVar
 
 import click
 
+from quorate.base.values.constants import COUNT_MAX
 from quorate.cli.commands.calls import ListGroup, client_command, defer_to_subcommand, with_client
 from quorate.cli.commands.options import client_options, rate
 from quorate.cli.commands.output import Row, print_object, print_row, print_table
@@ -14,7 +15,6 @@ from quorate.cli.commands.repeats import Filter
 from quorate.client.client import Client
 from quorate.client.declarations import LimitSettings
 from quorate.client.failover import Object
-from quorate.cluster.constants import COUNT_MAX
 from quorate.protocol import types
 from quorate.runtime.terminal import echo
 

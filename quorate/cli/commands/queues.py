@@ -6,6 +6,7 @@ from typing import Any
 
 import click
 
+from quorate.base.values.constants import LENGTH_MAX, WEIGHT_MAX
 from quorate.cli.commands.calls import (
     ListGroup,
     check_strict,
@@ -24,7 +25,6 @@ from quorate.cli.commands.options import client_options, named_number, rate
 from quorate.cli.commands.output import print_object, print_table
 from quorate.client.client import Client
 from quorate.client.declarations import QueueSettings
-from quorate.cluster.constants import LENGTH_MAX, WEIGHT_MAX
 
 WAITING = ("pending", "scheduled", "blocked", "retrying")
 ENDED = ("completed", "failed", "cancelled", "expired")

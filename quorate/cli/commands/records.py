@@ -13,7 +13,7 @@ from itertools import chain, dropwhile, islice, starmap
 from string import whitespace
 from typing import IO, Any, NamedTuple
 
-from quorate.cluster.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
+from quorate.base.values.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
 from quorate.protocol.wire.encoding import Format, Undecodable, decode
 from quorate.protocol.wire.saved_text import open_text
 

@@ -13,6 +13,7 @@ from typing import Any
 import click
 
 from quorate.base.errors import ConfigurationError
+from quorate.base.values.step_values import StepKind
 from quorate.cli.checking.exports import read_export
 from quorate.cli.checking.findings import LEVELS, Finding
 from quorate.cli.checking.judging import (
@@ -37,7 +38,6 @@ from quorate.client.defaults import adopt_cluster
 from quorate.client.errors import TaskUnknown
 from quorate.client.read_only import read_only
 from quorate.client.urls import parse_urls
-from quorate.cluster.state_machine.step_values import StepKind
 from quorate.logs import configure_logging
 from quorate.runtime.terminal import echo
 from quorate.worker.exceptions import frames_of_handler

@@ -6,6 +6,7 @@ import shlex
 from collections import Counter
 from collections.abc import Iterator
 
+from quorate.base.values.step_values import SIGNAL_PREFIX, StepKind, signal_of
 from quorate.cli.commands.output import table_lines
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.model import due_ms
@@ -13,7 +14,6 @@ from quorate.cluster.state_machine.records.steps import Step, Steps
 from quorate.cluster.state_machine.records.tasks import steps_of
 from quorate.cluster.state_machine.schedules.records import Schedules
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import SIGNAL_PREFIX, StepKind, signal_of
 from quorate.protocol.wire.timestamps import format_ms
 
 _Row = tuple[str, str, str]  # A type, a status, and what its workflows wait for.

@@ -20,6 +20,16 @@ from typing import Any, NamedTuple
 import click
 
 from quorate.base.errors import StorageDamaged
+from quorate.base.values.frozen_texts import INCOMPLETE, RESUBMITTED
+from quorate.base.values.new_task import NO_EXTRAS
+from quorate.base.values.payloads import format_of
+from quorate.base.values.step_values import (
+    DEPENDENCY_PREFIX,
+    SIGNAL_PREFIX,
+    StepKind,
+    StepStatus,
+    signal_id_of,
+)
 from quorate.cli.commands import whole_workflows
 from quorate.cli.commands.backup_options import BACKUP_FILE, identity_option
 from quorate.cli.commands.batches import batches
@@ -41,15 +51,12 @@ from quorate.cli.commands.twins import SETTLED, Twins
 from quorate.client.client import Client
 from quorate.client.errors import Forbidden, TaskEnded
 from quorate.client.failover import Object
-from quorate.cluster.frozen_texts import INCOMPLETE, RESUBMITTED
 from quorate.cluster.snapshots.offline import read_directory
 from quorate.cluster.snapshots.restore import Backup
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.archive.search import Search
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import COMPLETED, FAILED, FINAL, PROCESSING
-from quorate.cluster.state_machine.new_task import NO_EXTRAS
-from quorate.cluster.state_machine.payloads import format_of
 from quorate.cluster.state_machine.queries import EXAMINED_MAX
 from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.cluster.state_machine.records.steps import StepOutcome, Steps, children_of
@@ -58,13 +65,6 @@ from quorate.cluster.state_machine.records.task_index import SearchStep
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import (
-    DEPENDENCY_PREFIX,
-    SIGNAL_PREFIX,
-    StepKind,
-    StepStatus,
-    signal_id_of,
-)
 from quorate.cluster.state_machine.tasks import at_most_once
 from quorate.cluster.state_machine.uploads.queries import read_whole
 from quorate.cluster.state_machine.workflows import endings

@@ -12,6 +12,7 @@ from typing import IO, TYPE_CHECKING, Any
 
 import click
 
+from quorate.base.values.constants import LARGE_BYTES_MAX
 from quorate.cli.commands.batches import Batch, PlacedTask, batches, tasks_of_type, whole_tasks
 from quorate.cli.commands.calls import with_client
 from quorate.cli.commands.cells import DATE_ORDERS, Notation
@@ -24,7 +25,6 @@ from quorate.client.client import Client
 from quorate.client.errors import InvalidRequest, RequestRefused, readable
 from quorate.client.failover import Object
 from quorate.client.submissions import Submission, requested
-from quorate.cluster.constants import LARGE_BYTES_MAX
 from quorate.protocol import types
 from quorate.protocol.wire.saved_text import text_of
 from quorate.runtime.terminal import echo

@@ -10,6 +10,7 @@ from typing import Any, Literal, NamedTuple
 
 import click
 
+from quorate.base.values.frozen_texts import BY_DEPENDENCY, DORMANT
 from quorate.cli.commands import late_steps
 from quorate.cli.commands.calls import (
     check_strict,
@@ -30,7 +31,6 @@ from quorate.cli.commands.options import client_options
 from quorate.cli.commands.output import Row, as_json
 from quorate.client.client import Client
 from quorate.client.errors import RequestRefused
-from quorate.cluster.frozen_texts import BY_DEPENDENCY, DORMANT
 from quorate.protocol import types
 from quorate.runtime.terminal import echo
 

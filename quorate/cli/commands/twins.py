@@ -15,13 +15,13 @@ from itertools import islice
 
 import msgspec
 
+from quorate.base.values.new_task import DIGEST_BYTES, NO_EXTRAS
 from quorate.client.client import Client
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.archive import blocks, lookups
 from quorate.cluster.state_machine.archive.records import KEYS, Archive
 from quorate.cluster.state_machine.idempotency.records import KeyRecord, Keys
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import DIGEST_BYTES, NO_EXTRAS
 from quorate.cluster.state_machine.records.tasks import Task, tenant_of
 from quorate.cluster.state_machine.resubmitting.exporting import RECORDS_MAX
 from quorate.cluster.state_machine.resubmitting.keys import SavedKey

@@ -10,11 +10,11 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import TypeVar
 
+from quorate.base.values.new_task import NewTask
 from quorate.client.client import Client
 from quorate.client.large_values import Uploads
 from quorate.cluster import codec
 from quorate.cluster.state_machine import calendar
-from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.resubmitting import exporting
 from quorate.cluster.state_machine.resubmitting.commands import Resubmit, SavedRun, SavedStep

@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from quorate.base.values.step_values import BEGUN_PREFIX, DEPENDENCY_PREFIX
 from quorate.cli.commands.calls import LOOKUPS_MAX, client_command, task_if_known, with_client
 from quorate.cli.commands.listings import limit_options, note_more_groups
 from quorate.cli.commands.options import SECONDS_MAX, Number, client_options, json_value
@@ -18,7 +19,6 @@ from quorate.client.calls import PAGE_LIMIT
 from quorate.client.client import Client
 from quorate.client.failover import Object
 from quorate.client.submissions import Submission
-from quorate.cluster.state_machine.step_values import BEGUN_PREFIX, DEPENDENCY_PREFIX
 from quorate.protocol import types
 from quorate.protocol.validation.task_options import NOT_OF_RECIPIENT
 from quorate.protocol.wire.ids import new_id

@@ -8,12 +8,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from quorate.base.lineage import describe_old, describe_other, replaces
+from quorate.base.values.rule_versions import FIRST_VERSION
 from quorate.cli.doctor.findings import Finding, Level, origin
 from quorate.cli.doctor.progress import BEHIND_ENTRIES, is_led_by, progress
 from quorate.cli.doctor.survey import Node, Survey
 from quorate.cluster.raft.membership import LOST_MAJORITY, majority_is_lost
 from quorate.cluster.raft.retirement import OLD_NODES
-from quorate.cluster.state_machine.rule_versions import FIRST_VERSION
 from quorate.gateway.access.shared_settings import SharedSettings
 from quorate.runtime.wording import format_ms
 

@@ -9,12 +9,12 @@ import json
 from collections.abc import Sequence
 from typing import Any, NamedTuple, Protocol
 
+from quorate.base.values.constants import PAYLOAD_BYTES_MAX
 from quorate.client.client import Client, many_tasks
 from quorate.client.defaults import sources
 from quorate.client.long_fields import check_options
 from quorate.client.read_only import check_call
 from quorate.client.submissions import Submission, check_data, requested
-from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.conversion.sizes import Oversized, check_size
 from quorate.conversion.values import plain, to_text
 from quorate.protocol.validation.field_types import Invalid

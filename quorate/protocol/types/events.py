@@ -2,7 +2,7 @@
 
 from typing import Annotated, TypedDict
 
-from quorate.cluster.constants import EVENT_KINDS
+from quorate.base.values.constants import EVENT_KINDS
 from quorate.protocol.types.values import (
     ClusterTime,
     Count,

@@ -2,7 +2,7 @@
 
 from typing import Annotated, Any, Literal, NotRequired, TypedDict
 
-from quorate.cluster.constants import PAUSED_TENANTS_MAX
+from quorate.base.values.constants import PAUSED_TENANTS_MAX
 from quorate.protocol.types.tasks import StatusOrGone
 from quorate.protocol.types.values import Count, Cursor, Id, Keywords, Named, Seconds, Time
 

@@ -2,7 +2,7 @@
 
 from typing import Annotated, Any, Literal, NotRequired, TypedDict
 
-from quorate.cluster.constants import PRIORITY_MAX
+from quorate.base.values.constants import PRIORITY_MAX
 from quorate.protocol.types.values import (
     Count,
     Id,

@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping
 from types import MappingProxyType
 from typing import Any, Generic, TypeVar
 
-from quorate.cluster.frozen_texts import UNKNOWN_FIELD
+from quorate.base.values.frozen_texts import UNKNOWN_FIELD
 from quorate.protocol.validation.field_types import Check, Invalid, Schema
 
 T = TypeVar("T")

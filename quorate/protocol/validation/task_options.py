@@ -11,14 +11,14 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Protocol, TypeVar
 
-from quorate.cluster.constants import (
+from quorate.base.values.constants import (
     BATCH_SIZE_MAX,
     BATCH_WAIT_SECONDS_MAX,
     DEFAULT_QUEUE,
     LIMITS_OF_TASK_MAX,
     PRIORITY_MAX,
 )
-from quorate.cluster.state_machine.new_task import (
+from quorate.base.values.new_task import (
     LEFT_OUT_BITS,
     NO_EXTRAS,
     PRIORITY_NORMAL,
@@ -31,10 +31,10 @@ from quorate.cluster.state_machine.new_task import (
     Unique,
     UniqueAmong,
 )
-from quorate.cluster.state_machine.rule_versions import (
+from quorate.base.values.rule_versions import (
     OLDEST_SERVED_VERSION,
 )
-from quorate.cluster.state_machine.step_values import DEPENDENCIES_MAX
+from quorate.base.values.step_values import DEPENDENCIES_MAX
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import (
     Check,

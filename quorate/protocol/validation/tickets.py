@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 
-from quorate.cluster.state_machine import payloads
+from quorate.base.values import payloads
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.fields import Field
 

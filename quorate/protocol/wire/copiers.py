@@ -20,7 +20,7 @@ from typing import NamedTuple
 
 import msgpack
 
-from quorate.cluster.frozen_texts import TOO_DEEP
+from quorate.base.values.frozen_texts import TOO_DEEP
 from quorate.protocol.wire.c_encoding import BYTES_MEMBER
 from quorate.protocol.wire.encoding import DEPTH_MAX, Format, Undecodable, decode, encode
 

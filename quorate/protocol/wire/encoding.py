@@ -24,7 +24,7 @@ import msgpack
 import msgspec
 from msgspec import EncodeError
 
-from quorate.cluster.frozen_texts import TOO_DEEP
+from quorate.base.values.frozen_texts import TOO_DEEP
 from quorate.protocol.wire import c_encoding, pieces
 from quorate.protocol.wire.c_encoding import BYTES_MEMBER, Encoded, Unusual
 from quorate.protocol.wire.offload import INLINE_BYTES_MAX, run_on_thread

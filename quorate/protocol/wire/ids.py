@@ -14,7 +14,7 @@ import threading
 import time
 from array import array
 
-from quorate.cluster.constants import DEBOUNCE_AHEAD_US, DEBOUNCE_TAIL
+from quorate.base.values.constants import DEBOUNCE_AHEAD_US, DEBOUNCE_TAIL
 from quorate.runtime import forks
 
 _RANDOM_BITS = 74  # The RFC's fields rand_a (12 bits) and rand_b (62 bits).

@@ -19,9 +19,9 @@ from functools import partial, wraps
 from typing import TYPE_CHECKING, Any, NoReturn, cast
 
 from quorate.base.system.clocks import monotonic_seconds
+from quorate.base.values.step_values import CLEANUP, base_of
 from quorate.client.current_run import pooled_origin
 from quorate.client.locks import LOCK_WAIT
-from quorate.cluster.state_machine.step_values import CLEANUP, base_of
 from quorate.testing.crashes.holdings import Holdings
 from quorate.testing.crashes.points import Call, Fault, Line, Moment, Untried
 from quorate.testing.crashes.statements import OBSERVER

@@ -9,9 +9,9 @@ from itertools import chain
 from typing import Any, Literal, NamedTuple
 
 from quorate.base.errors import ConfigurationError
+from quorate.base.values.constants import UNDECLARED
 from quorate.client.declarations import Declaration, Limit
 from quorate.client.schedules import schedule_body
-from quorate.cluster.constants import UNDECLARED
 from quorate.protocol.validation.task_options import SCHEDULED_TASK
 from quorate.protocol.wire.encoding import Format, decode, encode
 from quorate.worker.handler import Handler

@@ -7,10 +7,10 @@ from itertools import islice
 from typing import Any
 
 from quorate.base.errors import ConfigurationError
+from quorate.base.values.constants import CLEAR_PLACES_MAX
+from quorate.base.values.payloads import digest_of_rule
 from quorate.client.client import Client
 from quorate.client.errors import Forbidden
-from quorate.cluster.constants import CLEAR_PLACES_MAX
-from quorate.cluster.state_machine.payloads import digest_of_rule
 from quorate.worker.handler import Handler
 
 _OR_ALLOW = " (or allow plaintext, with require_encryption=False)"

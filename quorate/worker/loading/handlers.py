@@ -11,8 +11,8 @@ from types import ModuleType
 from typing import Any, NamedTuple
 
 from quorate.base.errors import ConfigurationError
+from quorate.base.values.constants import DEFAULT_QUEUE
 from quorate.client.declarations import Declaration, Limit, Queue, name_of
-from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.worker.handler import Handler
 from quorate.worker.loading.deferred import Home, deferred_resources
 from quorate.worker.loading.imports import values_in, with_imported

@@ -16,7 +16,7 @@ from typing import Self
 
 from quorate.base.system.children import has_input
 from quorate.base.system.clocks import monotonic_seconds
-from quorate.cluster.constants import LARGE_BYTES_MAX
+from quorate.base.values.constants import LARGE_BYTES_MAX
 from quorate.conversion.scrubbing import scrubbed
 from quorate.worker.context import Context
 

@@ -11,7 +11,7 @@ from typing import Any, cast
 
 import msgspec
 
-from quorate.cluster.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
+from quorate.base.values.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
 from quorate.conversion.scrubbing import OWN, scrubbed
 from quorate.protocol.wire.encoding import Format, Undecodable, decode
 from quorate.protocol.wire.repacking import packed_json

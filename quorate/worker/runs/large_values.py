@@ -8,12 +8,12 @@ from collections.abc import Coroutine
 from typing import Any
 
 from quorate.base.errors import NotCommitted, OutcomeUnknown, QuorateError
+from quorate.base.values.constants import PAYLOAD_BYTES_MAX
 from quorate.client.credentials import Credentials
 from quorate.client.errors import RequestRefused
 from quorate.client.failover import PATIENCE_SECONDS, Caller
 from quorate.client.large_values import Uploads, download, uploaded
 from quorate.client.rotation import Rotation
-from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.protocol.wire.encoding import pack
 from quorate.worker.outcomes import Completed, UnreportableError
 from quorate.worker.session.actions import Object, OnReply

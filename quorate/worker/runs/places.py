@@ -11,7 +11,7 @@ from pathlib import PurePath
 from types import FrameType
 from typing import Any
 
-from quorate.cluster.constants import PLACE_CHARACTERS_MAX
+from quorate.base.values.constants import PLACE_CHARACTERS_MAX
 from quorate.runtime.thread_frames import current_frames
 from quorate.worker.exceptions import encodable
 

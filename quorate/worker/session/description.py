@@ -8,8 +8,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 
 from quorate.base.errors import ConfigurationError
-from quorate.cluster.constants import WORKER_QUEUES_MAX, WORKER_TAIL, WORKER_TYPES_MAX
-from quorate.cluster.state_machine.step_values import NEWEST_REPLAY
+from quorate.base.values.constants import WORKER_QUEUES_MAX, WORKER_TAIL, WORKER_TYPES_MAX
+from quorate.base.values.step_values import NEWEST_REPLAY
 from quorate.protocol.wire.ids import new_id, random_bits, uuid7, wall_ms
 from quorate.worker.session.actions import Object
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.cluster.constants import ASYNC_SLOTS
+from quorate.base.values.constants import ASYNC_SLOTS
 from quorate.worker.session.slots import Slots
 
 # The worker asks for as many tasks as it can start in this time. The results of half of them share

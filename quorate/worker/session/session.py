@@ -24,7 +24,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import replace
 from typing import Any
 
-from quorate.cluster.state_machine.step_values import NEWEST_REPLAY
+from quorate.base.values.step_values import NEWEST_REPLAY
 from quorate.worker.cancellation import StopReason
 from quorate.worker.outcomes import TIMED_OUT, Outcome
 from quorate.worker.session.actions import NOW, Action, Ask, Calls, Joined, MoveOn, Object, TimeOut

@@ -13,9 +13,9 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from quorate.base.system.clocks import uptime_seconds
+from quorate.base.values.constants import ASYNC_SLOTS
 from quorate.client.credentials import Credentials
 from quorate.client.errors import refusal
-from quorate.cluster.constants import ASYNC_SLOTS
 from quorate.protocol.wire.frames import PushFrame
 from quorate.runtime.child_process import announce
 from quorate.worker.outcomes import Outcome

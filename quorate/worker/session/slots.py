@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from quorate.cluster.constants import ASYNC_SLOTS
+from quorate.base.values.constants import ASYNC_SLOTS
 
 
 class Slots:

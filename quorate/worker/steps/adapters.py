@@ -18,8 +18,8 @@ from functools import cached_property
 from typing import Any, NoReturn
 
 from quorate.base.errors import EncryptionError
-from quorate.cluster.state_machine import step_values
-from quorate.cluster.state_machine.step_values import (
+from quorate.base.values import step_values
+from quorate.base.values.step_values import (
     BEGUN_PREFIX,
     NOTE_PREFIX,
     SIGNAL_PREFIX,

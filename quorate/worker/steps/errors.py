@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from quorate.base.errors import QuorateError
-from quorate.cluster.frozen_texts import StepFailure
+from quorate.base.values.frozen_texts import StepFailure
 
 INVALID_PREFIX = "invalid:"  # Of the failed step that stands for an `InvalidSignal`.
 

@@ -14,8 +14,8 @@ from operator import itemgetter
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
-from quorate.cluster.frozen_texts import REJECTED
-from quorate.cluster.state_machine.step_values import CLEANUP, SIGNAL_PREFIX, signal_step
+from quorate.base.values.frozen_texts import REJECTED
+from quorate.base.values.step_values import CLEANUP, SIGNAL_PREFIX, signal_step
 from quorate.conversion.annotations import Misfit
 from quorate.conversion.results import ANYTHING, ResultType
 from quorate.conversion.step_results import Lost

@@ -23,7 +23,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from quorate.cluster.state_machine.step_values import BEGUN_PREFIX, NOTE_PREFIX, PATCH_PREFIX
+from quorate.base.values.step_values import BEGUN_PREFIX, NOTE_PREFIX, PATCH_PREFIX
 from quorate.worker.session.actions import Object
 from quorate.worker.steps.core.journal import Journal, Saved, is_explicit_step, is_handler_step
 from quorate.worker.steps.core.unsaved import Backlog

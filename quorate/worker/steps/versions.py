@@ -5,8 +5,8 @@ A workflow in flight keeps its version, so the rules of a released version never
 
 from __future__ import annotations
 
+from quorate.base.values.step_values import FIRST_REPLAY, NEWEST_REPLAY
 from quorate.client.current_run import EffectKind
-from quorate.cluster.state_machine.step_values import FIRST_REPLAY, NEWEST_REPLAY
 from quorate.worker.session.actions import Object
 
 _SENT: tuple[EffectKind, ...] = ("task", "signal", "message", "webhook")

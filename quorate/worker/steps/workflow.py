@@ -14,13 +14,8 @@ from types import FunctionType, MethodType
 from typing import TYPE_CHECKING, Any, NoReturn, Protocol, TypeVar
 
 from quorate.base.errors import EncryptionError
-from quorate.client.before_submit import prepared
-from quorate.client.current_run import Effect
-from quorate.client.declarations import with_limits
-from quorate.client.long_fields import check_options
-from quorate.client.submissions import Submission, Submittable, check_data, requested
-from quorate.cluster.constants import LARGE_BYTES_MAX
-from quorate.cluster.state_machine.step_values import (
+from quorate.base.values.constants import LARGE_BYTES_MAX
+from quorate.base.values.step_values import (
     AFTER_EXCEPTION,
     AFTER_FAILURE,
     CLEANUP,
@@ -28,6 +23,11 @@ from quorate.cluster.state_machine.step_values import (
     PATCH_PREFIX,
     STEPS_MAX,
 )
+from quorate.client.before_submit import prepared
+from quorate.client.current_run import Effect
+from quorate.client.declarations import with_limits
+from quorate.client.long_fields import check_options
+from quorate.client.submissions import Submission, Submittable, check_data, requested
 from quorate.conversion import classes, placeholders, results
 from quorate.conversion.annotations import short_repr, tolerates_changes
 from quorate.conversion.encryption import child_data

@@ -9,32 +9,32 @@ MACHINE = "cluster.state_machine"
 # By heading: what is limited, and the constant in the package `quorate`. Its name gives the unit.
 LIMITS = {
     "Tasks": {
-        "payload of a task: its data, and likewise its result": "cluster.constants:LARGE_BYTES_MAX",
-        "data of a task in a schedule or an outbox": "cluster.constants:PAYLOAD_BYTES_MAX",
-        "error of a task, and likewise its progress": "cluster.constants:PAYLOAD_BYTES_MAX",
+        "payload of a task: its data, and likewise its result": "base.values.constants:LARGE_BYTES_MAX",
+        "data of a task in a schedule or an outbox": "base.values.constants:PAYLOAD_BYTES_MAX",
+        "error of a task, and likewise its progress": "base.values.constants:PAYLOAD_BYTES_MAX",
         "newest output that a task keeps": f"{MACHINE}.output.commands:OUTPUT_BYTES_MAX",
         "newest logs that a task keeps": f"{MACHINE}.output.commands:LOGS_BYTES_MAX",
         "newest exceptions that a task keeps": f"{MACHINE}.tasks.exceptions:ATTEMPTS_MAX",
         "size of each exception": "gateway.resources.diagnostics:EXCEPTION_BYTES_MAX",
         "events that a task keeps": f"{MACHINE}.event_history:ENTRIES_MAX",
-        "rate and concurrency limits of one task": "cluster.constants:LIMITS_OF_TASK_MAX",
-        "items in one call of a batch handler": "cluster.constants:BATCH_SIZE_MAX",
+        "rate and concurrency limits of one task": "base.values.constants:LIMITS_OF_TASK_MAX",
+        "items in one call of a batch handler": "base.values.constants:BATCH_SIZE_MAX",
     },
     "Workflows": {
-        "steps of a workflow": f"{MACHINE}.step_values:STEPS_MAX",
-        "budget for all its steps (see below)": f"{MACHINE}.step_values:STEPS_BYTES_MAX",
+        "steps of a workflow": "base.values.step_values:STEPS_MAX",
+        "budget for all its steps (see below)": "base.values.step_values:STEPS_BYTES_MAX",
         "copies of the data of its local steps at one time": (
-            f"{MACHINE}.step_values:COPIES_BYTES_MAX"
+            "base.values.step_values:COPIES_BYTES_MAX"
         ),
-        "result of one step": "cluster.constants:LARGE_BYTES_MAX",
-        "data of one signal": "cluster.constants:PAYLOAD_BYTES_MAX",
+        "result of one step": "base.values.constants:LARGE_BYTES_MAX",
+        "data of one signal": "base.values.constants:PAYLOAD_BYTES_MAX",
         "names of steps in one wait": "gateway.resources.steps:UNTIL_NAMES_MAX",
-        "ancestors of a task": f"{MACHINE}.step_values:ANCESTORS_MAX",
+        "ancestors of a task": "base.values.step_values:ANCESTORS_MAX",
     },
     "Workers": {
         "slots of a worker": f"{MACHINE}.model:SLOTS_MAX",
-        "queues of a worker": "cluster.constants:WORKER_QUEUES_MAX",
-        "task types of a worker": "cluster.constants:WORKER_TYPES_MAX",
+        "queues of a worker": "base.values.constants:WORKER_QUEUES_MAX",
+        "task types of a worker": "base.values.constants:WORKER_TYPES_MAX",
     },
     "The cluster": {
         "idempotency keys that are not yet on disk": f"{MACHINE}.idempotency.records:KEYS_MAX",
@@ -43,14 +43,14 @@ LIMITS = {
         "rate and concurrency limits": f"{MACHINE}.flow_control.changes:LIMITS_MAX",
         "schedules": f"{MACHINE}.schedules.changes:SCHEDULES_MAX",
         "unfinished bulk operations": f"{MACHINE}.operations.records:OPEN_MAX",
-        "characters in a store key": "cluster.constants:KEY_CHARACTERS_MAX",
+        "characters in a store key": "base.values.constants:KEY_CHARACTERS_MAX",
         "value of a store key": f"{MACHINE}.store.commands:VALUE_BYTES_MAX",
         "tokens": "gateway.access.tokens:TOKENS_MAX",
         "queue patterns in a token's grant": "gateway.access.grants:PATTERNS_MAX",
     },
     "HTTP requests": {
         "characters in a URL": "protocol.wire.headers:HEADER_CHARACTERS_MAX",
-        "tasks in a batch request": "cluster.constants:BATCH_TASKS_MAX",
+        "tasks in a batch request": "base.values.constants:BATCH_TASKS_MAX",
         "values in a batch request, including nested ones": "gateway.schema.bulk:VALUES_MAX",
         "dependencies in one request": "gateway.submitting.submissions:REQUEST_DEPENDENCIES_MAX",
         "body with a batch of tasks or steps": "gateway.server.bodies:BODY_BYTES_MAX",
@@ -70,7 +70,7 @@ LIMITS = {
         "frames in a message": "protocol.wire.frames:MESSAGE_FRAMES_MAX",
         "query parameters and options of a call": "gateway.routing.calls:PARAMETERS_MAX",
         "calls in flight on a connection": "gateway.websocket_calls:CALLS_MAX",
-        "data, result, error or progress in one call": "cluster.constants:PAYLOAD_BYTES_MAX",
+        "data, result, error or progress in one call": "base.values.constants:PAYLOAD_BYTES_MAX",
         "replies that the client has not read": "protocol.wire.send_buffer:QUEUED_BYTES_MAX",
     },
 }

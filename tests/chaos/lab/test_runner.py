@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from quorate.base.values.events import Event
 from quorate.chaos.checkers import CHECKERS, Evidence, check
 from quorate.chaos.checkers.evidence import Fault
 from quorate.chaos.checkers.verdicts import Status, Verdict, broken, held, inconclusive
@@ -14,7 +15,6 @@ from quorate.chaos.experiments import SHEETS
 from quorate.chaos.lab.cluster import Expectation
 from quorate.chaos.lab.history import Row, Type
 from quorate.chaos.lab.runner import ClusterSite, Outcome
-from quorate.cluster.state_machine.events import Event
 from tests.conftest import CommandLine
 
 SHEET = next(iter(SHEETS.values()))

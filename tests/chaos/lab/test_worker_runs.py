@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from quorate.base.values.events import Event
 from quorate.chaos.lab.worker_runs import UNFINISHED, WorkerRun, worker_runs
-from quorate.cluster.state_machine.events import Event
 
 
 def event(second: int, kind: str, task_id: str, worker_id: str | None = None) -> Event:

@@ -14,6 +14,7 @@ from itertools import combinations
 from typing import Any
 
 from quorate.base.errors import NotCommitted
+from quorate.base.values.new_task import NewTask
 from quorate.chaos.simulation.clients.clients import tag_of
 from quorate.chaos.simulation.faults.fault import Argument, Fault
 from quorate.chaos.simulation.hosts.clock import World
@@ -24,7 +25,6 @@ from quorate.cluster import codec
 from quorate.cluster.raft.engine import Engine
 from quorate.cluster.raft.membership import Configuration
 from quorate.cluster.replica import Replica
-from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Submit
 from quorate.cluster.transport.connection import PeerConnection

@@ -4,9 +4,9 @@ from collections.abc import Iterator
 
 import pytest
 
+from quorate.base.values.new_task import NewTask, TaskSpec
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.replication.upkeep import SILENCE_SECONDS
-from quorate.cluster.state_machine.new_task import NewTask, TaskSpec
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.schedules.commands import PutSchedule
 from quorate.cluster.state_machine.schedules.records import Definition, Schedules, Timing
 from quorate.cluster.state_machine.scheduling.commands import Register

@@ -4,8 +4,8 @@ from contextlib import closing
 
 import pytest
 
+from quorate.base.values.new_task import NewTask
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Submit
 from tests.chaos.simulation.stage import Stage

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from quorate.base.values.new_task import NewTask
 from quorate.chaos.simulation.history import Attempt, Outcome, RequestKind
 from quorate.chaos.simulation.invariants.history import judge_history, replay
 from quorate.chaos.simulation.invariants.raft import Applied
 from quorate.chaos.simulation.workloads.archive.invariants import SEARCH
 from quorate.cluster import codec
-from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.searches.queries import ListTasks
 from quorate.cluster.state_machine.tasks.commands import Submit
 from quorate.cluster.state_machine.tasks.queries import GetCounts

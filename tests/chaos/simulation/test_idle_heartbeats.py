@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.cluster.state_machine.new_task import NewTask
+from quorate.base.values.new_task import NewTask
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer, Register
 from quorate.cluster.state_machine.scheduling.queries import GetWorker
 from quorate.cluster.state_machine.tasks.commands import Submit

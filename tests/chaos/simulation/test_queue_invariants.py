@@ -6,17 +6,17 @@ from typing import Any
 
 import pytest
 
+from quorate.base.values.events import Event
+from quorate.base.values.new_task import Idempotency, NewTask, Policy
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.chaos.simulation.invariants.queues import Promises
 from quorate.cluster.state_machine.commands import RaiseVersion
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Policy
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.tasks import TaskRun
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
     Heartbeat,

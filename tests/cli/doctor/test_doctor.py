@@ -9,7 +9,7 @@ import pytest
 import trustme
 
 from quorate.base.errors import QuorateError
-from quorate.cluster.state_machine.new_task import NewTask, Policy
+from quorate.base.values.new_task import NewTask, Policy
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Submit
 from quorate.cluster.transport.auth import TlsFiles

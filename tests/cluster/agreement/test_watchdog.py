@@ -15,6 +15,7 @@ from quorate.base.errors import (
     OutcomeUnknown,
     StorageError,
 )
+from quorate.base.values.new_task import NewTask
 from quorate.chaos.simulation.bugs.patching import replace_entry
 from quorate.cluster.agreement import watchdog
 from quorate.cluster.replication.status import Role
@@ -23,7 +24,6 @@ from quorate.cluster.snapshots import file
 from quorate.cluster.snapshots.offline import Until, read_directory
 from quorate.cluster.snapshots.restore import read_backup
 from quorate.cluster.state_machine.handlers import COMMANDS
-from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Submit, Submitted
 from quorate.cluster.state_machine.tasks.queries import GetCounts

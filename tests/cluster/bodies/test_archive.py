@@ -5,6 +5,7 @@ import io
 import pytest
 
 from quorate.base.errors import BodyUnavailable
+from quorate.base.values.new_task import Idempotency, NewTask
 from quorate.cli.commands.resubmit import _tasks_of
 from quorate.cluster import codec
 from quorate.cluster.replication import archive_lookups
@@ -13,7 +14,6 @@ from quorate.cluster.snapshots.offline import read_directory
 from quorate.cluster.snapshots.restore import read_backup, restore
 from quorate.cluster.state_machine.archive.records import Archive, ArchiveSettings
 from quorate.cluster.state_machine.commands import Refusal, Signed
-from quorate.cluster.state_machine.new_task import Idempotency, NewTask
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter

@@ -1,9 +1,9 @@
 """The index of manifests says which bodies archived tasks need, with few reads."""
 
+from quorate.base.values.payloads import Stored, digest_of
 from quorate.cluster.bodies.manifests import ManifestIndex
 from quorate.cluster.bodies.pack import References
 from quorate.cluster.state_machine.packing import Manifest, ranges_of
-from quorate.cluster.state_machine.payloads import Stored, digest_of
 
 BODIES = [Stored(number, 1, digest_of(b"x")) for number in range(0, 8_000, 10)]  # Two ranges.
 CONTENT = References.of(BODIES).raw

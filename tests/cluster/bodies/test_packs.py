@@ -4,11 +4,11 @@ import tracemalloc
 
 import pytest
 
+from quorate.base.values.payloads import Stored, digest_of
 from quorate.cluster.bodies.pack import References
 from quorate.cluster.bodies.packs import PackReader, Packs
 from quorate.cluster.body_frames import pack_reference
 from quorate.cluster.raft.storage import Directory
-from quorate.cluster.state_machine.payloads import Stored, digest_of
 
 
 @pytest.fixture

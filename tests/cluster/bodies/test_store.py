@@ -7,11 +7,11 @@ import random
 import pytest
 
 from quorate.base.errors import BackupIncomplete, BodyUnavailable
+from quorate.base.values.new_task import NewTask, Policy
 from quorate.cluster import crash_points
 from quorate.cluster.snapshots.copies import save
 from quorate.cluster.snapshots.offline import read_directory
 from quorate.cluster.snapshots.restore import read_backup, restore
-from quorate.cluster.state_machine.new_task import NewTask, Policy
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Cancel, Submit
 from tests.cluster.conftest import a_task

@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.raft.disk_records import load, save
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.raft.identity import claim
@@ -21,7 +22,6 @@ from quorate.cluster.raft.interfaces import Start, Timing
 from quorate.cluster.raft.log import Log
 from quorate.cluster.raft.membership import unformed
 from quorate.cluster.raft.storage import Directory
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.transport.auth import Security
 from quorate.cluster.transport.wire import WIRE_VERSION, Channel, Handshake
 from tests.cluster.raft.stands import MakeStand, Stand

@@ -7,14 +7,14 @@ from __future__ import annotations
 
 from hypothesis import strategies as st
 
-from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import (
+from quorate.base.values.new_task import (
     Backoff,
     Idempotency,
     NewTask,
     Policy,
     TypeOptions,
 )
+from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.error_filters import FormerErrorFilter

@@ -7,9 +7,9 @@ the caller says when the memory quota is exceeded, and the model checks what fol
 
 from __future__ import annotations
 
+from quorate.base.values.new_task import LEFT_OUT_BITS
 from quorate.cluster.state_machine.commands import Noted, Refusal, Ticked
 from quorate.cluster.state_machine.model import HeldLease
-from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS
 from quorate.cluster.state_machine.operations.commands import Started
 from quorate.cluster.state_machine.scheduling.commands import (
     Draining,

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from quorate.cluster.state_machine.new_task import Debounce, Extras, NewTask
+from quorate.base.values.new_task import Debounce, Extras, NewTask
 
 HOUR_MS = 3_600_000
 ENDED = ("completed", "failed", "cancelled")

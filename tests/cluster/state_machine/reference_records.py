@@ -7,9 +7,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from quorate.cluster.state_machine.commands import Refusal
-from quorate.cluster.state_machine.model import Lease
-from quorate.cluster.state_machine.new_task import (
+from quorate.base.values.new_task import (
     LEFT_OUT_BITS,
     Extras,
     NewTask,
@@ -17,6 +15,8 @@ from quorate.cluster.state_machine.new_task import (
     TaskSpec,
     TypeOptions,
 )
+from quorate.cluster.state_machine.commands import Refusal
+from quorate.cluster.state_machine.model import Lease
 
 WAITING = ("scheduled", "pending", "retrying")
 ENDED = ("completed", "failed", "cancelled", "expired")

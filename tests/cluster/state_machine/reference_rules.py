@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine.new_task import NO_EXTRAS
+from quorate.base.values.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.records.error_patterns import pattern_of
 from tests.cluster.state_machine import reference_scheduler as rule
 from tests.cluster.state_machine.reference_records import ENDED, WAITING, load_of

@@ -7,16 +7,8 @@ from copy import deepcopy
 import msgpack
 import pytest
 
-from quorate.cluster import codec
-from quorate.cluster.bodies.live_list import LiveList
-from quorate.cluster.state_machine.bodies import Bodies, BodiesMissing
-from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
-from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.model import HeldLease
-from quorate.cluster.state_machine.new_task import Notify
-from quorate.cluster.state_machine.output.commands import Emit, KeepLogs
-from quorate.cluster.state_machine.output.queries import GetLogs, GetOutput
-from quorate.cluster.state_machine.payloads import (
+from quorate.base.values.new_task import Notify
+from quorate.base.values.payloads import (
     INLINE_BYTES_MAX,
     JSON,
     MSGPACK,
@@ -25,8 +17,16 @@ from quorate.cluster.state_machine.payloads import (
     digest_of,
     is_same,
 )
+from quorate.base.values.rule_versions import NEWEST_VERSION
+from quorate.cluster import codec
+from quorate.cluster.bodies.live_list import LiveList
+from quorate.cluster.state_machine.bodies import Bodies, BodiesMissing
+from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
+from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.model import HeldLease
+from quorate.cluster.state_machine.output.commands import Emit, KeepLogs
+from quorate.cluster.state_machine.output.queries import GetLogs, GetOutput
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import Offer
 from quorate.cluster.state_machine.scheduling.queries import HeldLeases, WorkerLeases
 from quorate.cluster.state_machine.searches.causes import ListCauses

@@ -1,8 +1,8 @@
 """If clocks are set back, a task still runs on its date, and a delay keeps its length."""
 
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.calendar import SET_BACKS_MAX, SetBack, was_early
 from quorate.cluster.state_machine.commands import RaiseVersion, SetCalendar, Tick
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from tests.cluster.state_machine.conftest import Driver
 from tests.cluster.state_machine.copying import copy_of
 

@@ -2,12 +2,12 @@
 
 import pytest
 
+from quorate.base.values.new_task import Idempotency, NewTask, TypeOptions
 from quorate.cluster.state_machine.archive.commands import WithRows
 from quorate.cluster.state_machine.archiving.removals import BlockChange, RemoveArchived
 from quorate.cluster.state_machine.archiving.repairs import RebuildPage
 from quorate.cluster.state_machine.commands import Signed
 from quorate.cluster.state_machine.handlers import COMMANDS
-from quorate.cluster.state_machine.new_task import Idempotency, NewTask, TypeOptions
 from quorate.cluster.state_machine.operations.archived_tasks import ActOnFound
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind

@@ -1,8 +1,8 @@
 """A task's events say when they happened and who caused them."""
 
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.commands import RaiseVersion, SetCalendar, Signed
 from quorate.cluster.state_machine.event_dates import LEADS_MAX
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.tasks.commands import Cancel, Retry
 from quorate.cluster.state_machine.tasks.queries import GetTimeline
 from tests.cluster.state_machine.conftest import Driver

@@ -4,6 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from quorate.base.values.events import EVENT_ERROR_MAX, Event, Position
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.event_history import START, Ring
 from quorate.cluster.state_machine.event_queries import (
@@ -14,7 +15,6 @@ from quorate.cluster.state_machine.event_queries import (
     GetEventSpan,
     as_kept,
 )
-from quorate.cluster.state_machine.events import EVENT_ERROR_MAX, Event, Position
 
 
 @pytest.fixture

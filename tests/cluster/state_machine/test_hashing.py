@@ -5,18 +5,18 @@
 
 import pytest
 
+from quorate.base.values.events import Event
+from quorate.base.values.new_task import Idempotency, TaskSpec
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.commands import Refusal, Refused
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.flow_control import changes as flow_changes
 from quorate.cluster.state_machine.flow_control.commands import SetLimit, SetQueue
 from quorate.cluster.state_machine.hashing import hashed_values
 from quorate.cluster.state_machine.idempotency import idempotency_keys
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import Idempotency, TaskSpec
 from quorate.cluster.state_machine.operations import bulk_operations
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.schedules import changes as schedule_changes
 from quorate.cluster.state_machine.schedules.commands import PutSchedule
 from quorate.cluster.state_machine.schedules.records import Definition, Timing

@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.cluster.state_machine.new_task import (
+from quorate.base.values.new_task import (
     Extras,
     TaskSpec,
     TypeOptions,

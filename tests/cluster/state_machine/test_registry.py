@@ -7,12 +7,12 @@ from typing import ClassVar
 
 import pytest
 
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.commands import Command, Noted, Tick
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.event_queries import GetEventSpan
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.registry import UPKEEP, Registry, Traffic
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scope import Hides, all_queues
 
 COMPLETE = {"code": 1, "since": 1, "traffic": UPKEEP, "scope": all_queues, "describe": all_fields}

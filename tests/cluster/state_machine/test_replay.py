@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import rule
 
 from quorate.base import compiled
-from quorate.cluster.constants import EVENT_KINDS
+from quorate.base.values.constants import EVENT_KINDS
 from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.machine import StateMachine

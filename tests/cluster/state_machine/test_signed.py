@@ -1,8 +1,8 @@
 """An event that was caused by a manual action records who took that action."""
 
+from quorate.base.values.events import Event, values_of_event
 from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.commands import NoteChange, Refusal, Signed
-from quorate.cluster.state_machine.events import Event, values_of_event
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.cluster.state_machine.scheduling.commands import PauseQueue, ResumeQueue
 from quorate.cluster.state_machine.tasks.commands import Cancel, Retry

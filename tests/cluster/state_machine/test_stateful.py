@@ -15,6 +15,8 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
+from quorate.base.values.new_task import NO_EXTRAS, Backoff, NewTask, Policy, TypeOptions
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.commands import (
     RaiseVersion,
     Refusal,
@@ -28,12 +30,10 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance, EndMaintenance
 from quorate.cluster.state_machine.maintenance.refused_types import AcceptType, RefuseType
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import NO_EXTRAS, Backoff, NewTask, Policy, TypeOptions
 from quorate.cluster.state_machine.operations.commands import CancelOperation
 from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.output.commands import Appended, Emit, KeepLogs
 from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import (
     BeginTerm,
     Drain,

@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from quorate.base.values.constants import EVENT_KINDS
 from quorate.cluster import codec
-from quorate.cluster.constants import EVENT_KINDS
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.event_history import EMPTY, ENTRIES_MAX
 from quorate.cluster.state_machine.machine import StateMachine

@@ -6,9 +6,22 @@ import random
 from collections.abc import Iterator
 from typing import Any
 
+from quorate.base.values import payloads
+from quorate.base.values.new_task import (
+    LEFT_OUT_BITS,
+    Backoff,
+    Idempotency,
+    NewTask,
+    Notify,
+    Policy,
+    TaskSpec,
+    TypeOptions,
+    Unique,
+    UniqueAmong,
+)
+from quorate.base.values.rule_versions import DATES_FROM
 from quorate.chaos.simulation.workloads.sizes import clients as maximizer
 from quorate.cluster import codec
-from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.archive.commands import WithRows
 from quorate.cluster.state_machine.archive.records import ArchiveSettings
 from quorate.cluster.state_machine.archiving.awaited import EndAwaited
@@ -48,18 +61,6 @@ from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.maintenance.refused_types import AcceptType, RefuseType
 from quorate.cluster.state_machine.memory import disk_quota
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import (
-    LEFT_OUT_BITS,
-    Backoff,
-    Idempotency,
-    NewTask,
-    Notify,
-    Policy,
-    TaskSpec,
-    TypeOptions,
-    Unique,
-    UniqueAmong,
-)
 from quorate.cluster.state_machine.operations.archived_tasks import ActOnFound, PlanAction
 from quorate.cluster.state_machine.operations.commands import (
     ActOnTasks,
@@ -76,7 +77,6 @@ from quorate.cluster.state_machine.owners.disowning import Disown, Kind
 from quorate.cluster.state_machine.owners.in_force import Declare, ReportUnapplied
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.rule_versions import DATES_FROM
 from quorate.cluster.state_machine.schedules.commands import (
     DeleteSchedule,
     PauseSchedule,

@@ -2,8 +2,8 @@
 
 from dataclasses import replace
 
+from quorate.base.values.new_task import Backoff
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, ResumeLimit, SetLimit
-from quorate.cluster.state_machine.new_task import Backoff
 from quorate.cluster.state_machine.records.settings import LimitSettings, Rate
 from quorate.cluster.state_machine.tasks.commands import Fail
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewAttempt, NewStep, Suspend

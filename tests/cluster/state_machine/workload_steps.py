@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from quorate.cluster.state_machine import payloads
+from quorate.base.values import payloads
+from quorate.base.values.new_task import NO_EXTRAS, Notify, Unique, UniqueAmong
 from quorate.cluster.state_machine.messages.sending import Send
-from quorate.cluster.state_machine.new_task import NO_EXTRAS, Notify, Unique, UniqueAmong
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter

@@ -7,7 +7,7 @@ import socket
 import time
 from contextlib import ExitStack, suppress
 
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.transport.auth import Security
 from quorate.cluster.transport.mesh import Mesh
 from quorate.cluster.transport.wire import WIRE_VERSION, Handshake

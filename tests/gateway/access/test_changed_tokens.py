@@ -8,10 +8,10 @@ import os
 import aiohttp
 import pytest
 
+from quorate.base.values.new_task import NewTask
 from quorate.client.connection import Connection, ReplyLost
 from quorate.client.credentials import Credentials
 from quorate.cluster.state_machine.event_queries import GetEventSpan
-from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.scheduling.commands import Register
 from quorate.cluster.state_machine.scheduling.queries import GetWorker
 from quorate.cluster.state_machine.searches.queries import GetTask

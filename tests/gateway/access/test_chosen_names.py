@@ -3,10 +3,10 @@
 import pytest
 import pytest_asyncio
 
+from quorate.base.values.new_task import TypeOptions
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.client.client import Client
 from quorate.cluster.state_machine.commands import RaiseVersion
-from quorate.cluster.state_machine.new_task import TypeOptions
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.protocol.wire.ids import new_alias, new_id
 from tests.gateway.access.conftest import bearer

@@ -12,10 +12,10 @@ import pytest
 import pytest_asyncio
 
 from quorate.base.errors import ConfigurationError
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.client.connection import Connection
 from quorate.client.credentials import Credentials
 from quorate.cluster.state_machine.commands import RaiseVersion
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.gateway.access import tokens
 from quorate.gateway.pages.catalogue import STREAMS
 from quorate.gateway.resources.catalogue import CALLS

@@ -9,13 +9,13 @@ from contextlib import AsyncExitStack
 import pytest
 import pytest_asyncio
 
+from quorate.base.values.new_task import TypeOptions
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.client.connection import Connection
 from quorate.client.credentials import Credentials
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.state_machine.commands import RaiseVersion
-from quorate.cluster.state_machine.new_task import TypeOptions
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.app import create_app, open_app

@@ -6,10 +6,10 @@ import msgspec
 import pytest
 
 from quorate import Client
+from quorate.base.values.new_task import Extras, NewTask, TaskSpec
 from quorate.client.errors import Forbidden, RequestRefused
 from quorate.cluster import codec
 from quorate.cluster.state_machine.commands import Tick
-from quorate.cluster.state_machine.new_task import Extras, NewTask, TaskSpec
 from quorate.cluster.state_machine.resubmitting.commands import Resubmit, SavedRun, SavedStep
 from quorate.cluster.state_machine.resubmitting.keys import SavedKey
 from quorate.protocol.wire.ids import new_id

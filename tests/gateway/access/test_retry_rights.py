@@ -5,9 +5,9 @@ import json
 import pytest
 import pytest_asyncio
 
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.resubmitting import exporting
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.gateway.resources import resume_previews
 from quorate.protocol.wire.ids import new_id
 from tests.gateway.access.test_grants import TASK, World

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from quorate.base.values.new_task import NewTask
 from quorate.cluster.state_machine.commands import Signed
-from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat
 from quorate.cluster.state_machine.tasks.commands import Cancel, Submit
 from quorate.gateway.access.callers import Caller

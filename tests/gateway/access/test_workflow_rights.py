@@ -6,8 +6,8 @@ import aiohttp
 import pytest
 import pytest_asyncio
 
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.commands import RaiseVersion
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.protocol.wire.ids import new_id
 from tests.gateway.access.conftest import bearer
 from tests.gateway.calls import call

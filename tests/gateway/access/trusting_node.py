@@ -7,10 +7,10 @@ import aiohttp
 import pytest
 import pytest_asyncio
 
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.client.connection import Connection
 from quorate.client.credentials import Credentials
 from quorate.cluster.state_machine.commands import RaiseVersion
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.gateway.access import providers
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.shared_settings import DEFAULT_SHARED

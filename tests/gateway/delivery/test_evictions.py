@@ -1,6 +1,6 @@
 """Tasks that are removed early are counted, and logged at most once a minute."""
 
-from quorate.cluster.state_machine.events import Event
+from quorate.base.values.events import Event
 from quorate.gateway.delivery.notifier import Notifier
 from quorate.gateway.schema.outcomes import unknown
 

@@ -10,10 +10,10 @@ import aiohttp
 import pytest
 
 from quorate.base.errors import NoQuorum, OutcomeUnknown
+from quorate.base.values.new_task import NewTask, TypeOptions
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.client.connection import Connection
 from quorate.cluster.state_machine.commands import RaiseVersion
-from quorate.cluster.state_machine.new_task import NewTask, TypeOptions
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import Offer, Register, SetTypeOptions
 from quorate.cluster.state_machine.scheduling.queries import GetWorker
 from quorate.cluster.state_machine.searches.queries import GetTask

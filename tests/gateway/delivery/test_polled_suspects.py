@@ -1,9 +1,9 @@
 """A worker that never waits in its lease requests also gets the tasks that lost their workers."""
 
+from quorate.base.values.new_task import NewTask
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.state_machine.commands import Tick
-from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.scheduling.commands import Register
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Submit

@@ -15,12 +15,12 @@ import pytest
 from aiohttp import web
 
 from quorate.base.errors import NoQuorum
+from quorate.base.values.new_task import NewTask
 from quorate.client.errors import EventsGone, InvalidRequest, RequestRefused
 from quorate.client.events import Block, Blocks, EventSource
 from quorate.cluster.replica import Replica
 from quorate.cluster.replication.event_stream import Watch
 from quorate.cluster.state_machine import event_history
-from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.tasks.commands import Submit
 from quorate.gateway.app import create_app, open_app
 from quorate.gateway.pages import events

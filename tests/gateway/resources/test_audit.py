@@ -3,9 +3,9 @@
 import aiohttp
 import pytest
 
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.audit.part import ReadTrail
 from quorate.cluster.state_machine.commands import RaiseVersion
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from tests.cluster.conftest import cluster  # noqa: F401 - A fixture.
 from tests.gateway.conftest import serve_replica
 from tests.waiting import wait_until

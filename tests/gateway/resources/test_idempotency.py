@@ -8,8 +8,8 @@ import aiohttp
 import msgpack
 import pytest
 
+from quorate.base.values.new_task import Backoff, Idempotency
 from quorate.cluster.replica import Replica
-from quorate.cluster.state_machine.new_task import Backoff, Idempotency
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.submitting import submissions

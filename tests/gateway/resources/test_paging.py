@@ -8,9 +8,9 @@ from dataclasses import replace
 
 import pytest
 
+from quorate.base.values.new_task import NewTask
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import Consistency
-from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.searches.queries import ListTasks
 from quorate.cluster.state_machine.tasks.commands import Submit

@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from quorate.cluster.constants import PAYLOAD_BYTES_MAX
+from quorate.base.values.constants import PAYLOAD_BYTES_MAX
+from quorate.base.values.new_task import Backoff, Extras, Policy, TypeOptions, UniqueAmong
 from quorate.cluster.results import Consistency
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import Backoff, Extras, Policy, TypeOptions, UniqueAmong
 from quorate.gateway.resources import searches, worker_requests, workers
 from quorate.gateway.resources.catalogue import CALLS
 from quorate.gateway.schema import problems, queries

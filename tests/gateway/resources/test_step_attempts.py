@@ -4,7 +4,7 @@ import jsonschema_rs
 import pytest
 import pytest_asyncio
 
-from quorate.cluster.state_machine import payloads
+from quorate.base.values import payloads
 from quorate.protocol.wire.ids import new_id
 from tests.gateway.calls import call
 from tests.gateway.runs import Run

@@ -18,7 +18,7 @@ from quorate import (
     WriteConflict,
     Written,
 )
-from quorate.cluster.constants import KEY_CHARACTERS_MAX
+from quorate.base.values.constants import KEY_CHARACTERS_MAX
 from quorate.conversion.results import of_function
 from tests.gateway.calls import call
 from tests.gateway.conftest import serve_replica

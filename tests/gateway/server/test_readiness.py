@@ -12,9 +12,9 @@ import aiohttp
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
+from quorate.base.values.new_task import TypeOptions
 from quorate.cluster.raft import disk_speed
 from quorate.cluster.replica import Replica
-from quorate.cluster.state_machine.new_task import TypeOptions
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.gateway.server import readiness

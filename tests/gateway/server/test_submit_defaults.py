@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from quorate.base.errors import ConfigurationError
-from quorate.cluster.state_machine.new_task import Backoff
+from quorate.base.values.new_task import Backoff
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 
 

@@ -6,9 +6,9 @@ from datetime import datetime
 import pytest
 
 from quorate import Client
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.snapshots.restore import read_backup, restore
 from quorate.cluster.state_machine.commands import RaiseVersion, Tick
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from tests.cluster.conftest import cluster  # noqa: F401 - A fixture.
 from tests.cluster.snapshots.test_restore import back_up
 from tests.cluster.test_clock import DAY_MS, HOUR_MS, MINUTE_MS, WrongHost

@@ -2,8 +2,8 @@
 
 import pytest
 
+from quorate.base.values.rule_versions import FIRST_VERSION, NEWEST_VERSION
 from quorate.cluster.state_machine.commands import RaiseVersion
-from quorate.cluster.state_machine.rule_versions import FIRST_VERSION, NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Leave, PauseQueue
 from quorate.cluster.state_machine.statistics.queries import GetStatistics
 from quorate.cluster.state_machine.statistics.records import RANGES_MS

@@ -8,12 +8,13 @@ import pytest
 
 import quorate
 from quorate import types
+from quorate.base.values import step_values
+from quorate.base.values.new_task import Notify
 from quorate.client.events import EventSource
 from quorate.client.topics import Message, Subscription
 from quorate.cluster.agreement import trouble
 from quorate.cluster.replication import status
-from quorate.cluster.state_machine import model, step_values
-from quorate.cluster.state_machine.new_task import Notify
+from quorate.cluster.state_machine import model
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.schedules.records import CatchUp, Overlap
 from quorate.gateway.access.roles import Role

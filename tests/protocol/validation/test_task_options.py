@@ -4,8 +4,8 @@ from typing import get_args
 
 import pytest
 
+from quorate.base.values.new_task import LEFT_OUT_BITS, Extras, TaskSpec
 from quorate.client.submissions import Backoff
-from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS, Extras, TaskSpec
 from quorate.gateway.resources import resubmissions
 from quorate.gateway.responses.options import given_options, returned_options
 from quorate.gateway.schema.problems import Problem

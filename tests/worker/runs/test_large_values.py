@@ -3,8 +3,8 @@
 import pytest
 
 from quorate import BlockingClient, Context, task
+from quorate.base.values.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
 from quorate.client.client import Client
-from quorate.cluster.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
 from tests.worker.large_handlers import album, longer
 from tests.worker.steps.trail import started
 from tests.worker.working import working

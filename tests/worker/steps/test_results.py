@@ -27,7 +27,7 @@ import pytest
 import requests
 
 from quorate import Context, Encrypted, GiveUp, task
-from quorate.cluster.constants import LARGE_BYTES_MAX
+from quorate.base.values.constants import LARGE_BYTES_MAX
 from quorate.conversion.results import ANYTHING
 from quorate.conversion.scrubbing import RunSecrets
 from quorate.conversion.step_results import Lost

@@ -7,6 +7,7 @@ from itertools import count, islice
 from typing import Any
 from uuid import UUID
 
+from quorate.base.values.new_task import NO_EXTRAS, NewTask
 from quorate.chaos.simulation.clients.clients import QUEUES, TYPES, Submitter
 from quorate.cluster import codec
 from quorate.cluster.state_machine.archive.commands import ReadRows, WithRows
@@ -14,7 +15,6 @@ from quorate.cluster.state_machine.archive.records import Found
 from quorate.cluster.state_machine.archiving.removals import RemoveArchived
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter

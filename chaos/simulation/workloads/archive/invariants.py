@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
+from quorate.base.values.events import Event
+from quorate.base.values.new_task import NO_EXTRAS, TaskSpec
 from quorate.chaos.simulation.history import Attempt
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.commands import Command, Refusal, Refused
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import FINAL, TaskStatus
-from quorate.cluster.state_machine.new_task import NO_EXTRAS, TaskSpec
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.searches.queries import (

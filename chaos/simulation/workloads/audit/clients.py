@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
+from quorate.base.values.new_task import NewTask, TypeOptions, Unique, UniqueAmong
 from quorate.chaos.simulation.clients.clients import Client
 from quorate.cluster.state_machine.audit.part import ReadTrail
 from quorate.cluster.state_machine.audit.recording import Announce, Audited, SetAuditRetention
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetLimit
 from quorate.cluster.state_machine.messages.sending import Send
-from quorate.cluster.state_machine.new_task import NewTask, TypeOptions, Unique, UniqueAmong
 from quorate.cluster.state_machine.records.settings import LimitSettings
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 

@@ -10,12 +10,12 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Any
 
+from quorate.base.values.events import Event
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine import event_dates
 from quorate.cluster.state_machine.audit.recording import Audited, SetAuditRetention
 from quorate.cluster.state_machine.audit.trail import ACTION_BYTES_MAX, RETENTION_MS, Record, Trail
 from quorate.cluster.state_machine.commands import Command, Refused
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetLimit
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.messages.sending import Send, Sent

@@ -7,10 +7,10 @@ from dataclasses import replace
 from functools import partial
 from itertools import groupby
 
+from quorate.base.values.new_task import NewTask
 from quorate.chaos.simulation.clients.clients import TENANTS, TYPES, Submitter
 from quorate.chaos.simulation.clients.worker import Worker
 from quorate.cluster.state_machine.model import Lease
-from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.scheduling.commands import Offer
 from quorate.cluster.state_machine.tasks.commands import Fail
 

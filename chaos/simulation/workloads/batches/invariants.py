@@ -9,11 +9,11 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from math import ceil, inf
 
+from quorate.base.values.events import Event
+from quorate.base.values.new_task import Batching
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import PENDING
-from quorate.cluster.state_machine.new_task import Batching
 from quorate.cluster.state_machine.records.tasks import Task, batch_of
 from quorate.cluster.state_machine.scheduling.commands import Offer
 from quorate.cluster.state_machine.tasks.commands import Fail

@@ -5,6 +5,8 @@ from __future__ import annotations
 from contextlib import ExitStack
 from typing import Any
 
+from quorate.base.values import payloads
+from quorate.base.values.payloads import Stored
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace, wrap
 from quorate.cluster import codec
 from quorate.cluster.bodies import collector, pack
@@ -14,9 +16,7 @@ from quorate.cluster.bodies.store import BodyStore
 from quorate.cluster.snapshots.copies import SnapshotCopy
 from quorate.cluster.snapshots.eraser import Eraser
 from quorate.cluster.snapshots.receiver import SnapshotReceiver
-from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.bodies import Reader
-from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.state import State
 
 _PROFILE = "bodies"

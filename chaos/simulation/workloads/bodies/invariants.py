@@ -15,6 +15,7 @@ from typing import NamedTuple
 import msgpack
 
 from quorate.base.errors import StorageDamaged, StorageError
+from quorate.base.values.payloads import Stored
 from quorate.chaos.simulation.history import Attempt
 from quorate.chaos.simulation.hosts.disk import PACK, Disk, File
 from quorate.chaos.simulation.hosts.node import SimulatedNode
@@ -31,7 +32,6 @@ from quorate.cluster.state_machine.archive.records import KEYS, Archive
 from quorate.cluster.state_machine.bodies import Bodies
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import Lease
-from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.searches.queries import TaskView
 from quorate.cluster.state_machine.tasks.commands import Complete, Report, Submit

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
+from quorate.base.values.events import Event
+from quorate.base.values.rule_versions import LAST_ATTEMPTS_FROM
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.workers import Worker, ability_tags
-from quorate.cluster.state_machine.rule_versions import LAST_ATTEMPTS_FROM
 
 OTHER_WORKER = "a last attempt goes to another worker"
 

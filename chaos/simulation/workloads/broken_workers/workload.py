@@ -8,6 +8,8 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 from itertools import count
 
+from quorate.base.values.events import Event
+from quorate.base.values.new_task import Backoff, NewTask, Policy
 from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.faults import generators
 from quorate.chaos.simulation.history import Outcome
@@ -15,10 +17,8 @@ from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.chaos.simulation.workloads.broken_workers.last_attempts import LastAttempts
 from quorate.chaos.simulation.workloads.workload import NO_COMMON_CLIENTS, Workload, WorkloadProfile
 from quorate.cluster.state_machine.commands import Refused
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import HeldLease
-from quorate.cluster.state_machine.new_task import Backoff, NewTask, Policy
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Leave, Offer, Register
 from quorate.cluster.state_machine.scheduling.queries import HeldLeases
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Submit

@@ -6,10 +6,10 @@ import asyncio
 from functools import partial
 from itertools import count
 
+from quorate.base.values.new_task import NewTask
 from quorate.chaos.simulation.clients.clients import Client
 from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.flow_control.commands import SetQueue
-from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.records.settings import QueueSettings
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer, Register
 from quorate.cluster.state_machine.scheduling.queries import WorkerLeases

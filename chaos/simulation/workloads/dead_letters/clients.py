@@ -6,10 +6,10 @@ import asyncio
 from functools import partial
 from itertools import count
 
+from quorate.base.values.new_task import NewTask, Policy
 from quorate.chaos.simulation.clients.clients import Client
 from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.model import FAILED, Lease
-from quorate.cluster.state_machine.new_task import NewTask, Policy
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from itertools import count
 
+from quorate.base.values.new_task import Debounce, Extras, NewTask, Policy
 from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.workloads.debounce.invariants import FAR_FUTURE_US
-from quorate.cluster.state_machine.new_task import Debounce, Extras, NewTask, Policy
 from quorate.cluster.state_machine.tasks.commands import Cancel, Retry, Submit, Submitted
 
 WAIT_MS, WAIT_MS_MAX = 150, 400

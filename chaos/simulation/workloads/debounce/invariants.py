@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
+from quorate.base.values import payloads
+from quorate.base.values.events import Event
+from quorate.base.values.new_task import Debounce, NewTask
 from quorate.chaos.checkers.events import ENDS_LEASE
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
-from quorate.cluster.state_machine import payloads
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import FINAL
-from quorate.cluster.state_machine.new_task import Debounce, NewTask
 from quorate.cluster.state_machine.tasks.commands import Submit, Submitted
 
 NEWEST = "a debounced task has the newest data of its key"

@@ -12,15 +12,15 @@ from itertools import count
 from typing import Any, cast
 
 from quorate.base.errors import OutcomeUnknown
+from quorate.base.values.new_task import TaskSpec
+from quorate.base.values.rule_versions import DECLARATIONS_FROM
 from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.history import Attempt, Outcome
 from quorate.cli.declaring import Declarer
 from quorate.client.failover import Object
 from quorate.cluster.state_machine.commands import Command, Refused
-from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.owners.disowning import Disown, Kind
 from quorate.cluster.state_machine.owners.in_force import Declare
-from quorate.cluster.state_machine.rule_versions import DECLARATIONS_FROM
 from quorate.cluster.state_machine.schedules.commands import PutSchedule
 from quorate.cluster.state_machine.schedules.queries import ListSchedules, ScheduleView
 from quorate.cluster.state_machine.schedules.records import Definition, Overlap, Timing

@@ -6,10 +6,10 @@ import asyncio
 from functools import partial
 from itertools import count
 
+from quorate.base.values.new_task import Idempotency, NewTask, Policy
 from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.history import Outcome
 from quorate.cluster.state_machine.commands import Refused
-from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Policy
 from quorate.cluster.state_machine.scheduling.commands import Drain, Offer, Register
 from quorate.cluster.state_machine.tasks.commands import Submit, Submitted
 

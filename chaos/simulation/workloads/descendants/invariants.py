@@ -12,20 +12,20 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, cast
 
+from quorate.base.values.events import Event
+from quorate.base.values.new_task import NO_EXTRAS
+from quorate.base.values.step_values import CANCEL, WARNINGS_MAX
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.erasing.erasures import EraseTenant
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import COMPLETED, FINAL
-from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, Started
 from quorate.cluster.state_machine.operations.records import OperationKind, Operations
 from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.cluster.state_machine.records.steps import ABANDONED, WITHDRAWN
 from quorate.cluster.state_machine.records.tasks import Task, removal_ms, steps_of
-from quorate.cluster.state_machine.step_values import CANCEL, WARNINGS_MAX
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Removed, RemoveDead
 from quorate.cluster.state_machine.workflows.commands import AddSteps, Restart
 from quorate.cluster.state_machine.workflows.records import Deletions, KeptChildren, Workflows

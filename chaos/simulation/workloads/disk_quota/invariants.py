@@ -11,15 +11,17 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
+from quorate.base.values import payloads
+from quorate.base.values.events import Event
+from quorate.base.values.rule_versions import HEADROOM_FROM
+from quorate.base.values.step_values import FIFTH_REPLAY
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.codec import pack_command
-from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.archive.records import DEAD, KEPT, Archive
 from quorate.cluster.state_machine.archive.rows import task_class
 from quorate.cluster.state_machine.archiving.removals import RemoveArchived
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.disk.part import SetDiskQuota
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.memory import notification_space
@@ -29,9 +31,7 @@ from quorate.cluster.state_machine.output.commands import Emit, KeepLogs
 from quorate.cluster.state_machine.records import disk_use
 from quorate.cluster.state_machine.records.sizes import task_bytes
 from quorate.cluster.state_machine.records.tasks import Task, is_dead_letter
-from quorate.cluster.state_machine.rule_versions import HEADROOM_FROM
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import FIFTH_REPLAY
 from quorate.cluster.state_machine.store.records import Store
 from quorate.cluster.state_machine.tasks import uploads
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Report, Submit

@@ -8,6 +8,8 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 from itertools import count
 
+from quorate.base.values.events import Event
+from quorate.base.values.new_task import NewTask
 from quorate.chaos.checkers.events import ENDS_LEASE
 from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.faults import generators
@@ -15,9 +17,7 @@ from quorate.chaos.simulation.history import Attempt, Outcome
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.chaos.simulation.workloads.workload import NO_COMMON_CLIENTS, Workload, WorkloadProfile
 from quorate.cluster.state_machine.commands import Refused
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer, Register
 from quorate.cluster.state_machine.scheduling.queries import HeldLeases
 from quorate.cluster.state_machine.tasks.commands import Submit

@@ -5,13 +5,13 @@ from __future__ import annotations
 from contextlib import ExitStack
 from typing import Any
 
+from quorate.base.values.new_task import NewTask, with_origin_tenant
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace, skip_sections
 from quorate.chaos.simulation.workloads.erasure import invariants as rules
 from quorate.cluster.bodies.collector import Collector
 from quorate.cluster.raft.log import Log
 from quorate.cluster.state_machine.erasing import erasures, remnants
 from quorate.cluster.state_machine.event_history import Ring
-from quorate.cluster.state_machine.new_task import NewTask, with_origin_tenant
 from quorate.cluster.state_machine.operations import archived_tasks, filtered_actions
 from quorate.cluster.state_machine.operations.records import Operation
 from quorate.cluster.state_machine.records.tasks import Task

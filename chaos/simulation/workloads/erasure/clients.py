@@ -4,6 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
+from quorate.base.values.new_task import (
+    NewTask,
+    Policy,
+    Unique,
+    UniqueAmong,
+    with_origin_tenant,
+)
 from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.clients.padding import SEPARATOR
 from quorate.chaos.simulation.history import Outcome
@@ -11,13 +18,6 @@ from quorate.chaos.simulation.workloads.erasure.invariants import FILES, marker_
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.erasing.erasures import EraseTenant, GetErasure
 from quorate.cluster.state_machine.model import Lease
-from quorate.cluster.state_machine.new_task import (
-    NewTask,
-    Policy,
-    Unique,
-    UniqueAmong,
-    with_origin_tenant,
-)
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter

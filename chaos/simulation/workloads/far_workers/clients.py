@@ -12,12 +12,12 @@ from functools import partial
 from itertools import count
 
 from quorate.base.errors import QuorateError
+from quorate.base.values.new_task import NewTask
 from quorate.chaos.simulation.clients.caller import ConnectionBroken, NotServed
 from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.hosts.node import SimulatedNode
 from quorate.cluster.replica import Replica
 from quorate.cluster.replication.sequencer import HEARTBEATS_PER_LEASE
-from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Leave, Offer, Register
 from quorate.cluster.state_machine.scheduling.queries import HeldLeases
 from quorate.cluster.state_machine.tasks.commands import Submit

@@ -9,8 +9,9 @@ import asyncio
 from itertools import count
 from typing import Any
 
+from quorate.base.values.constants import DEFAULT_QUEUE
+from quorate.base.values.new_task import Idempotency, NewTask, Unique, UniqueAmong
 from quorate.chaos.simulation.clients.clients import LIMITS, QUEUES, TENANTS, TYPES, Client
-from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.cluster.state_machine.flow_control.commands import (
     DeleteLimit,
     ResumeLimit,
@@ -18,7 +19,6 @@ from quorate.cluster.state_machine.flow_control.commands import (
     SetQueue,
 )
 from quorate.cluster.state_machine.flow_control.queries import ListUnknownLimits
-from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Unique, UniqueAmong
 from quorate.cluster.state_machine.records.settings import (
     NO_SETTINGS,
     LimitSettings,

@@ -11,11 +11,12 @@ from collections.abc import Iterator, Sequence
 from itertools import takewhile
 from typing import Any, NamedTuple
 
+from quorate.base.values.events import Event
+from quorate.base.values.new_task import NO_EXTRAS, TaskSpec, Unique, UniqueAmong
 from quorate.chaos.checkers.events import KEEPS_STATUS, shows_steps
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.chaos.simulation.invariants.overruns import Overruns
 from quorate.cluster.state_machine.commands import Command
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.flow_control.commands import (
     DeleteLimit,
     SetLimit,
@@ -23,7 +24,6 @@ from quorate.cluster.state_machine.flow_control.commands import (
     SettingsChanged,
 )
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.new_task import NO_EXTRAS, TaskSpec, Unique, UniqueAmong
 from quorate.cluster.state_machine.records.settings import (
     NO_SETTINGS,
     LimitSettings,

@@ -6,16 +6,16 @@ import asyncio
 from functools import partial
 from itertools import count
 
+from quorate.base.values.new_task import NewTask
+from quorate.base.values.rule_versions import HEADROOM_FROM
+from quorate.base.values.step_values import NEWEST_REPLAY
 from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.faults import generators
 from quorate.chaos.simulation.workloads.workload import NO_COMMON_CLIENTS, Workload, WorkloadProfile
 from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.model import Lease
-from quorate.cluster.state_machine.new_task import NewTask
-from quorate.cluster.state_machine.rule_versions import HEADROOM_FROM
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer, Register
 from quorate.cluster.state_machine.scheduling.queries import WorkerLeases
-from quorate.cluster.state_machine.step_values import NEWEST_REPLAY
 from quorate.cluster.state_machine.tasks.commands import Complete, Submit
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep, Suspend

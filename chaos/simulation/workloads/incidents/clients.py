@@ -6,13 +6,13 @@ import json
 from functools import partial
 from itertools import count
 
+from quorate.base.values.new_task import Backoff, NewTask, Policy
+from quorate.base.values.payloads import JSON
 from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.clients.worker import ERROR_FIELD
 from quorate.cluster.state_machine.model import FAILED, RETRYING
-from quorate.cluster.state_machine.new_task import Backoff, NewTask, Policy
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.payloads import JSON
 from quorate.cluster.state_machine.records.error_filters import ErrorFilter
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.tasks.commands import RunNow, Submit

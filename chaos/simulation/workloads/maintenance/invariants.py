@@ -10,11 +10,11 @@ from collections.abc import Iterator, Sequence
 from itertools import dropwhile
 from typing import Any
 
+from quorate.base.values.events import Event
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.archiving.awaited import EndAwaited
 from quorate.cluster.state_machine.archiving.removals import RemoveArchived
 from quorate.cluster.state_machine.commands import Command, Refusal, Refused, Tick
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import Deadline, StateMachine
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance, EndMaintenance
 from quorate.cluster.state_machine.maintenance.refused_types import AcceptType, RefuseType

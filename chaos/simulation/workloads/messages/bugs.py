@@ -6,12 +6,12 @@ from contextlib import ExitStack
 from dataclasses import replace as changed
 from typing import Any
 
+from quorate.base.values.step_values import FIRST_REPLAY
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace, wrap, wrap_command
 from quorate.chaos.simulation.workloads.messages import invariants as rules
 from quorate.cluster.state_machine.messages import hand_over, sending
 from quorate.cluster.state_machine.records.steps import Steps
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import FIRST_REPLAY
 from quorate.cluster.state_machine.unique import duplicates
 
 PROFILE = "messages"

@@ -6,15 +6,15 @@ from dataclasses import replace
 from itertools import count
 from typing import Any
 
+from quorate.base.values.new_task import Idempotency, NewTask, Unique, UniqueAmong
+from quorate.base.values.step_values import SECOND_REPLAY, THIRD_REPLAY
 from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.clients.worker import Worker
 from quorate.chaos.simulation.hosts.node import SimulatedNode
 from quorate.chaos.simulation.workloads.messages.invariants import NAMES, QUEUE
 from quorate.cluster.state_machine.messages.sending import Send, Sent
 from quorate.cluster.state_machine.model import Lease
-from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Unique, UniqueAmong
 from quorate.cluster.state_machine.scheduling.commands import Register
-from quorate.cluster.state_machine.step_values import SECOND_REPLAY, THIRD_REPLAY
 from quorate.cluster.state_machine.tasks.commands import Cancel, Complete, Fail, Retry
 
 CHATS = (b"first", b"second")

@@ -11,14 +11,14 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from math import inf
 
+from quorate.base.values.events import Event
+from quorate.base.values.new_task import NO_EXTRAS
+from quorate.base.values.step_values import THIRD_REPLAY
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.messages.sending import Send, Sent
-from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.scheduling.commands import Register
 from quorate.cluster.state_machine.searches.queries import GetTask
-from quorate.cluster.state_machine.step_values import THIRD_REPLAY
 from quorate.cluster.state_machine.tasks.commands import (
     Accepted,
     Cancel,

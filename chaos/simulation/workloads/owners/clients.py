@@ -9,10 +9,10 @@ from __future__ import annotations
 from random import Random
 from typing import Any
 
+from quorate.base.values.new_task import TaskSpec
 from quorate.chaos.simulation.clients.clients import TYPES, Client
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetLimit, SetQueue
-from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.owners.disowning import Disown, Kind
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS, LimitSettings, QueueSettings
 from quorate.cluster.state_machine.schedules.commands import DeleteSchedule, PutSchedule

@@ -6,13 +6,13 @@ import asyncio
 from functools import partial
 from itertools import count
 
+from quorate.base.values.new_task import NewTask, Policy
 from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.faults import generators
 from quorate.chaos.simulation.history import Outcome
 from quorate.chaos.simulation.workloads.prefetching.invariants import TYPE, TimeoutPromises
 from quorate.chaos.simulation.workloads.workload import NO_COMMON_CLIENTS, Workload, WorkloadProfile
 from quorate.cluster.state_machine.model import HeldLease
-from quorate.cluster.state_machine.new_task import NewTask, Policy
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer, Register, Renewed
 from quorate.cluster.state_machine.scheduling.queries import HeldLeases
 from quorate.cluster.state_machine.tasks.commands import Complete, Submit

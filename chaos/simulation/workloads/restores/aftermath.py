@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from quorate.base.errors import ClusterReplaced, QuorateError
 from quorate.base.lineage import successor_id
+from quorate.base.values.new_task import NewTask
 from quorate.chaos.simulation.clients.caller import Caller, ConnectionBroken, NotServed
 from quorate.chaos.simulation.hosts.clock import World, seeded_rng
 from quorate.chaos.simulation.hosts.disk import Disk, SimulatedStorage
@@ -22,7 +23,6 @@ from quorate.client.known_cluster import KnownCluster, OtherCluster
 from quorate.cluster.replica import Replica
 from quorate.cluster.snapshots.offline import read_files
 from quorate.cluster.snapshots.restore import restore_to
-from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.tasks.commands import Submit
 
 if TYPE_CHECKING:

@@ -8,17 +8,17 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any
 
+from quorate.base.values.events import Event
+from quorate.base.values.rule_versions import NEWEST_VERSION
+from quorate.base.values.step_values import OPEN, StepKind, StepView
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Command, RaiseVersion, Refused, Tick
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.resubmitting import exporting
 from quorate.cluster.state_machine.resubmitting.commands import Resubmit
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
-from quorate.cluster.state_machine.step_values import OPEN, StepKind, StepView
 from quorate.cluster.state_machine.tasks.commands import Retry
 from quorate.cluster.state_machine.workflows.queries import GetSteps
 

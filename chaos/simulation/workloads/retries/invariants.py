@@ -9,15 +9,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from quorate.base.values.events import Event
+from quorate.base.values.new_task import TaskSpec
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.commands import Refused
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.flow_control import saver_search, usage
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, ResumeLimit, SetLimit
 from quorate.cluster.state_machine.flow_control.queries import GetLimit
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.records import Maintenance
-from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.tasks.backoff import backoff_ms
 from quorate.cluster.state_machine.tasks.commands import Accepted, Fail
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
+from quorate.base.values.new_task import Policy, TaskSpec
 from quorate.chaos.simulation.clients.clients import QUEUES, TYPES, Client
-from quorate.cluster.state_machine.new_task import Policy, TaskSpec
 from quorate.cluster.state_machine.schedules.commands import (
     DeleteSchedule,
     PauseSchedule,

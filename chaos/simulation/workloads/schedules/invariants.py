@@ -11,17 +11,17 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from quorate.base.values.events import Event
+from quorate.base.values.rule_versions import WAITING_RUNS_FROM
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.chaos.simulation.invariants.overruns import Overruns
 from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.calendar import set_backs
 from quorate.cluster.state_machine.commands import Command, SetCalendar
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.mode import EndMaintenance
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.model import FINAL, TaskStatus
-from quorate.cluster.state_machine.rule_versions import WAITING_RUNS_FROM
 from quorate.cluster.state_machine.schedules.commands import (
     PutSchedule,
     RunSchedule,

@@ -11,8 +11,8 @@ from itertools import count
 from random import Random
 from typing import Any
 
+from quorate.base.values.new_task import NewTask, Policy, TaskSpec, TypeOptions
 from quorate.chaos.simulation.clients.clients import ALL_LEFT_OUT, QUEUES, Submitter
-from quorate.cluster.state_machine.new_task import NewTask, Policy, TaskSpec, TypeOptions
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter

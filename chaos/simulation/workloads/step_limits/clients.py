@@ -7,15 +7,15 @@ from functools import partial
 from itertools import count
 from typing import Any
 
+from quorate.base.values.new_task import NewTask
+from quorate.base.values.step_values import OPEN, THIRD_REPLAY, StepView
 from quorate.chaos.simulation.clients.clients import TENANTS, Client
 from quorate.chaos.simulation.clients.worker import Worker
 from quorate.chaos.simulation.hosts.clock import seeded_rng
 from quorate.chaos.simulation.workloads.uploads.clients import Uploading
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, ResumeLimit, SetLimit
 from quorate.cluster.state_machine.model import Lease
-from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.records.settings import LimitSettings, Rate
-from quorate.cluster.state_machine.step_values import OPEN, THIRD_REPLAY, StepView
 from quorate.cluster.state_machine.tasks.commands import Accepted, Cancel, Fail, Submit
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewAttempt, NewStep, Suspend
 from quorate.cluster.state_machine.workflows.queries import GetSteps

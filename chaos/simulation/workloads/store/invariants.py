@@ -14,12 +14,13 @@ from collections.abc import Iterator, Mapping, Sequence
 from math import inf
 from typing import Any, NamedTuple
 
+from quorate.base.values import payloads
+from quorate.base.values.events import Event
 from quorate.chaos.simulation.history import Attempt, Outcome
 from quorate.chaos.simulation.invariants.entries import EntryResult, Finding, apply_entry
 from quorate.chaos.simulation.invariants.raft import Applied
-from quorate.cluster.state_machine import new_cluster, payloads
+from quorate.cluster.state_machine import new_cluster
 from quorate.cluster.state_machine.commands import Refusal, Refused, Tick
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.memory import disk_quota

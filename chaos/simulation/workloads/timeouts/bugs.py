@@ -5,9 +5,9 @@ from __future__ import annotations
 from contextlib import ExitStack
 from typing import Any
 
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace, wrap, wrap_command
 from quorate.chaos.simulation.workloads.timeouts import invariants
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling import dropped_leases
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, timeouts

@@ -6,6 +6,7 @@ import asyncio
 from functools import partial
 from itertools import count
 
+from quorate.base.values.new_task import NewTask, Policy
 from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.faults import generators
 from quorate.chaos.simulation.history import Outcome
@@ -13,7 +14,6 @@ from quorate.chaos.simulation.workloads.timeouts.invariants import PREFIX, TIMEO
 from quorate.chaos.simulation.workloads.workload import NO_COMMON_CLIENTS, Workload, WorkloadProfile
 from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.model import HeldLease
-from quorate.cluster.state_machine.new_task import NewTask, Policy
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer, Register, Renewed
 from quorate.cluster.state_machine.scheduling.queries import HeldLeases
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Submit

@@ -8,6 +8,7 @@ from dataclasses import replace as with_fields
 from functools import partial
 from typing import Any
 
+from quorate.base.values import payloads
 from quorate.chaos.simulation.bugs.patching import (
     Patch,
     constant,
@@ -17,7 +18,6 @@ from quorate.chaos.simulation.bugs.patching import (
     skip_sections,
     wrap,
 )
-from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.scheduling.commands import Register
 from quorate.cluster.state_machine.state import State

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from itertools import count
 
+from quorate.base.values import payloads
+from quorate.base.values.new_task import Extras, NewTask, Policy, TaskSpec
 from quorate.chaos.simulation.clients.clients import QUEUES, RETENTIONS_MS, TYPES, Client
 from quorate.chaos.simulation.clients.worker import Worker
-from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.model import Lease
-from quorate.cluster.state_machine.new_task import Extras, NewTask, Policy, TaskSpec
 from quorate.cluster.state_machine.tasks.commands import Complete, Submit
 from quorate.cluster.state_machine.uploads.changes import AddChunk, DropUpload, Uploaded
 from quorate.cluster.state_machine.uploads.queries import GetChunk

@@ -9,13 +9,13 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
+from quorate.base.values import payloads
+from quorate.base.values.events import Event
+from quorate.base.values.new_task import NO_EXTRAS, NewTask
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
-from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.commands import Command, Refusal, Refused, Tick
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.records import Maintenance
-from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask
 from quorate.cluster.state_machine.scheduling.commands import Register
 from quorate.cluster.state_machine.tasks.commands import Accepted, Complete, Submit, Submitted
 from quorate.cluster.state_machine.uploads.changes import (

@@ -12,20 +12,9 @@ from functools import partial
 from math import inf
 from typing import Any, NoReturn
 
-from quorate.chaos.simulation.clients.padding import label_of
-from quorate.chaos.simulation.hosts.clock import seeded_rng
-from quorate.chaos.simulation.workloads.workflows.programs import Kind, Wait
-from quorate.chaos.simulation.workloads.workflows.step_worker import (
-    Killed,
-    RunEnded,
-    StepWorker,
-    WorkflowRun,
-)
-from quorate.cluster.frozen_texts import STOPPED
-from quorate.cluster.state_machine.commands import Command
-from quorate.cluster.state_machine.model import Lease
-from quorate.cluster.state_machine.new_task import Backoff
-from quorate.cluster.state_machine.step_values import (
+from quorate.base.values.frozen_texts import STOPPED
+from quorate.base.values.new_task import Backoff
+from quorate.base.values.step_values import (
     AFTER_FAILURE,
     CANCEL,
     CLEANUP,
@@ -39,6 +28,17 @@ from quorate.cluster.state_machine.step_values import (
     TIMER_PREFIX,
     StepStatus,
 )
+from quorate.chaos.simulation.clients.padding import label_of
+from quorate.chaos.simulation.hosts.clock import seeded_rng
+from quorate.chaos.simulation.workloads.workflows.programs import Kind, Wait
+from quorate.chaos.simulation.workloads.workflows.step_worker import (
+    Killed,
+    RunEnded,
+    StepWorker,
+    WorkflowRun,
+)
+from quorate.cluster.state_machine.commands import Command
+from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.tasks.commands import Fail
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewAttempt, NewStep, Suspend
 

@@ -10,6 +10,8 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from typing import Any
 
+from quorate.base.values.new_task import LEFT_OUT_BITS
+from quorate.base.values.step_values import OPEN, StepKind, StepStatus
 from quorate.chaos.simulation.bugs.patching import (
     constant,
     planted,
@@ -19,7 +21,6 @@ from quorate.chaos.simulation.bugs.patching import (
     wrap_command,
 )
 from quorate.cluster.state_machine.model import BLOCKED, PROCESSING
-from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.output import appending
@@ -27,7 +28,6 @@ from quorate.cluster.state_machine.records.ready import precedence
 from quorate.cluster.state_machine.records.sources import Source, Sources
 from quorate.cluster.state_machine.records.steps import StepOutcome, Steps, children_of
 from quorate.cluster.state_machine.scheduling.commands import Register
-from quorate.cluster.state_machine.step_values import OPEN, StepKind, StepStatus
 from quorate.cluster.state_machine.tasks import (
     cancellation,
     dependencies,

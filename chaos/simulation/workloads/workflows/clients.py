@@ -7,6 +7,7 @@ from collections import Counter, deque
 from collections.abc import Awaitable, Callable
 from typing import Any
 
+from quorate.base.values.new_task import NewTask, Notify, TypeOptions, Unique, UniqueAmong
 from quorate.chaos.simulation.clients.clients import QUEUES, TENANTS, Client
 from quorate.chaos.simulation.history import RequestKind
 from quorate.chaos.simulation.workloads.workflows.programs import (
@@ -18,7 +19,6 @@ from quorate.chaos.simulation.workloads.workflows.programs import (
 )
 from quorate.cluster.state_machine.erasing.erasures import EraseTenant
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import NewTask, Notify, TypeOptions, Unique, UniqueAmong
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.output.queries import GetOutput

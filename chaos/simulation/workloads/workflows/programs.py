@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from typing import Any, Literal, NamedTuple
 
+from quorate.base.values.new_task import LEFT_OUT_BITS, Backoff, NewTask, Notify, Policy
 from quorate.chaos.simulation.clients.clients import DEMANDS, QUEUES, TENANTS, Client
 from quorate.chaos.simulation.clients.padding import label_of
 from quorate.chaos.simulation.hosts.clock import Rng, seeded_rng
-from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS, Backoff, NewTask, Notify, Policy
 
 WORKFLOW, DELIVERY = "workflow", "delivery"  # Task types.
 SIGNALS = ("go", "go", "stop")

@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
+from quorate.base.values.step_values import CANCEL
 from quorate.chaos.simulation.workloads.workflows.bugs import bug_in, skip_bug
 from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.operations import deleting, resumes
-from quorate.cluster.state_machine.step_values import CANCEL
 from quorate.cluster.state_machine.tasks import (
     cancel_requests,
     compensations,

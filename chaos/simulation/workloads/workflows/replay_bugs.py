@@ -7,14 +7,14 @@ from contextlib import ExitStack
 from functools import partial
 from typing import Any
 
+from quorate.base.values.step_values import (
+    FIRST_REPLAY,
+    NEWEST_REPLAY,
+)
 from quorate.chaos.simulation.bugs.patching import replace
 from quorate.chaos.simulation.workloads.workflows import bugs as workflows
 from quorate.cluster.state_machine.records import step_rows
 from quorate.cluster.state_machine.records import tasks as task_records
-from quorate.cluster.state_machine.step_values import (
-    FIRST_REPLAY,
-    NEWEST_REPLAY,
-)
 from quorate.cluster.state_machine.tasks import (
     cancellation,
     step_attempts,

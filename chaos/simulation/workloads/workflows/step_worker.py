@@ -11,6 +11,17 @@ from functools import partial
 from math import inf
 from typing import Any, NoReturn
 
+from quorate.base.values.new_task import forwarding_output
+from quorate.base.values.step_values import (
+    CANCEL,
+    OPEN,
+    RETRIES_FROM,
+    StepCursor,
+    StepPage,
+    StepStatus,
+    StepView,
+    signal_step,
+)
 from quorate.chaos.checkers.evidence import FunctionCall, StepResult
 from quorate.chaos.simulation.clients.worker import Worker
 from quorate.chaos.simulation.history import RequestKind
@@ -25,18 +36,7 @@ from quorate.chaos.simulation.workloads.workflows.programs import (
 )
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.model import Lease
-from quorate.cluster.state_machine.new_task import forwarding_output
 from quorate.cluster.state_machine.output.commands import Appended, Emit
-from quorate.cluster.state_machine.step_values import (
-    CANCEL,
-    OPEN,
-    RETRIES_FROM,
-    StepCursor,
-    StepPage,
-    StepStatus,
-    StepView,
-    signal_step,
-)
 from quorate.cluster.state_machine.tasks.commands import Accepted, Complete, Fail, Release
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep, Restart, Suspend
 from quorate.cluster.state_machine.workflows.queries import GetSteps

@@ -5,12 +5,12 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
+from quorate.base.values.frozen_texts import STOPPED
+from quorate.base.values.step_values import AFTER_FAILURE, CLEANUP, OPEN, StepStatus
 from quorate.chaos.simulation.workloads.workflows import bugs as workflows
-from quorate.cluster.frozen_texts import STOPPED
 from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.records import step_rows
 from quorate.cluster.state_machine.records.steps import NO_STAKE
-from quorate.cluster.state_machine.step_values import AFTER_FAILURE, CLEANUP, OPEN, StepStatus
 from quorate.cluster.state_machine.tasks import (
     cancellation,
     leases,

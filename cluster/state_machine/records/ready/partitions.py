@@ -7,6 +7,7 @@ it has acquired the lock on that key (see `records/keys.py`).
 
 from __future__ import annotations
 
+from quorate.base.values.rule_versions import RENEWED_PARTITIONS_FROM
 from quorate.cluster.state_machine.records.limit_registry import FlowControl
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.ready.aside import Aside
@@ -23,7 +24,6 @@ from quorate.cluster.state_machine.records.ready.sub_queues import (
 from quorate.cluster.state_machine.records.ready.tenant_bundles import attach_lane, leave_bundle
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
 from quorate.cluster.state_machine.records.turns import Tenants
-from quorate.cluster.state_machine.rule_versions import RENEWED_PARTITIONS_FROM
 
 
 def partition_key(task: Task) -> PartitionKey:

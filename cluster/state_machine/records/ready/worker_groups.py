@@ -15,7 +15,8 @@ from collections.abc import Iterable
 from operator import attrgetter
 from typing import Final
 
-from quorate.cluster.constants import ASYNC_SLOTS
+from quorate.base.values.constants import ASYNC_SLOTS
+from quorate.base.values.rule_versions import BUNDLES_FROM, POOLS_FROM
 from quorate.cluster.state_machine.records.ready import precedence
 from quorate.cluster.state_machine.records.ready.bundles import bundle_new
 from quorate.cluster.state_machine.records.ready.partitions import Ready
@@ -33,7 +34,6 @@ from quorate.cluster.state_machine.records.ready.worker_pools import (
 )
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
 from quorate.cluster.state_machine.records.workers import Work, Worker, ability_tags
-from quorate.cluster.state_machine.rule_versions import BUNDLES_FROM, POOLS_FROM
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 # Queues, types, tags, the node that the members are connected to, and their barred work.

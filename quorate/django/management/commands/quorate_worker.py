@@ -14,9 +14,9 @@ from django.db import DEFAULT_DB_ALIAS, connections
 from django.db.migrations.executor import MigrationExecutor
 
 from quorate.base.errors import QuorateError
+from quorate.base.values.constants import DEFAULT_QUEUE
 from quorate.cli.commands.worker import ProcessOptions, serve, settings_of, start_processes, worker
 from quorate.cli.declaring import Declarer
-from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.django.any_queue import FurtherQueues
 from quorate.django.backend import QuorateBackend
 from quorate.django.handlers import (

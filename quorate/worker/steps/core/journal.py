@@ -11,7 +11,7 @@ from typing import Any
 
 import msgpack
 
-from quorate.cluster.state_machine.step_values import (
+from quorate.base.values.step_values import (
     ACCEPTED,
     BEGUN_PREFIX,
     CANCEL,

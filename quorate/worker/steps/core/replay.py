@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from quorate.base.errors import EncryptionError
-from quorate.cluster.state_machine.step_values import AFTER_FAILURE, CANCEL, STEPS_MAX, base_of
+from quorate.base.values.step_values import AFTER_FAILURE, CANCEL, STEPS_MAX, base_of
 from quorate.conversion.results import ResultType
 from quorate.conversion.scrubbing import NO_RUN
 from quorate.worker.context import GiveUp, NotStarted

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any
 
 from quorate.base.errors import EncryptionError
-from quorate.cluster.constants import LARGE_BYTES_MAX
+from quorate.base.values.constants import LARGE_BYTES_MAX
 from quorate.conversion import step_results
 from quorate.conversion.annotations import Misfit
 from quorate.conversion.classes import Unsavable, differs

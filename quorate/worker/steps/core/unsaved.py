@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from quorate.cluster.state_machine.step_values import (
+from quorate.base.values.step_values import (
     BATCH_STEPS_MAX,
     WARNING_CHARACTERS_MAX,
     WARNINGS_MAX,

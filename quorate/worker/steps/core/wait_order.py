@@ -10,7 +10,7 @@ import heapq
 import math
 from functools import cached_property
 
-from quorate.cluster.state_machine.step_values import CANCEL
+from quorate.base.values.step_values import CANCEL
 from quorate.worker.steps.core.journal import SKIPPED_PREFIX, is_handler_step
 from quorate.worker.steps.core.replay import Replay
 from quorate.worker.steps.kinds import Wait

@@ -26,8 +26,8 @@ from types import FunctionType, MethodType, NoneType
 from typing import Any
 from uuid import UUID
 
+from quorate.base.values.step_values import KEY_SEPARATOR
 from quorate.client.submissions import Submission
-from quorate.cluster.state_machine.step_values import KEY_SEPARATOR
 from quorate.conversion.annotations import signature_of
 from quorate.conversion.encryption.envelopes import decrypt, is_marked, unmarked
 from quorate.conversion.encryption.keys import Key, first_key

@@ -15,7 +15,7 @@ from copy import copy
 from functools import cached_property
 from itertools import chain
 
-from quorate.cluster.state_machine.step_values import (
+from quorate.base.values.step_values import (
     AFTER_EXCEPTION,
     BEGUN_PREFIX,
     CLEANUP,

@@ -11,7 +11,7 @@ import math
 from collections.abc import Container, Iterator
 from typing import NamedTuple
 
-from quorate.cluster.state_machine.step_values import (
+from quorate.base.values.step_values import (
     AFTER_EXCEPTION,
     BEGUN_PREFIX,
     CANCEL,

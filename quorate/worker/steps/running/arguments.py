@@ -12,7 +12,7 @@ from functools import partial
 from types import FunctionType
 from typing import Any
 
-from quorate.cluster.state_machine.step_values import COPIES_BYTES_MAX, base_of
+from quorate.base.values.step_values import COPIES_BYTES_MAX, base_of
 from quorate.conversion.copies import SCALARS
 from quorate.runtime import once
 from quorate.worker.context import GiveUp

@@ -15,8 +15,8 @@ from threading import Thread
 from typing import TYPE_CHECKING, Any, cast
 
 from quorate.base.system.clocks import monotonic_seconds
-from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
-from quorate.cluster.state_machine.step_values import base_of
+from quorate.base.values.events import EVENT_ERROR_MAX
+from quorate.base.values.step_values import base_of
 from quorate.worker.context import GiveUp
 from quorate.worker.exceptions import log_failure
 from quorate.worker.outcomes import (

@@ -17,7 +17,7 @@ from collections.abc import Set
 from types import FrameType
 from typing import cast
 
-from quorate.cluster.state_machine.step_values import CLEANUP, base_of
+from quorate.base.values.step_values import CLEANUP, base_of
 from quorate.worker.steps.core.replay import Replay
 from quorate.worker.steps.interpreter import blocks, compensation
 from quorate.worker.steps.interpreter.activity import Activity, Task

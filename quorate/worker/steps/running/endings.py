@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING
 
-from quorate.cluster.state_machine.step_values import CANCEL
+from quorate.base.values.step_values import CANCEL
 from quorate.worker.context import GiveUp
 from quorate.worker.outcomes import Suspended
 from quorate.worker.steps.errors import is_saved

@@ -15,7 +15,7 @@ from concurrent.futures import Future
 from functools import partial
 from typing import Any, Literal, NoReturn, Protocol, cast
 
-from quorate.cluster.state_machine.step_values import CANCEL, CLEANUP, base_of
+from quorate.base.values.step_values import CANCEL, CLEANUP, base_of
 from quorate.worker.context import Context, GiveUp, NotStarted
 from quorate.worker.kept_values import kept, kept_checkpoint
 from quorate.worker.outcomes import Suspended

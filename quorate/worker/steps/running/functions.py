@@ -13,7 +13,7 @@ from contextvars import ContextVar
 from functools import partial
 from typing import Any, Protocol
 
-from quorate.cluster.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
+from quorate.base.values.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
 from quorate.conversion import step_results
 from quorate.conversion.encryption.envelopes import is_envelope
 from quorate.conversion.encryption.keys import has_keys

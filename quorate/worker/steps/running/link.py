@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, NamedTuple
 
-from quorate.cluster.state_machine.step_values import CANCEL, WARNING_CHARACTERS_MAX
+from quorate.base.values.step_values import CANCEL, WARNING_CHARACTERS_MAX
 from quorate.worker.cancellation import StopReason
 from quorate.worker.session.actions import Object, OnReply
 from quorate.worker.session.output import RunOutput

@@ -13,8 +13,8 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Any, Literal, Protocol
 
-from quorate.cluster.frozen_texts import REJECTED
-from quorate.cluster.state_machine.step_values import CLEANUP
+from quorate.base.values.frozen_texts import REJECTED
+from quorate.base.values.step_values import CLEANUP
 from quorate.tracing.active import carried
 from quorate.worker.context import GiveUp
 from quorate.worker.retry import Retry

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import cast
 
-from quorate.cluster.state_machine.step_values import STEPS_MAX, TIMER_PREFIX
+from quorate.base.values.step_values import STEPS_MAX, TIMER_PREFIX
 from quorate.worker.retry import SECONDS_MAX
 from quorate.worker.steps.core.replay import Replay
 from quorate.worker.steps.core.wait_order import Order

@@ -11,8 +11,8 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Any, NoReturn
 
+from quorate.base.values.step_values import signal_step
 from quorate.client.signals import as_sent
-from quorate.cluster.state_machine.step_values import signal_step
 from quorate.worker.context import Context, as_current
 from quorate.worker.handler import Handler
 from quorate.worker.kept_values import kept, kept_checkpoint

@@ -12,7 +12,7 @@ import math
 from collections.abc import Generator
 from typing import Any, NoReturn, cast
 
-from quorate.cluster.state_machine.step_values import CLEANUP, base_of
+from quorate.base.values.step_values import CLEANUP, base_of
 from quorate.worker.context import GiveUp, NotStarted
 from quorate.worker.retry import Retry
 from quorate.worker.steps.core.wait_order import Order

@@ -17,7 +17,7 @@ from typing import Any
 import msgpack
 
 from quorate.base.system.sockets import inherited_socket
-from quorate.cluster.constants import LARGE_BYTES_MAX
+from quorate.base.values.constants import LARGE_BYTES_MAX
 from quorate.worker.context import Context
 from quorate.worker.session.actions import Object, OnReply
 from quorate.worker.steps.core.journal import is_resumed

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import threading
 
-from quorate.cluster.state_machine.step_values import base_of
+from quorate.base.values.step_values import base_of
 from quorate.runtime.thread_frames import current_frames
 from quorate.worker.steps.interpreter import blocks, compensation
 from quorate.worker.steps.running.engine import Engine

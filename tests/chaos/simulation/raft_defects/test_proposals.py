@@ -6,10 +6,10 @@ import msgpack
 import pytest
 
 from quorate.base.errors import NoQuorum, NotCommitted, OutcomeUnknown
+from quorate.base.values.new_task import NewTask
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.handlers import COMMANDS
-from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.tasks.commands import Complete, Submit
 from tests.chaos.simulation.stage import engine
 

@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.chaos.simulation.faults.fault import Fault
 from quorate.chaos.simulation.plan import ALL_FEATURES_FROM, draw
 from quorate.chaos.simulation.runner import Simulation, Verdict, simulate
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 
 SHORT = replace(
     draw(0, profile="workflows"),

@@ -1,5 +1,6 @@
 """A driver with a tiny archive, which does what nodes and leaders do for it."""
 
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster import codec
 from quorate.cluster.replication import sequencer
 from quorate.cluster.replication.reading_planner import all_work
@@ -8,7 +9,6 @@ from quorate.cluster.state_machine.archive.records import Archive, ArchiveSettin
 from quorate.cluster.state_machine.archiving.part import SetArchive
 from quorate.cluster.state_machine.commands import NotLookedUp
 from quorate.cluster.state_machine.maintenance.records import Maintenance
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from tests.cluster.state_machine.conftest import Driver
 
 TINY = ArchiveSettings(block_rows=2, after_ms=1_000, rewrite_ms=5_000, buckets=2, page_postings=2)

@@ -6,6 +6,8 @@ import pytest
 
 from quorate.base import compiled
 from quorate.base.errors import BodyUnavailable
+from quorate.base.values.new_task import Idempotency, NewTask
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster import codec
 from quorate.cluster.replication.body_reads import BodyReads
 from quorate.cluster.state_machine.archive import block_filter, blocks, rows
@@ -18,7 +20,6 @@ from quorate.cluster.state_machine.commands import NotLookedUp, RaiseVersion, Re
 from quorate.cluster.state_machine.disk.part import SetDiskQuota
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.memory import disk_quota
-from quorate.cluster.state_machine.new_task import Idempotency, NewTask
 from quorate.cluster.state_machine.operations import archived_tasks
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, RetryDead
 from quorate.cluster.state_machine.operations.queries import GetOperation
@@ -26,7 +27,6 @@ from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.packing import Packer
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.searches import queries
 from quorate.cluster.state_machine.searches.causes import ListCauses

@@ -2,6 +2,8 @@
 
 import pytest
 
+from quorate.base.values.new_task import Idempotency
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine import packing
 from quorate.cluster.state_machine.archive.records import DEAD, KEYS
 from quorate.cluster.state_machine.archiving import removals
@@ -9,12 +11,10 @@ from quorate.cluster.state_machine.commands import Tick
 from quorate.cluster.state_machine.erasing.erasures import EraseTenant
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance, EndMaintenance
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import Idempotency
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, CancelOperation
 from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.searches.queries import CountTasks, ListTasks
 from quorate.protocol.wire.ids import uuid7
 from tests.cluster.state_machine.archive.archiving import TINY, Archiving, planned

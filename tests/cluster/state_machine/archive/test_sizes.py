@@ -2,6 +2,8 @@
 
 import pytest
 
+from quorate.base.values.new_task import LEFT_OUT_BITS, NewTask, TypeOptions
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster import codec
 from quorate.cluster.state_machine.archive import blocks
 from quorate.cluster.state_machine.archiving import removals, sealing
@@ -9,12 +11,10 @@ from quorate.cluster.state_machine.archiving.removals import BlockFailed, PlanRe
 from quorate.cluster.state_machine.commands import RaiseVersion, Refused
 from quorate.cluster.state_machine.disk.part import SetDiskQuota
 from quorate.cluster.state_machine.memory import disk_quota
-from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS, NewTask, TypeOptions
 from quorate.cluster.state_machine.operations import archived_tasks
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.snapshot.writer import dump
 from quorate.cluster.state_machine.tasks import part

@@ -10,6 +10,8 @@ from typing import NamedTuple, get_args
 import msgpack
 import pytest
 
+from quorate.base.values.new_task import NewTask, Notify
+from quorate.base.values.payloads import JSON, MSGPACK
 from quorate.cluster.replication.body_reads import BodyReads
 from quorate.cluster.state_machine import search_cache
 from quorate.cluster.state_machine.archive import blocks, rows, scan
@@ -17,10 +19,8 @@ from quorate.cluster.state_machine.archive.records import ArchiveSettings
 from quorate.cluster.state_machine.archive.search import Search
 from quorate.cluster.state_machine.bodies import Bodies, BodiesMissing
 from quorate.cluster.state_machine.model import FAILED
-from quorate.cluster.state_machine.new_task import NewTask, Notify
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.payloads import JSON, MSGPACK
 from quorate.cluster.state_machine.records.error_filters import ErrorFilter
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.searches import causes, queries

@@ -2,6 +2,8 @@
 
 import pytest
 
+from quorate.base.values.new_task import NewTask, TypeOptions, Unique, UniqueAmong
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster import codec
 from quorate.cluster.state_machine.audit.part import ReadTrail
 from quorate.cluster.state_machine.audit.recording import (
@@ -14,9 +16,7 @@ from quorate.cluster.state_machine.commands import SetCalendar, Signed
 from quorate.cluster.state_machine.flow_control.commands import SetLimit
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.messages.sending import Send
-from quorate.cluster.state_machine.new_task import NewTask, TypeOptions, Unique, UniqueAmong
 from quorate.cluster.state_machine.records.settings import LimitSettings
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.tasks.commands import Cancel, Retry
 from quorate.cluster.state_machine.tasks.queries import GetTimeline

@@ -4,9 +4,9 @@ import random
 
 import pytest
 
+from quorate.base.values.new_task import Backoff, Policy
 from quorate.chaos.simulation.bugs.catalogue import bugs, plant
 from quorate.cluster.state_machine.commands import Refused
-from quorate.cluster.state_machine.new_task import Backoff, Policy
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter

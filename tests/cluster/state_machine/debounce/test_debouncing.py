@@ -2,14 +2,14 @@
 
 import pytest
 
-from quorate.cluster.state_machine import payloads
+from quorate.base.values import payloads
+from quorate.base.values.new_task import Idempotency, Policy
 from quorate.cluster.state_machine.commands import Refusal, SetCalendar
 from quorate.cluster.state_machine.debounce.part import DEBOUNCE_KEYS, GetMerged
 from quorate.cluster.state_machine.debounce.records import DebounceKeys
 from quorate.cluster.state_machine.disk.part import SetDiskQuota
 from quorate.cluster.state_machine.erasing.erasures import EraseTenant
 from quorate.cluster.state_machine.invariants import check
-from quorate.cluster.state_machine.new_task import Idempotency, Policy
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter

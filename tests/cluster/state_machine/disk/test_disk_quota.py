@@ -4,6 +4,7 @@ from random import Random
 
 import pytest
 
+from quorate.base.values.new_task import Notify
 from quorate.cluster import codec
 from quorate.cluster.bodies.live_list import LiveList
 from quorate.cluster.state_machine import new_cluster
@@ -11,7 +12,6 @@ from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.disk.part import SetDiskQuota
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.new_task import Notify
 from quorate.cluster.state_machine.output.commands import Emit, KeepLogs
 from quorate.cluster.state_machine.records.disk_use import capacity_of
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Report, Retry, Submit

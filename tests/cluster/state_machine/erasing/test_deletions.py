@@ -2,12 +2,12 @@
 
 import pytest
 
+from quorate.base.values.new_task import Notify, Unique, UniqueAmong
 from quorate.cluster.replication.event_stream import Watches
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.event_queries import EventsAfter
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import Notify, Unique, UniqueAmong
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue
 from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.operations.records import OperationKind

@@ -2,6 +2,7 @@
 
 import pytest
 
+from quorate.base.values.new_task import Idempotency, Notify, Unique, UniqueAmong
 from quorate.cluster import codec
 from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.erasing.erasures import (
@@ -11,7 +12,6 @@ from quorate.cluster.state_machine.erasing.erasures import (
     PlanErasure,
 )
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance, EndMaintenance
-from quorate.cluster.state_machine.new_task import Idempotency, Notify, Unique, UniqueAmong
 from quorate.cluster.state_machine.operations.commands import CancelOperation, PurgeQueue
 from quorate.cluster.state_machine.records.settings import Rate
 from quorate.cluster.state_machine.schedules.commands import PauseSchedule, PutSchedule, RunSchedule

@@ -3,11 +3,11 @@
 import random
 from dataclasses import replace
 
+from quorate.base.values.new_task import NewTask, Policy
+from quorate.base.values.rule_versions import MISSING_LIMITS_FROM, NEWEST_VERSION
 from quorate.cluster.state_machine.commands import Tick
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetLimit, SetQueue
-from quorate.cluster.state_machine.new_task import NewTask, Policy
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
-from quorate.cluster.state_machine.rule_versions import MISSING_LIMITS_FROM, NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import (
     Heartbeat,
     Leave,

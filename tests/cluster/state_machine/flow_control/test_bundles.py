@@ -5,9 +5,9 @@ import random
 
 import pytest
 
+from quorate.base.values.new_task import NewTask
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.records.ready import bundles
 from quorate.cluster.state_machine.records.settings import Rate
 from quorate.cluster.state_machine.scheduling import invariants

@@ -8,9 +8,9 @@ import os
 
 import pytest
 
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.flow_control import lines
 from quorate.cluster.state_machine.records.ready import bundles
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling import scheduler
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.flow_control.busy_entries import CrowdedWork, Work

@@ -5,11 +5,11 @@ from contextlib import suppress
 
 import pytest
 
+from quorate.base.values.new_task import Unique, UniqueAmong
 from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import Unique, UniqueAmong
 from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.settings import QueueSettings, Rate
 from quorate.cluster.state_machine.unique.records import UniqueTasks

@@ -2,6 +2,8 @@
 
 import pytest
 
+from quorate.base.values.new_task import NewTask
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.commands import RaiseVersion, Refused
 from quorate.cluster.state_machine.flow_control import changes
@@ -17,9 +19,7 @@ from quorate.cluster.state_machine.flow_control.queries import (
 )
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.tasks.commands import Cancel, Complete, Submit
 from tests.cluster.state_machine.conftest import Driver
 from tests.cluster.state_machine.copying import copy_of

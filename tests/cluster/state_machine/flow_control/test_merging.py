@@ -1,6 +1,6 @@
 """A change of a queue or a limit keeps the settings that it says it keeps."""
 
-from quorate.cluster.constants import TENANTS_WEIGHTED_MAX
+from quorate.base.values.constants import TENANTS_WEIGHTED_MAX
 from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.flow_control.commands import SetLimit, SetQueue
 from quorate.cluster.state_machine.flow_control.queries import GetLimit

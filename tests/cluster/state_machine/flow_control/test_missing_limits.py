@@ -2,12 +2,12 @@
 
 import pytest
 
+from quorate.base.values.rule_versions import MISSING_LIMITS_FROM
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetLimit
 from quorate.cluster.state_machine.flow_control.queries import ListUnknownLimits
 from quorate.cluster.state_machine.owners.disowning import Disown, Kind
 from quorate.cluster.state_machine.records.settings import LimitSettings
-from quorate.cluster.state_machine.rule_versions import MISSING_LIMITS_FROM
 from quorate.cluster.state_machine.tasks.commands import Cancel
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver

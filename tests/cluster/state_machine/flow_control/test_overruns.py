@@ -2,8 +2,8 @@
 
 import pytest
 
+from quorate.base.values.new_task import Policy
 from quorate.cluster.state_machine.commands import Refusal
-from quorate.cluster.state_machine.new_task import Policy
 from quorate.cluster.state_machine.schedules.commands import PutSchedule
 from quorate.cluster.state_machine.schedules.records import Overlap
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Heartbeat, Leave

@@ -9,6 +9,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
+from quorate.base.values.new_task import NewTask, Policy, Unique, UniqueAmong
 from quorate.chaos.simulation.workloads.flow_control.invariants import FlowPromises
 from quorate.chaos.simulation.workloads.flow_control.tenants import TenantTurns
 from quorate.chaos.simulation.workloads.retries.invariants import RetryPromises
@@ -19,7 +20,6 @@ from quorate.cluster.state_machine.flow_control.commands import (
     SetQueue,
 )
 from quorate.cluster.state_machine.model import PENDING
-from quorate.cluster.state_machine.new_task import NewTask, Policy, Unique, UniqueAmong
 from quorate.cluster.state_machine.records.ready.sub_queues import SubQueue
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
 from quorate.cluster.state_machine.scheduling.commands import (

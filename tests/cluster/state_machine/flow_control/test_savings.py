@@ -2,12 +2,12 @@
 
 import pytest
 
+from quorate.base.values.new_task import NewTask
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.flow_control import lines
-from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.records.ready import bundles
 from quorate.cluster.state_machine.records.settings import Rate
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import Leave, PauseQueue, SuspendNode
 from quorate.cluster.state_machine.tasks.commands import Cancel, Submit
 from tests.cluster.state_machine.copying import copy_of

@@ -1,6 +1,6 @@
 """Submitting a unique task again creates no second task while the first one's uniqueness lasts."""
 
-from quorate.cluster.state_machine.new_task import NewTask, Unique, UniqueAmong
+from quorate.base.values.new_task import NewTask, Unique, UniqueAmong
 from quorate.cluster.state_machine.tasks.commands import Cancel, Retry, Submit
 
 WAITING = Unique(b"d", UniqueAmong.WAITING)

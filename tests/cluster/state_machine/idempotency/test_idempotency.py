@@ -2,14 +2,14 @@
 
 import pytest
 
+from quorate.base.values.new_task import Idempotency, NewTask, Policy
+from quorate.base.values.rule_versions import DELETED_KEYS_FROM
 from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.idempotency import idempotency_keys, records
 from quorate.cluster.state_machine.idempotency.records import REMEMBERED_MS, Keys
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Policy
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
-from quorate.cluster.state_machine.rule_versions import DELETED_KEYS_FROM
 from quorate.cluster.state_machine.snapshot.writer import dump
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Submit, SubmittedTask
 from quorate.cluster.state_machine.tasks.queries import GetCounts

@@ -2,10 +2,10 @@
 
 import pytest
 
+from quorate.base.values.new_task import Idempotency, NewTask, Unique, UniqueAmong
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.idempotency import idempotency_keys
-from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Unique, UniqueAmong
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.tasks.commands import SetKeyRetention, Submit
 from tests.cluster.state_machine.copying import copy_of

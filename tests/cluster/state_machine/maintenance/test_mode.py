@@ -2,6 +2,8 @@
 
 import pytest
 
+from quorate.base.values.new_task import Notify
+from quorate.base.values.rule_versions import NEWEST_VERSION, OLDEST_SERVED_VERSION
 from quorate.cluster.state_machine import new_cluster
 from quorate.cluster.state_machine.archiving.awaited import EndAwaited
 from quorate.cluster.state_machine.archiving.removals import PlanRemovals
@@ -12,11 +14,9 @@ from quorate.cluster.state_machine.machine import Deadline
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance, EndMaintenance
 from quorate.cluster.state_machine.maintenance.part import GetMaintenance
 from quorate.cluster.state_machine.maintenance.records import Restriction
-from quorate.cluster.state_machine.new_task import Notify
 from quorate.cluster.state_machine.operations.commands import CancelOperation, PurgeQueue
 from quorate.cluster.state_machine.operations.queries import GetOperation, ListOperations
 from quorate.cluster.state_machine.operations.records import Operations
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION, OLDEST_SERVED_VERSION
 from quorate.cluster.state_machine.schedules.commands import RunSchedule
 from quorate.cluster.state_machine.scheduling.commands import Offer
 from quorate.cluster.state_machine.tasks.commands import Cancel, SubmitEach

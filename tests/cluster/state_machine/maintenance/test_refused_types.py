@@ -2,12 +2,12 @@
 
 import pytest
 
+from quorate.base.values.new_task import Notify
 from quorate.cluster.state_machine.commands import Noted, Refusal
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance, EndMaintenance
 from quorate.cluster.state_machine.maintenance.part import GetMaintenance
 from quorate.cluster.state_machine.maintenance.records import REFUSED_TYPES_MAX
 from quorate.cluster.state_machine.maintenance.refused_types import AcceptType, RefuseType
-from quorate.cluster.state_machine.new_task import Notify
 from quorate.cluster.state_machine.schedules.commands import RunSchedule
 from quorate.cluster.state_machine.schedules.records import Overlap
 from quorate.cluster.state_machine.tasks.commands import Cancel, Submit, SubmitEach

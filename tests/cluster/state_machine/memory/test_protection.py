@@ -2,6 +2,7 @@
 
 import pytest
 
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.archiving.part import SetArchive
 from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
 from quorate.cluster.state_machine.disk.part import SetDiskQuota
@@ -11,7 +12,6 @@ from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.tasks.commands import Cancel, Retry, Submit
 from quorate.cluster.state_machine.tasks.required_encryption import SetEncryptionRule

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from quorate.cluster.constants import PAYLOAD_BYTES_MAX
+from quorate.base.values.constants import PAYLOAD_BYTES_MAX
+from quorate.base.values.events import EVENT_ERROR_MAX
+from quorate.base.values.new_task import Idempotency, NewTask, Policy
 from quorate.cluster.state_machine.commands import Refusal, Tick
-from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
-from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Policy
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.tasks.commands import Cancel, Complete, Fail, Report, Submit

@@ -2,9 +2,9 @@
 
 import pytest
 
+from quorate.base.values.new_task import Idempotency, Unique, UniqueAmong
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.messages.sending import Send
-from quorate.cluster.state_machine.new_task import Idempotency, Unique, UniqueAmong
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.tasks.commands import Complete
 from tests.cluster.state_machine.workflows.conftest import JSON, Leader, new
 

@@ -2,12 +2,12 @@
 
 import pytest
 
-from quorate.cluster.state_machine import payloads
+from quorate.base.values import payloads
+from quorate.base.values.new_task import UniqueAmong
 from quorate.cluster.state_machine.erasing.erasures import EraseTenant
 from quorate.cluster.state_machine.flow_control.commands import SetQueue
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance
 from quorate.cluster.state_machine.maintenance.refused_types import RefuseType
-from quorate.cluster.state_machine.new_task import UniqueAmong
 from quorate.cluster.state_machine.records.settings import QueueSettings
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.tasks.commands import (

@@ -2,7 +2,9 @@
 
 import pytest
 
-from quorate.cluster.constants import PAYLOAD_BYTES_MAX
+from quorate.base.values.constants import PAYLOAD_BYTES_MAX
+from quorate.base.values.new_task import TypeOptions
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.archive.records import ArchiveSettings
 from quorate.cluster.state_machine.archiving.part import SetArchive
 from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
@@ -10,8 +12,6 @@ from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance
 from quorate.cluster.state_machine.maintenance.refused_types import RefuseType
 from quorate.cluster.state_machine.messages.sending import Send, Sent
-from quorate.cluster.state_machine.new_task import TypeOptions
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm, SetTypeOptions
 from quorate.cluster.state_machine.tasks.commands import Cancel
 from quorate.cluster.state_machine.workflows import signals

@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
+from quorate.base.values.new_task import Backoff
 from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance, EndMaintenance
 from quorate.cluster.state_machine.model import FAILED
-from quorate.cluster.state_machine.new_task import Backoff
 from quorate.cluster.state_machine.operations.archived_tasks import PlanAction
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, CancelOperation, RetryDead
 from quorate.cluster.state_machine.operations.queries import GetOperation

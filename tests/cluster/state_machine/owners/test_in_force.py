@@ -2,10 +2,11 @@
 
 import pytest
 
+from quorate.base.values.new_task import TaskSpec
+from quorate.base.values.payloads import digest_of_rule
 from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.flow_control import changes
 from quorate.cluster.state_machine.flow_control.commands import SetLimit, SetQueue
-from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.owners.disowning import Disown, Kind, is_of_worker
 from quorate.cluster.state_machine.owners.in_force import (
     Declare,
@@ -15,7 +16,6 @@ from quorate.cluster.state_machine.owners.in_force import (
 )
 from quorate.cluster.state_machine.owners.records import Declarations
 from quorate.cluster.state_machine.owners.unapplied import FindUnapplied
-from quorate.cluster.state_machine.payloads import digest_of_rule
 from quorate.cluster.state_machine.problems.queries import CountTroubles
 from quorate.cluster.state_machine.records.settings import (
     HELD,

@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.chaos.simulation.workloads.owners.clients import draw_change
 from quorate.chaos.simulation.workloads.owners.invariants import OwnerPromises
 from quorate.cluster.state_machine.commands import Refusal
@@ -14,7 +15,6 @@ from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.owners.disowning import Disown, Disowned, Kind
 from quorate.cluster.state_machine.owners.records import OWNERS_MAX
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS, LimitSettings, QueueSettings
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.schedules.commands import DeleteSchedule, PutSchedule
 from quorate.cluster.state_machine.schedules.queries import GetSchedule
 from quorate.cluster.state_machine.scheduling.queries import GetQueue

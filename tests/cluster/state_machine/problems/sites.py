@@ -4,12 +4,12 @@ import asyncio
 from collections import Counter
 from dataclasses import replace
 
+from quorate.base.values.new_task import NewTask, Policy
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.commands import RaiseVersion, Tick
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.new_task import NewTask, Policy
 from quorate.cluster.state_machine.problems.observations import Observations
 from quorate.cluster.state_machine.problems.queries import CountTroubles
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import Offer, Register
 from quorate.cluster.state_machine.statistics.symptoms import Symptoms
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Submit

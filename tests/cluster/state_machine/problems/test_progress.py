@@ -2,8 +2,8 @@
 
 import pytest
 
+from quorate.base.values.new_task import Backoff, Extras, NewTask
 from quorate.cluster.state_machine.flow_control.commands import ResumeLimit, SetLimit, SetQueue
-from quorate.cluster.state_machine.new_task import Backoff, Extras, NewTask
 from quorate.cluster.state_machine.output.commands import Emit
 from quorate.cluster.state_machine.problems.observations import Observations
 from quorate.cluster.state_machine.problems.queries import CountTroubles

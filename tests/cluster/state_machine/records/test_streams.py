@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.records.sources import Sources
 from quorate.cluster.state_machine.records.streams import (
@@ -12,7 +13,6 @@ from quorate.cluster.state_machine.records.streams import (
     stream_of_values,
     values_of_stream,
 )
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 
 
 def change(rng, stream, values):

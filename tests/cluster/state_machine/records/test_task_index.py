@@ -4,9 +4,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from quorate.base.values.new_task import TaskSpec
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.task_index import PAGE_BITS, Listing
 from quorate.cluster.state_machine.records.tasks import EntryStamp, Task, TaskRun

@@ -5,7 +5,7 @@ import json
 import msgpack
 import pytest
 
-from quorate.cluster.state_machine.payloads import JSON, MSGPACK
+from quorate.base.values.payloads import JSON, MSGPACK
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.searches.queries import ListTasks
 

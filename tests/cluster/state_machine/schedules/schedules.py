@@ -1,8 +1,8 @@
 """A test driver that computes the due times of schedules, as the leader of a cluster does."""
 
+from quorate.base.values.new_task import TaskSpec
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.commands import Refused, Tick
-from quorate.cluster.state_machine.new_task import TaskSpec
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.schedules.commands import Plan, PlanSchedules, PutSchedule
 from quorate.cluster.state_machine.schedules.queries import GetSchedule, ListUnplanned
 from quorate.cluster.state_machine.schedules.records import (

@@ -2,8 +2,8 @@
 
 import pytest
 
+from quorate.base.values.rule_versions import NEWEST_VERSION, WAITING_RUNS_FROM
 from quorate.cluster.state_machine.commands import RaiseVersion
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION, WAITING_RUNS_FROM
 from quorate.cluster.state_machine.schedules.commands import PauseSchedule, ResumeSchedule
 from quorate.cluster.state_machine.schedules.records import CatchUp, Overlap
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm

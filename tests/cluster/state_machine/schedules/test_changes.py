@@ -2,10 +2,10 @@
 
 import pytest
 
+from quorate.base.values.new_task import TypeOptions
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.commands import Refusal
-from quorate.cluster.state_machine.new_task import TypeOptions
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.schedules import changes
 from quorate.cluster.state_machine.schedules.commands import (
     DeleteSchedule,

@@ -2,14 +2,14 @@
 
 import pytest
 
+from quorate.base.values.new_task import Extras
+from quorate.base.values.rule_versions import EXACT_SCHEDULES_FROM, NEWEST_VERSION
 from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.commands import SetCalendar
 from quorate.cluster.state_machine.flow_control.commands import SetQueue
-from quorate.cluster.state_machine.new_task import Extras
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.cluster.state_machine.records.settings import QueueSettings
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.rule_versions import EXACT_SCHEDULES_FROM, NEWEST_VERSION
 from quorate.cluster.state_machine.schedules.commands import (
     DeleteSchedule,
     PauseSchedule,

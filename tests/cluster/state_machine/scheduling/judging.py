@@ -7,13 +7,13 @@ index, and the units in use are counted anew from the running tasks.
 from collections import Counter
 from math import ceil, inf
 
-from quorate.cluster.state_machine import payloads
+from quorate.base.values import payloads
+from quorate.base.values.rule_versions import ONE_ORDER_FROM
 from quorate.cluster.state_machine.memory import notification_space
 from quorate.cluster.state_machine.model import ARRIVALS_PER_MS, arrival_of
 from quorate.cluster.state_machine.records import keys
 from quorate.cluster.state_machine.records.tasks import batch_of, item_of, key_of
 from quorate.cluster.state_machine.records.workers import ability_tags
-from quorate.cluster.state_machine.rule_versions import ONE_ORDER_FROM
 from quorate.cluster.state_machine.scheduling import assignments, batches, scheduler
 from quorate.cluster.state_machine.tasks import last_attempts
 from tests.cluster.state_machine import reference_batches

@@ -4,11 +4,11 @@ from functools import partial
 
 import pytest
 
+from quorate.base.values.new_task import Backoff, Batching, NewTask, TypeOptions
+from quorate.base.values.rule_versions import FINAL_BATCHES_FROM
 from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.invariants import check
-from quorate.cluster.state_machine.new_task import Backoff, Batching, NewTask, TypeOptions
 from quorate.cluster.state_machine.records.settings import Rate
-from quorate.cluster.state_machine.rule_versions import FINAL_BATCHES_FROM
 from quorate.cluster.state_machine.scheduling.commands import Leave, Offer, SetTypeOptions
 from quorate.cluster.state_machine.scheduling.queries import GetTypeOptions
 from quorate.cluster.state_machine.tasks.commands import (

@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.cluster.state_machine.rule_versions import DROPPED_LEASES_FROM
+from quorate.base.values.rule_versions import DROPPED_LEASES_FROM
 from quorate.cluster.state_machine.scheduling.commands import (
     BeginTerm,
     Drain,

@@ -5,10 +5,10 @@ from collections import Counter
 
 import pytest
 
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.holding_back import streaks
 from quorate.cluster.state_machine.holding_back.records import Standings
 from quorate.cluster.state_machine.invariants import check
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
     Leave,

@@ -2,10 +2,10 @@
 
 import pytest
 
+from quorate.base.values.new_task import Backoff
+from quorate.base.values.rule_versions import LAST_ATTEMPTS_FROM
 from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.new_task import Backoff
-from quorate.cluster.state_machine.rule_versions import LAST_ATTEMPTS_FROM
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
     Leave,

@@ -4,8 +4,8 @@ import random
 
 import pytest
 
-from quorate.cluster.state_machine.new_task import Backoff
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
+from quorate.base.values.new_task import Backoff
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.tasks.commands import Fail, Retry
 from tests.cluster.state_machine.problems.sites import Site
 from tests.cluster.state_machine.workflows.conftest import WorkflowDriver

@@ -1,7 +1,7 @@
 """Paused queues: none of their tasks is leased until they are resumed."""
 
+from quorate.base.values.new_task import NewTask
 from quorate.cluster.state_machine.commands import Refusal
-from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.scheduling import paused_queues
 from quorate.cluster.state_machine.scheduling.commands import (
     PauseChanged,

@@ -2,9 +2,9 @@
 
 import pytest
 
+from quorate.base.values.new_task import Policy
+from quorate.base.values.rule_versions import TIMEOUTS_PREFETCHED_FROM
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance, EndMaintenance
-from quorate.cluster.state_machine.new_task import Policy
-from quorate.cluster.state_machine.rule_versions import TIMEOUTS_PREFETCHED_FROM
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Offer
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep
 from tests.cluster.state_machine.conftest import Driver

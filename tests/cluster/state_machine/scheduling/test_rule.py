@@ -11,12 +11,12 @@ from itertools import islice
 
 import pytest
 
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.flow_control import lines, saver_search
 from quorate.cluster.state_machine.holding_back import streaks
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.records.ready import bundles
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling import batches, scheduler
 from quorate.cluster.state_machine.snapshot.writer import dump
 from tests.cluster.state_machine import workload

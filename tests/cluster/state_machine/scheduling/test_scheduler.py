@@ -2,10 +2,10 @@
 
 import pytest
 
-from quorate.cluster.constants import PRIORITY_MAX
+from quorate.base.values.constants import PRIORITY_MAX
+from quorate.base.values.new_task import NewTask
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import AGEING_MS, sort_key_of
-from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.scheduling.commands import Offer
 from quorate.cluster.state_machine.tasks.commands import Cancel, Release, Submit
 from quorate.cluster.state_machine.tasks.transitions import next_sort_key

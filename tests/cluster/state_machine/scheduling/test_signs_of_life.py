@@ -2,8 +2,8 @@
 
 import pytest
 
+from quorate.base.values.rule_versions import WHOLE_LEASES_FROM
 from quorate.cluster.state_machine.commands import Refusal
-from quorate.cluster.state_machine.rule_versions import WHOLE_LEASES_FROM
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer, Renewed
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Release, Report
 from tests.cluster.state_machine.conftest import Driver

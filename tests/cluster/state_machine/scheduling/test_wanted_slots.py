@@ -4,8 +4,8 @@ import random
 
 import pytest
 
+from quorate.base.values.new_task import Batching, TypeOptions
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance
-from quorate.cluster.state_machine.new_task import Batching, TypeOptions
 from quorate.cluster.state_machine.records.settings import Rate
 from quorate.cluster.state_machine.scheduling import wanted_slots
 from quorate.cluster.state_machine.scheduling.commands import (

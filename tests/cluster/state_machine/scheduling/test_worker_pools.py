@@ -4,9 +4,9 @@ import random
 
 import pytest
 
+from quorate.base.values.new_task import NewTask
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine import timers
-from quorate.cluster.state_machine.new_task import NewTask
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling import invariants, scheduler
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Leave
 from quorate.cluster.state_machine.tasks.commands import Submit

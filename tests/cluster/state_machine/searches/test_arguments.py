@@ -5,10 +5,10 @@ import json
 import msgpack
 import pytest
 
+from quorate.base.values.payloads import JSON, MSGPACK
 from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.payloads import JSON, MSGPACK
 from quorate.cluster.state_machine.records.error_filters import FormerErrorFilter
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.searches.queries import ListTasks

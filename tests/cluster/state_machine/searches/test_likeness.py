@@ -1,6 +1,6 @@
 """The gateway copies the response for a new task from that of another with the same likeness."""
 
-from quorate.cluster.state_machine.new_task import NewTask
+from quorate.base.values.new_task import NewTask
 from quorate.cluster.state_machine.searches.queries import likeness
 from quorate.cluster.state_machine.tasks.commands import Submit
 

@@ -1,6 +1,6 @@
 """Searches: filters, and their steps."""
 
-from quorate.cluster.state_machine.new_task import TypeOptions
+from quorate.base.values.new_task import TypeOptions
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions

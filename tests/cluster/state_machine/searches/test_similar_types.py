@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.cluster.state_machine.new_task import TypeOptions
+from quorate.base.values.new_task import TypeOptions
 from quorate.cluster.state_machine.problems.queries import CountTroubles
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 

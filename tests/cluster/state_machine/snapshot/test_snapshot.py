@@ -4,13 +4,7 @@ from dataclasses import fields
 
 import pytest
 
-from quorate.cluster.state_machine import event_history, timers
-from quorate.cluster.state_machine.commands import Tick
-from quorate.cluster.state_machine.event_history import Ring
-from quorate.cluster.state_machine.idempotency.records import Keys
-from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.model import TaskStatus, WorkerStatus
-from quorate.cluster.state_machine.new_task import (
+from quorate.base.values.new_task import (
     Backoff,
     Batching,
     Extras,
@@ -18,6 +12,13 @@ from quorate.cluster.state_machine.new_task import (
     Policy,
     TaskSpec,
 )
+from quorate.base.values.rule_versions import NEWEST_VERSION
+from quorate.cluster.state_machine import event_history, timers
+from quorate.cluster.state_machine.commands import Tick
+from quorate.cluster.state_machine.event_history import Ring
+from quorate.cluster.state_machine.idempotency.records import Keys
+from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.model import TaskStatus, WorkerStatus
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind, Operations
 from quorate.cluster.state_machine.parts import BYTES_MAX, RECORDS_MAX
@@ -46,7 +47,6 @@ from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.tasks import EntryStamp, Task, TaskRun
 from quorate.cluster.state_machine.records.turns import QueueTurns, Tenant, Tenants
 from quorate.cluster.state_machine.records.workers import Worker
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.schedules.part import COUNTS
 from quorate.cluster.state_machine.schedules.records import Schedules
 from quorate.cluster.state_machine.scheduling.commands import Leave, PauseQueue

@@ -2,10 +2,10 @@
 
 import pytest
 
+from quorate.base.values.new_task import NewTask
+from quorate.base.values.rule_versions import NEWEST_VERSION, STATISTICS_FROM
 from quorate.cluster.state_machine.handlers import QUERIES
-from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.records import durations
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION, STATISTICS_FROM
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.scope import UsesQueue
 from quorate.cluster.state_machine.statistics.queries import GetStatistics

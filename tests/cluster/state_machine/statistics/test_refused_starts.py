@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.statistics.queries import ListRefusedStarts
 from quorate.cluster.state_machine.statistics.refused_starts import (

@@ -1,7 +1,7 @@
 """Submitting tasks."""
 
+from quorate.base.values.new_task import NewTask, Policy, TaskSpec
 from quorate.cluster.state_machine.commands import Refusal
-from quorate.cluster.state_machine.new_task import NewTask, Policy, TaskSpec
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun, blank_run, blank_task
 from quorate.cluster.state_machine.snapshot.writer import dump
 from quorate.cluster.state_machine.tasks.commands import Submit, SubmitEach

@@ -2,15 +2,15 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
-from quorate.cluster.state_machine.new_task import (
+from quorate.base.values.new_task import (
     LEFT_OUT_BITS,
     Debounce,
     Extras,
     Notify,
     TypeOptions,
 )
-from quorate.cluster.state_machine.rule_versions import AT_MOST_ONCE_FROM
+from quorate.base.values.rule_versions import AT_MOST_ONCE_FROM
+from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
     Heartbeat,

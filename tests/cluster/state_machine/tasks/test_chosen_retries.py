@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.cluster.state_machine.new_task import Backoff
+from quorate.base.values.new_task import Backoff
 from quorate.cluster.state_machine.tasks.commands import Cancel, Fail
 from quorate.cluster.state_machine.tasks.queries import ListDurations
 from tests.cluster.state_machine.copying import copy_of

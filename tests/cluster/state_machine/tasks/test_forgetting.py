@@ -2,10 +2,10 @@
 
 import pytest
 
+from quorate.base.values.rule_versions import FORGOTTEN_FROM
 from quorate.cluster.state_machine.commands import RaiseVersion, SetCalendar
 from quorate.cluster.state_machine.idempotency.records import DeletedTasks
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
-from quorate.cluster.state_machine.rule_versions import FORGOTTEN_FROM
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask
 from quorate.cluster.state_machine.tasks.forgetting import FindForgotten, MissingTask

@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.cluster.state_machine.new_task import Backoff
+from quorate.base.values.new_task import Backoff
 from quorate.cluster.state_machine.scheduling.commands import PauseQueue
 from quorate.cluster.state_machine.tasks.backoff import backoff_ms
 from quorate.cluster.state_machine.tasks.commands import Cancel, Retry

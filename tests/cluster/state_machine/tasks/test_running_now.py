@@ -2,13 +2,13 @@
 
 import pytest
 
+from quorate.base.values.new_task import Policy
+from quorate.base.values.rule_versions import ENDED_DELAYS_FROM
 from quorate.cluster.state_machine.commands import Refusal
-from quorate.cluster.state_machine.new_task import Policy
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.error_filters import ErrorFilter
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.rule_versions import ENDED_DELAYS_FROM
 from quorate.cluster.state_machine.tasks.commands import Cancel, RunNow
 from tests.cluster.state_machine.conftest import Driver
 from tests.cluster.state_machine.workflows.conftest import sleep

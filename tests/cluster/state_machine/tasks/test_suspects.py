@@ -2,11 +2,11 @@
 
 import pytest
 
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.commands import RaiseVersion, Tick
 from quorate.cluster.state_machine.flow_control.commands import SetLimit
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.cluster.state_machine.records.settings import LimitSettings
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
     Heartbeat,

@@ -2,8 +2,8 @@
 
 import pytest
 
+from quorate.base.values.new_task import LEFT_OUT_BITS
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance, EndMaintenance
-from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Leave
 from quorate.cluster.state_machine.tasks.commands import Fail, Release
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep

@@ -2,8 +2,7 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import Noted, Refusal
-from quorate.cluster.state_machine.new_task import (
+from quorate.base.values.new_task import (
     LEFT_OUT_BITS,
     Backoff,
     Idempotency,
@@ -12,7 +11,8 @@ from quorate.cluster.state_machine.new_task import (
     Policy,
     TypeOptions,
 )
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
+from quorate.base.values.rule_versions import NEWEST_VERSION
+from quorate.cluster.state_machine.commands import Noted, Refusal
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.scheduling.queries import GetTypeOptions
 from quorate.cluster.state_machine.tasks.commands import Submit, SubmitEach

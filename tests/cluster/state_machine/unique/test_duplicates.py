@@ -2,12 +2,12 @@
 
 import pytest
 
+from quorate.base.values.new_task import Idempotency, NewTask, Policy, Unique, UniqueAmong
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.commands import RaiseVersion
-from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Policy, Unique, UniqueAmong
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.tasks.commands import Cancel, RemoveDead, Retry, Submit
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver

@@ -2,10 +2,10 @@
 
 import pytest
 
+from quorate.base.values.new_task import NO_EXTRAS, NewTask, TypeOptions
+from quorate.base.values.rule_versions import SCOPED_KEYS_FROM
 from quorate.cluster.state_machine.commands import RaiseVersion
-from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask, TypeOptions
 from quorate.cluster.state_machine.resubmitting.keys import CopyKeys, SavedKey
-from quorate.cluster.state_machine.rule_versions import SCOPED_KEYS_FROM
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.tasks.commands import Cancel, Submit
 from tests.cluster.state_machine.archive.archiving import Archiving

@@ -4,12 +4,12 @@ import json
 
 import pytest
 
-from quorate.cluster.constants import CHUNK_BYTES, CHUNKS_MAX
-from quorate.cluster.state_machine import payloads
+from quorate.base.values import payloads
+from quorate.base.values.constants import CHUNK_BYTES, CHUNKS_MAX
+from quorate.base.values.new_task import NewTask, Notify
 from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.disk.part import SetDiskQuota
 from quorate.cluster.state_machine.handlers import COMMANDS
-from quorate.cluster.state_machine.new_task import NewTask, Notify
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.scope import UsesTask
 from quorate.cluster.state_machine.searches.queries import ListTasks

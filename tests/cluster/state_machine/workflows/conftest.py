@@ -4,13 +4,13 @@ from dataclasses import replace
 
 import pytest
 
+from quorate.base.values.new_task import NewTask, Policy
+from quorate.base.values.rule_versions import NEWEST_VERSION, UNDELETED_WORKFLOWS_FROM
 from quorate.cluster.state_machine.commands import NotLookedUp
 from quorate.cluster.state_machine.invariants import check
-from quorate.cluster.state_machine.new_task import NewTask, Policy
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION, UNDELETED_WORKFLOWS_FROM
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Offer, Register
 from quorate.cluster.state_machine.searches.queries import ListTasks
 from quorate.cluster.state_machine.snapshot.writer import dump

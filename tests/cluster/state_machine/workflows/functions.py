@@ -1,8 +1,8 @@
 """A driver for the second version of replays, whose functions have their own attempts."""
 
-from quorate.cluster.state_machine.new_task import Backoff
+from quorate.base.values.new_task import Backoff
+from quorate.base.values.step_values import NEWEST_REPLAY
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
-from quorate.cluster.state_machine.step_values import NEWEST_REPLAY
 from quorate.cluster.state_machine.tasks.commands import Fail
 from quorate.cluster.state_machine.workflows.commands import NewAttempt, NewStep
 from tests.cluster.state_machine.workflows.conftest import WorkflowDriver

@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.cluster.state_machine.rule_versions import ADVANCING_FROM
+from quorate.base.values.rule_versions import ADVANCING_FROM
 from quorate.cluster.state_machine.tasks.commands import Report
 from tests.cluster.state_machine.workflows.conftest import LEASE_MS, saved
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
+from quorate.base.values.events import EVENT_ERROR_MAX
 from quorate.cluster.state_machine.flow_control.commands import SetLimit
 from quorate.cluster.state_machine.flow_control.queries import GetLimit
 from quorate.cluster.state_machine.output.commands import Emit

@@ -4,6 +4,7 @@ import gc
 
 import pytest
 
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster import codec
 from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
@@ -11,7 +12,6 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.records.steps import body_weight
 from quorate.cluster.state_machine.records.tasks import steps_of
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.tasks.commands import Cancel, CompleteBatch, Fail, Retry, Submit
 from quorate.cluster.state_machine.tasks.queries import GetCounts

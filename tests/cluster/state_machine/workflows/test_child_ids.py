@@ -2,8 +2,8 @@
 
 import pytest
 
+from quorate.base.values.rule_versions import CHILD_IDS_FROM, NEWEST_VERSION
 from quorate.cluster.state_machine.resubmitting import exporting
-from quorate.cluster.state_machine.rule_versions import CHILD_IDS_FROM, NEWEST_VERSION
 from quorate.cluster.state_machine.tasks.commands import Cancel, Retry
 from tests.cluster.state_machine.workflows.conftest import new
 from tests.cluster.state_machine.workflows.test_child_retries import Mender, archived_or_not

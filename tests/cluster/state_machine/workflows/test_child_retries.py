@@ -4,18 +4,18 @@ from dataclasses import replace
 
 import pytest
 
+from quorate.base.values.new_task import Debounce
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.archiving.part import SetArchive
 from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
 from quorate.cluster.state_machine.erasing.erasures import EraseTenant
 from quorate.cluster.state_machine.model import FAILED
-from quorate.cluster.state_machine.new_task import Debounce
 from quorate.cluster.state_machine.operations.archived_tasks import PlanAction
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, RetryDead
 from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.resubmitting import exporting
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.searches.causes import ListCauses
 from quorate.cluster.state_machine.searches.queries import ListTasks
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Retry, Submit

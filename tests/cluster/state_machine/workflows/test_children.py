@@ -2,8 +2,8 @@
 
 import pytest
 
+from quorate.base.values.new_task import LEFT_OUT_BITS, Idempotency, TypeOptions
 from quorate.cluster.state_machine.commands import Refusal
-from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS, Idempotency, TypeOptions
 from quorate.cluster.state_machine.operations.commands import PurgeQueue, RetryDead
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.tasks.commands import Cancel, Fail, RemoveDead, Retry, Submit

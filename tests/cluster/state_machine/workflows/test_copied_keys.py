@@ -2,8 +2,7 @@
 
 import pytest
 
-from quorate.cluster.state_machine.idempotency.records import slot_of
-from quorate.cluster.state_machine.new_task import (
+from quorate.base.values.new_task import (
     Extras,
     Idempotency,
     NewTask,
@@ -11,6 +10,7 @@ from quorate.cluster.state_machine.new_task import (
     Unique,
     UniqueAmong,
 )
+from quorate.cluster.state_machine.idempotency.records import slot_of
 from quorate.cluster.state_machine.resubmitting.keys import CopyKeys, SavedKey
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.tasks.commands import Cancel, Submit

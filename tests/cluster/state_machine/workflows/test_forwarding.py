@@ -5,7 +5,7 @@ from itertools import pairwise
 
 import pytest
 
-from quorate.cluster.state_machine.new_task import forwarding_output
+from quorate.base.values.new_task import forwarding_output
 from quorate.cluster.state_machine.output.commands import Emit
 from quorate.cluster.state_machine.output.queries import GetOutput, OutputCursor
 from quorate.cluster.state_machine.scheduling.commands import Offer, Register

@@ -2,13 +2,13 @@
 
 import pytest
 
+from quorate.base.values.rule_versions import HEADROOM_FROM
+from quorate.base.values.step_values import FIFTH_REPLAY, FOURTH_REPLAY
 from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.disk.part import SetDiskQuota
 from quorate.cluster.state_machine.memory import disk_quota
-from quorate.cluster.state_machine.rule_versions import HEADROOM_FROM
 from quorate.cluster.state_machine.scheduling.commands import Offer, PauseQueue, ResumeQueue
 from quorate.cluster.state_machine.scheduling.wanted_slots import CountMissingSlots
-from quorate.cluster.state_machine.step_values import FIFTH_REPLAY, FOURTH_REPLAY
 from quorate.cluster.state_machine.tasks import headroom
 from quorate.cluster.state_machine.tasks.commands import Cancel
 from tests.cluster.state_machine.problems.test_counts import stuck

@@ -2,8 +2,8 @@
 
 import pytest
 
+from quorate.base.values.new_task import LEFT_OUT_BITS, TypeOptions
 from quorate.cluster.state_machine.archiving.part import SetArchive
-from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS, TypeOptions
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Retry
 from quorate.cluster.state_machine.workflows import kept_children

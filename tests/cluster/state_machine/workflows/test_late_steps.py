@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.cluster.state_machine.rule_versions import LATE_STEPS_FROM
+from quorate.base.values.rule_versions import LATE_STEPS_FROM
 from quorate.cluster.state_machine.tasks.commands import Cancel
 from tests.cluster.state_machine.workflows.conftest import WorkflowDriver, new, saved
 

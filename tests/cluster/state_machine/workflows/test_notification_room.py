@@ -2,13 +2,13 @@
 
 import pytest
 
+from quorate.base.values.new_task import Notify
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.disk.part import SetDiskQuota
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.memory import disk_quota
 from quorate.cluster.state_machine.memory.notification_space import Notifying
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import Notify
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Offer
 from quorate.cluster.state_machine.scheduling.wanted_slots import CountWantedSlots
 from quorate.cluster.state_machine.searches.queries import GetTask

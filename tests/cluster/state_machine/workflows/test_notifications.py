@@ -9,8 +9,8 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
+from quorate.base.values.new_task import LEFT_OUT_BITS, Notify, TypeOptions
 from quorate.cluster.state_machine.commands import SetCalendar
-from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS, Notify, TypeOptions
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm, SetTypeOptions
 from quorate.cluster.state_machine.tasks.commands import Cancel, Complete, Retry
 from tests.cluster.state_machine.workflows.conftest import JSON, LargeDriver, WorkflowDriver

@@ -2,8 +2,8 @@
 
 import pytest
 
+from quorate.base.values.new_task import Unique, UniqueAmong
 from quorate.cluster.state_machine.commands import Refusal
-from quorate.cluster.state_machine.new_task import Unique, UniqueAmong
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.cluster.state_machine.records.settings import Rate
 from quorate.cluster.state_machine.schedules.records import Overlap

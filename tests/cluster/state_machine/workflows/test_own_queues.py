@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION, OWN_QUEUES_FROM
+from quorate.base.values.rule_versions import NEWEST_VERSION, OWN_QUEUES_FROM
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Submit
 from quorate.cluster.state_machine.workflows.records import Workflows
 from tests.cluster.state_machine.workflows.conftest import WorkflowDriver, deletes_unfinished, new

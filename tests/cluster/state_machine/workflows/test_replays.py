@@ -2,14 +2,14 @@
 
 import pytest
 
+from quorate.base.values.new_task import Backoff
+from quorate.base.values.rule_versions import NEWEST_VERSION
+from quorate.base.values.step_values import WARNINGS_MAX
 from quorate.cluster.state_machine.archive.lookups import read_task
 from quorate.cluster.state_machine.archiving.part import SetArchive
 from quorate.cluster.state_machine.commands import RaiseVersion, Refused
-from quorate.cluster.state_machine.new_task import Backoff
 from quorate.cluster.state_machine.output.commands import Emit
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import Offer, Register
-from quorate.cluster.state_machine.step_values import WARNINGS_MAX
 from quorate.cluster.state_machine.tasks.commands import Cancel, Fail, Release, Retry
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep, Suspend
 from tests.cluster.state_machine.archive.archiving import TINY

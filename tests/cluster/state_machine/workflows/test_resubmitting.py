@@ -5,16 +5,17 @@ from dataclasses import replace
 
 import pytest
 
+from quorate.base.values import payloads
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.chaos.simulation.workloads.resubmits.invariants import bring_back, is_open_root
 from quorate.cluster import codec
-from quorate.cluster.state_machine import payloads, timers
+from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.archiving.part import SetArchive
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.resubmitting import exporting
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Retry
 from quorate.cluster.state_machine.uploads.changes import AddChunk

@@ -10,12 +10,12 @@ from functools import partial
 
 import pytest
 
+from quorate.base.values.new_task import forwarding_output
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.archiving.part import SetArchive
 from quorate.cluster.state_machine.commands import Refusal, Refused
-from quorate.cluster.state_machine.new_task import forwarding_output
 from quorate.cluster.state_machine.output.commands import Emit
 from quorate.cluster.state_machine.output.queries import GetOutput
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import Leave
 from quorate.cluster.state_machine.tasks import dependencies
 from quorate.cluster.state_machine.tasks.commands import Cancel, Fail, Retry, Submit

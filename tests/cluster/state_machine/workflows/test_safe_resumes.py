@@ -4,11 +4,12 @@ from dataclasses import replace
 
 import pytest
 
+from quorate.base.values.rule_versions import NEWEST_VERSION
+from quorate.base.values.step_values import NEWEST_REPLAY
 from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.schedules.commands import PutSchedule, RunSchedule
 from quorate.cluster.state_machine.schedules.records import Definition, Timing
 from quorate.cluster.state_machine.searches import resume_preview
@@ -17,7 +18,6 @@ from quorate.cluster.state_machine.searches.resume_preview import (
     ListResumable,
     PreviewResume,
 )
-from quorate.cluster.state_machine.step_values import NEWEST_REPLAY
 from quorate.cluster.state_machine.tasks.commands import Cancel, Retry
 from tests.cluster.state_machine.workflows.conftest import DAY_MS, failed, new, saved, sleep
 from tests.cluster.state_machine.workflows.functions import raised

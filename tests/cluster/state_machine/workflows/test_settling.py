@@ -5,11 +5,11 @@ from dataclasses import replace
 import msgpack
 import pytest
 
+from quorate.base.values.rule_versions import SETTLING_FROM
+from quorate.base.values.step_values import GIVEN
 from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.model import PENDING
-from quorate.cluster.state_machine.rule_versions import SETTLING_FROM
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
-from quorate.cluster.state_machine.step_values import GIVEN
 from quorate.cluster.state_machine.tasks.commands import Cancel, Fail, Retry
 from tests.cluster.state_machine.workflows.conftest import JSON, failed, new, saved, sleep
 from tests.cluster.state_machine.workflows.functions import begun

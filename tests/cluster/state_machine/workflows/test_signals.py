@@ -2,11 +2,11 @@
 
 import pytest
 
+from quorate.base.values.new_task import Notify
+from quorate.base.values.rule_versions import NEWEST_VERSION
+from quorate.base.values.step_values import signal_id_of
 from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
-from quorate.cluster.state_machine.new_task import Notify
 from quorate.cluster.state_machine.records.tasks import steps_of
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
-from quorate.cluster.state_machine.step_values import signal_id_of
 from quorate.cluster.state_machine.workflows.commands import Signal
 from tests.cluster.state_machine.workflows.conftest import WorkflowDriver, new, saved, sleep
 

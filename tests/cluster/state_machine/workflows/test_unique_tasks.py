@@ -2,8 +2,8 @@
 
 import pytest
 
-from quorate.cluster.state_machine.new_task import Unique, UniqueAmong
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
+from quorate.base.values.new_task import Unique, UniqueAmong
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.tasks.commands import Cancel
 from tests.cluster.state_machine.workflows.conftest import WorkflowDriver, sleep
 

@@ -2,9 +2,9 @@
 
 import msgpack
 
+from quorate.base.values.new_task import Notify
+from quorate.base.values.payloads import MSGPACK, unset_of
 from quorate.cluster.state_machine.archiving.part import SetArchive
-from quorate.cluster.state_machine.new_task import Notify
-from quorate.cluster.state_machine.payloads import MSGPACK, unset_of
 from quorate.cluster.state_machine.tasks.commands import Complete, CompleteBatch
 from quorate.cluster.state_machine.uploads.queries import GetChunk
 from tests.cluster.state_machine.archive.archiving import TINY

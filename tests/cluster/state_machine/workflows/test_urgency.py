@@ -2,8 +2,8 @@
 
 import pytest
 
+from quorate.base.values.rule_versions import NEWEST_VERSION, URGENCY_FROM
 from quorate.cluster.state_machine.commands import RaiseVersion
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION, URGENCY_FROM
 from quorate.cluster.state_machine.scheduling.commands import Leave
 from quorate.cluster.state_machine.tasks.commands import Cancel, Submitted, Wake
 from quorate.cluster.state_machine.workflows.commands import NewStep

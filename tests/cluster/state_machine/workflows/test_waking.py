@@ -2,9 +2,9 @@
 
 import pytest
 
+from quorate.base.values.rule_versions import WAKING_FROM
 from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance
-from quorate.cluster.state_machine.rule_versions import WAKING_FROM
 from quorate.cluster.state_machine.tasks.commands import Cancel, Retry, Wake
 from quorate.cluster.state_machine.workflows.commands import Suspend
 from tests.cluster.state_machine.workflows.conftest import WorkflowDriver, new, saved, sleep

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.tasks.commands import Cancel, Fail, Retry
 from quorate.cluster.state_machine.workflows.commands import NewStep
 from tests.cluster.state_machine.workflows.conftest import WorkflowDriver, new, saved

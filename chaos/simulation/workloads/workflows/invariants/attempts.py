@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 
+from quorate.base.values.events import Event
+from quorate.base.values.rule_versions import LAST_ATTEMPTS_FROM
+from quorate.base.values.step_values import FIRST_REPLAY, StepStatus
 from quorate.chaos.simulation.invariants.entries import Finding
 from quorate.chaos.simulation.workloads.workflows.invariants.changes import Change, TaskCopy
 from quorate.cluster.state_machine.commands import Refused
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.model import RETRYING
-from quorate.cluster.state_machine.rule_versions import LAST_ATTEMPTS_FROM
-from quorate.cluster.state_machine.step_values import FIRST_REPLAY, StepStatus
 from quorate.cluster.state_machine.tasks.commands import Fail
 from quorate.cluster.state_machine.workflows.commands import (
     AddSteps,

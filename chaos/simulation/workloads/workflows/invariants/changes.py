@@ -5,27 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple, cast
 
-from quorate.chaos.simulation.invariants.entries import without_rows
-from quorate.chaos.simulation.invariants.raft import Applied
-from quorate.chaos.simulation.workloads.workflows.step_worker import step_key
-from quorate.cluster import codec
-from quorate.cluster.frozen_texts import STOPPED
-from quorate.cluster.state_machine.archive.lookups import read_task
-from quorate.cluster.state_machine.archive.records import Archive
-from quorate.cluster.state_machine.commands import Command, NotLookedUp, Refused
-from quorate.cluster.state_machine.events import Event
-from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.maintenance.records import Maintenance
-from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import NO_EXTRAS, Extras, TaskSpec
-from quorate.cluster.state_machine.operations.archived_tasks import ActOnFound
-from quorate.cluster.state_machine.operations.records import Operation, OperationKind, Operations
-from quorate.cluster.state_machine.output.queries import GetOutput, OutputPage
-from quorate.cluster.state_machine.records.steps import DETACHED, ERASED, WITHDRAWN, Steps
-from quorate.cluster.state_machine.records.tasks import TaskRun
-from quorate.cluster.state_machine.schedules.commands import RunSchedule
-from quorate.cluster.state_machine.searches.queries import GetTask
-from quorate.cluster.state_machine.step_values import (
+from quorate.base.values.events import Event
+from quorate.base.values.frozen_texts import STOPPED
+from quorate.base.values.new_task import NO_EXTRAS, Extras, TaskSpec
+from quorate.base.values.step_values import (
     BEGUN_PREFIX,
     CLEANUP,
     DEPENDENCY_PREFIX,
@@ -35,6 +18,23 @@ from quorate.cluster.state_machine.step_values import (
     StepStatus,
     StepView,
 )
+from quorate.chaos.simulation.invariants.entries import without_rows
+from quorate.chaos.simulation.invariants.raft import Applied
+from quorate.chaos.simulation.workloads.workflows.step_worker import step_key
+from quorate.cluster import codec
+from quorate.cluster.state_machine.archive.lookups import read_task
+from quorate.cluster.state_machine.archive.records import Archive
+from quorate.cluster.state_machine.commands import Command, NotLookedUp, Refused
+from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.maintenance.records import Maintenance
+from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.operations.archived_tasks import ActOnFound
+from quorate.cluster.state_machine.operations.records import Operation, OperationKind, Operations
+from quorate.cluster.state_machine.output.queries import GetOutput, OutputPage
+from quorate.cluster.state_machine.records.steps import DETACHED, ERASED, WITHDRAWN, Steps
+from quorate.cluster.state_machine.records.tasks import TaskRun
+from quorate.cluster.state_machine.schedules.commands import RunSchedule
+from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks import step_space
 from quorate.cluster.state_machine.tasks.commands import Accepted, Retry
 from quorate.cluster.state_machine.tasks.last_attempts import sole_tail

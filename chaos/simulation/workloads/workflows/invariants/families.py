@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from quorate.base.values.events import Event
+from quorate.base.values.step_values import StepStatus
 from quorate.chaos.simulation.invariants.entries import Finding
 from quorate.chaos.simulation.workloads.workflows.invariants.changes import Change, TaskCopy
 from quorate.cluster.state_machine.archiving.removals import RemoveArchived
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
-from quorate.cluster.state_machine.step_values import StepStatus
 
 _BODY_BYTES_MAX = 512  # What a body counts for at most, beside a 64th of its size.
 

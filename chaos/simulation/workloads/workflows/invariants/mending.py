@@ -8,11 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from quorate.chaos.simulation.invariants.entries import Finding
-from quorate.chaos.simulation.workloads.workflows.invariants.changes import Change, TaskCopy
-from quorate.cluster.frozen_texts import STOPPED
-from quorate.cluster.state_machine.model import BLOCKED, FAILED, PROCESSING
-from quorate.cluster.state_machine.step_values import (
+from quorate.base.values.frozen_texts import STOPPED
+from quorate.base.values.step_values import (
     BEGUN_PREFIX,
     OPEN,
     THIRD_REPLAY,
@@ -20,6 +17,9 @@ from quorate.cluster.state_machine.step_values import (
     StepKind,
     StepStatus,
 )
+from quorate.chaos.simulation.invariants.entries import Finding
+from quorate.chaos.simulation.workloads.workflows.invariants.changes import Change, TaskCopy
+from quorate.cluster.state_machine.model import BLOCKED, FAILED, PROCESSING
 from quorate.cluster.state_machine.tasks.commands import Cancel, Retry
 from quorate.cluster.state_machine.workflows.commands import AddSteps
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from quorate.base.values.step_values import StepKind
 from quorate.chaos.simulation.invariants.entries import Finding
 from quorate.chaos.simulation.workloads.workflows.invariants.changes import Change, TaskCopy
 from quorate.cluster.state_machine.model import BLOCKED, PENDING
-from quorate.cluster.state_machine.step_values import StepKind
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail
 
 _URGENT = {StepKind.SLEEP, StepKind.SIGNAL, StepKind.CANCEL}

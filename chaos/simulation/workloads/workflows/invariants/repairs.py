@@ -7,13 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from quorate.chaos.simulation.invariants.entries import Finding
-from quorate.chaos.simulation.workloads.workflows.invariants.changes import Change, TaskCopy
-from quorate.cluster.state_machine.archiving.removals import RemoveArchived
-from quorate.cluster.state_machine.commands import Refusal, Refused
-from quorate.cluster.state_machine.disk.part import SetDiskQuota
-from quorate.cluster.state_machine.model import FAILED, FINAL, TaskStatus
-from quorate.cluster.state_machine.step_values import (
+from quorate.base.values.step_values import (
     CANCEL,
     DEPENDENCY_PREFIX,
     FOURTH_REPLAY,
@@ -21,6 +15,12 @@ from quorate.cluster.state_machine.step_values import (
     StepStatus,
     StepView,
 )
+from quorate.chaos.simulation.invariants.entries import Finding
+from quorate.chaos.simulation.workloads.workflows.invariants.changes import Change, TaskCopy
+from quorate.cluster.state_machine.archiving.removals import RemoveArchived
+from quorate.cluster.state_machine.commands import Refusal, Refused
+from quorate.cluster.state_machine.disk.part import SetDiskQuota
+from quorate.cluster.state_machine.model import FAILED, FINAL, TaskStatus
 from quorate.cluster.state_machine.tasks.commands import Accepted, Cancel, Retry
 from quorate.cluster.state_machine.workflows.commands import AddSteps
 

@@ -5,12 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
-from quorate.chaos.simulation.invariants.entries import Finding
-from quorate.chaos.simulation.workloads.workflows.invariants.changes import Change, TaskCopy
-from quorate.cluster.state_machine.commands import Refused
-from quorate.cluster.state_machine.disk.part import SetDiskQuota
-from quorate.cluster.state_machine.scheduling.commands import Register
-from quorate.cluster.state_machine.step_values import (
+from quorate.base.values.step_values import (
     BEGUN_PREFIX,
     CANCEL,
     CLEANUP,
@@ -21,6 +16,11 @@ from quorate.cluster.state_machine.step_values import (
     StepStatus,
     StepView,
 )
+from quorate.chaos.simulation.invariants.entries import Finding
+from quorate.chaos.simulation.workloads.workflows.invariants.changes import Change, TaskCopy
+from quorate.cluster.state_machine.commands import Refused
+from quorate.cluster.state_machine.disk.part import SetDiskQuota
+from quorate.cluster.state_machine.scheduling.commands import Register
 from quorate.cluster.state_machine.tasks.commands import Retry
 from quorate.cluster.state_machine.workflows.commands import AddSteps, Restart, Suspend
 

@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 
+from quorate.base.values.events import Event
+from quorate.base.values.step_values import DEPENDENCY_PREFIX
 from quorate.chaos.simulation.invariants.entries import Finding
 from quorate.chaos.simulation.workloads.workflows.invariants.changes import Change, TaskCopy
 from quorate.chaos.simulation.workloads.workflows.invariants.order import Order
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.flow_control.commands import SetQueue
 from quorate.cluster.state_machine.model import PENDING
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.cluster.state_machine.scheduling.commands import Register
-from quorate.cluster.state_machine.step_values import DEPENDENCY_PREFIX
 from quorate.cluster.state_machine.tasks.commands import Accepted, Cancel, Fail
 from quorate.cluster.state_machine.workflows.commands import AddSteps, Restart, Suspend
 

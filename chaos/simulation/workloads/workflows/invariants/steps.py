@@ -6,11 +6,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator
 from operator import attrgetter
 
-from quorate.chaos.simulation.invariants.entries import Finding
-from quorate.chaos.simulation.workloads.workflows.invariants.changes import Change, TaskCopy
-from quorate.cluster.state_machine.commands import Refusal, Refused
-from quorate.cluster.state_machine.model import FAILED
-from quorate.cluster.state_machine.step_values import (
+from quorate.base.values.step_values import (
     BEGUN_PREFIX,
     CANCEL,
     CLEANUP,
@@ -25,6 +21,10 @@ from quorate.cluster.state_machine.step_values import (
     StepView,
     signal_step,
 )
+from quorate.chaos.simulation.invariants.entries import Finding
+from quorate.chaos.simulation.workloads.workflows.invariants.changes import Change, TaskCopy
+from quorate.cluster.state_machine.commands import Refusal, Refused
+from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.tasks.commands import Fail, Retry
 from quorate.cluster.state_machine.workflows.commands import AddSteps, Restart, Signal
 

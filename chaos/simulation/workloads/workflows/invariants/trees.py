@@ -10,11 +10,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from quorate.chaos.simulation.invariants.entries import Finding
-from quorate.chaos.simulation.workloads.workflows.invariants.changes import Change, TaskCopy
-from quorate.cluster.state_machine.commands import Refused
-from quorate.cluster.state_machine.model import FAILED, PROCESSING
-from quorate.cluster.state_machine.step_values import (
+from quorate.base.values.step_values import (
     BEGUN_PREFIX,
     CANCEL,
     CLEANUP,
@@ -26,6 +22,10 @@ from quorate.cluster.state_machine.step_values import (
     StepStatus,
     StepView,
 )
+from quorate.chaos.simulation.invariants.entries import Finding
+from quorate.chaos.simulation.workloads.workflows.invariants.changes import Change, TaskCopy
+from quorate.cluster.state_machine.commands import Refused
+from quorate.cluster.state_machine.model import FAILED, PROCESSING
 from quorate.cluster.state_machine.workflows.commands import AddSteps
 
 _NO_PROGRESS = (TIMER_PREFIX, PATCH_PREFIX)

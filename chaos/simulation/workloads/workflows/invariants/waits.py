@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from quorate.base.values.step_values import CANCEL, DEPENDENCY_PREFIX, OPEN, StepStatus
 from quorate.chaos.simulation.invariants.entries import Finding
 from quorate.chaos.simulation.workloads.workflows.invariants.changes import Change, TaskCopy
 from quorate.cluster.state_machine.model import BLOCKED, FINAL
-from quorate.cluster.state_machine.step_values import CANCEL, DEPENDENCY_PREFIX, OPEN, StepStatus
 from quorate.cluster.state_machine.workflows.commands import AddSteps, Suspend
 
 _Step = tuple[str, str]  # The id of a task, and the name of one of its steps.

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from quorate.base.values.step_values import DEPENDENCY_PREFIX, SIGNAL_PREFIX
 from quorate.chaos.simulation.invariants.entries import Finding
 from quorate.chaos.simulation.workloads.workflows.invariants.changes import Change, TaskCopy
 from quorate.cluster.state_machine.model import BLOCKED
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.searches.waiting import BLOCKED_ON_MAX
-from quorate.cluster.state_machine.step_values import DEPENDENCY_PREFIX, SIGNAL_PREFIX
 from quorate.cluster.state_machine.tasks.commands import Wake
 from quorate.cluster.state_machine.workflows.commands import Signal
 

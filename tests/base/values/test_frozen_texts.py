@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.cluster.frozen_texts import (
+from quorate.base.values.frozen_texts import (
     BY_DEPENDENCY,
     INCOMPLETE,
     REJECTED,

@@ -11,8 +11,8 @@ from collections.abc import Iterable
 from enum import StrEnum
 from typing import Any, Final, NamedTuple
 
-from quorate.cluster.constants import DEFAULT_QUEUE
-from quorate.cluster.state_machine.step_values import FIRST_REPLAY
+from quorate.base.values.constants import DEFAULT_QUEUE
+from quorate.base.values.step_values import FIRST_REPLAY
 
 # Commands, snapshots and digests have a field for a namespace. It always has this value, and no
 # rule reads it.

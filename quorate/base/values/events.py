@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final, NamedTuple
 
-from quorate.cluster.constants import KEY_EVENT_KINDS
+from quorate.base.values.constants import KEY_EVENT_KINDS
 
 # The error message in an event is truncated to this many characters. The task keeps the whole
 # error.

@@ -1,14 +1,11 @@
-"""The values that describe the steps of a task, and their limits.
-
-Workers import this module, so it must not import the state.
-"""
+"""The values that describe the steps of a task, and their limits."""
 
 from __future__ import annotations
 
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-from quorate.cluster.state_machine.rule_versions import (
+from quorate.base.values.rule_versions import (
     FIFTH_REPLAY_FROM,
     FOURTH_REPLAY_FROM,
     REPLAY_FROM,
