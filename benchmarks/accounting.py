@@ -19,6 +19,7 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from quorate.base.values.constants import SLOTS_MAX
 from quorate.base.values.new_task import Debounce, Extras, NewTask
 from quorate.base.values.payloads import JSON, Stored
 from quorate.base.values.rule_versions import NEWEST_VERSION
@@ -26,7 +27,6 @@ from quorate.cluster import codec
 from quorate.cluster.state_machine.bodies import Bodies
 from quorate.cluster.state_machine.commands import Command, RaiseVersion
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.output.commands import KeepLogs
 from quorate.cluster.state_machine.scheduling.commands import Offer, Register
 from quorate.cluster.state_machine.scheduling.queries import WorkerLeases

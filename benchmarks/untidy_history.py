@@ -23,6 +23,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from benchmarks.machine_parts.driver import LEASE_MS
+from quorate.base.values.constants import SLOTS_MAX
 from quorate.base.values.new_task import NewTask, Policy
 from quorate.base.values.payloads import JSON, MSGPACK
 from quorate.base.values.rule_versions import NEWEST_VERSION
@@ -31,7 +32,6 @@ from quorate.cluster.snapshots.file import SnapshotPoint
 from quorate.cluster.snapshots.restore import Backup, restore
 from quorate.cluster.state_machine.commands import Command, RaiseVersion, Tick
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Leave, Offer, Register
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Submit
 from quorate.protocol.wire.ids import new_id, uuid7, wall_ms

@@ -13,6 +13,7 @@ from dataclasses import replace
 from typing import Self, TypeVar
 
 from quorate.base.errors import ChangeRefused, ConfigurationError
+from quorate.base.timeouts import PROPOSE_TIMEOUT_SECONDS
 from quorate.base.values.events import Position
 from quorate.cluster.hooks import Hooks
 from quorate.cluster.host import Host, RealHost
@@ -21,7 +22,7 @@ from quorate.cluster.replication.event_stream import From, Watch
 from quorate.cluster.replication.idle_heartbeats import IdleHeartbeats
 from quorate.cluster.replication.log_reader import ENTRIES_MAX, RawPage, raw_page
 from quorate.cluster.replication.status import Usage, usage
-from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Committed, Consistency, QueryResult
+from quorate.cluster.results import Committed, Consistency, QueryResult
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.snapshots.copies import SnapshotCopy
 from quorate.cluster.snapshots.recovery import Recovered, recover

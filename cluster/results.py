@@ -1,4 +1,4 @@
-"""Types of the replica's interface: time limit, consistency levels and results. No logic."""
+"""Types of the replica's interface: consistency levels and results. No logic."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Generic, TypeVar
 
-PROPOSE_TIMEOUT_SECONDS = 5.0  # Includes any time spent waiting for a leader to be elected.
 OUT_OF_SERVICE = "this node is out of service, and `quorate cluster` says why: use another node"
 
 R = TypeVar("R")

@@ -13,13 +13,13 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, TypeVar
 
+from quorate.base.values.constants import SLOTS_MAX
 from quorate.base.values.new_task import NO_EXTRAS, NewTask, Policy
 from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster import codec
 from quorate.cluster.state_machine.commands import Command, RaiseVersion
 from quorate.cluster.state_machine.flow_control.commands import SetLimit, SetQueue
 from quorate.cluster.state_machine.machine import Applied, StateMachine
-from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Offer, Register
 from quorate.cluster.state_machine.tasks.commands import Complete, Submit

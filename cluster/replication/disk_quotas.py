@@ -17,9 +17,9 @@ from collections.abc import Callable
 from typing import Any
 
 from quorate.base.errors import NotCommitted
+from quorate.base.timeouts import PROPOSE_TIMEOUT_SECONDS
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.replication.proposals import Proposals
-from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.state_machine.commands import Command, Tick
 from quorate.cluster.state_machine.disk.part import SetDiskQuota

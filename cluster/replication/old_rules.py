@@ -15,6 +15,7 @@ from quorate.base.errors import (
     Overloaded,
     UnsupportedVersion,
 )
+from quorate.base.timeouts import PROPOSE_TIMEOUT_SECONDS
 from quorate.base.values.rule_versions import (
     FIRST_VERSION,
     OLDEST_SERVED_RELEASE,
@@ -23,7 +24,6 @@ from quorate.base.values.rule_versions import (
 from quorate.cluster.bodies.peers import RunInBackground
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.replication.read_index import AppliedWaiters, ReadIndex
-from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS
 from quorate.cluster.state_machine.machine import StateMachine
 
 

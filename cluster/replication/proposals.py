@@ -30,12 +30,13 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 
 from quorate.base.errors import NoQuorum, OutcomeUnknown, Overloaded, WireError
+from quorate.base.timeouts import PROPOSE_TIMEOUT_SECONDS
 from quorate.cluster.crash_points import reach
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.replication.admission import Backlog
 from quorate.cluster.replication.lingering import Lingering
 from quorate.cluster.replication.sequencer import ForwardedBatch, Sequencer, pack_checked
-from quorate.cluster.results import OUT_OF_SERVICE, PROPOSE_TIMEOUT_SECONDS, Committed
+from quorate.cluster.results import OUT_OF_SERVICE, Committed
 from quorate.cluster.state_machine.commands import Command, NotLookedUp
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.registry import Traffic

@@ -12,10 +12,10 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from quorate.base.errors import BodyUnavailable
+from quorate.base.timeouts import PROPOSE_TIMEOUT_SECONDS
 from quorate.base.values.payloads import Stored
 from quorate.cluster.replication.body_reads import BodyReads
 from quorate.cluster.replication.sequencer import Duty, Sequencer
-from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS
 from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.archiving import lost_blocks, removals, repairs
 from quorate.cluster.state_machine.archiving.awaited import PlanAwaited

@@ -14,9 +14,6 @@ from typing import Final, NamedTuple
 from quorate.base.values.payloads import Body
 from quorate.base.values.step_values import FIRST_REPLAY, StepPage
 
-# The maximum number of slots per worker. It is low enough that a single log entry can process all
-# of a worker's tasks.
-SLOTS_MAX: Final = 1_000
 # A task becomes a dead letter when it is blamed for this many lost workers in a row.
 DELIVERIES_KILLED_MAX = 3
 

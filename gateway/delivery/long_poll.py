@@ -29,8 +29,9 @@ from typing import NamedTuple
 from weakref import WeakValueDictionary
 
 from quorate.base.errors import NoQuorum, NotCommitted, OutcomeUnknown, QuorateError
+from quorate.base.timeouts import PROPOSE_TIMEOUT_SECONDS
 from quorate.cluster.replica import Replica
-from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Committed
+from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.model import HeldLease, Lease, WorkerStatus
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer
 from quorate.cluster.state_machine.scheduling.queries import GetWorker, HeldLeases, WorkerLeases

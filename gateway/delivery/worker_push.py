@@ -24,9 +24,10 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple, TypeVar
 
 from quorate.base.errors import NotCommitted, OutcomeUnknown
+from quorate.base.timeouts import PROPOSE_TIMEOUT_SECONDS
 from quorate.base.values.events import Event
 from quorate.cluster.replica import Replica
-from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Consistency
+from quorate.cluster.results import Consistency
 from quorate.cluster.state_machine.commands import Command, Refusal, Refused
 from quorate.cluster.state_machine.model import Lease, WorkerStatus
 from quorate.cluster.state_machine.scheduling.commands import Offer

@@ -10,12 +10,11 @@ from itertools import accumulate
 
 from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily, Metric
 
-from quorate.base.values.constants import PAYLOAD_BYTES_MAX
+from quorate.base.values.constants import PAYLOAD_BYTES_MAX, SLOTS_MAX
 from quorate.base.values.payloads import digest_of
 from quorate.base.values.rule_versions import ADVANCING_FROM, AT_MOST_ONCE_FROM
 from quorate.base.values.step_values import STEPS_MAX
 from quorate.cluster.results import Committed
-from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.records.durations import BOUNDS_MS
 from quorate.cluster.state_machine.tasks.commands import (
     Accepted,

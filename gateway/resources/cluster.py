@@ -11,10 +11,11 @@ import re
 from functools import partial
 from typing import cast
 
+from quorate.base.timeouts import PROPOSE_TIMEOUT_SECONDS
 from quorate.cluster.replication.log_reader import EntryView
 from quorate.cluster.replication.newcomer import Joining
 from quorate.cluster.replication.status import MemberStatus, Usage
-from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Committed
+from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.tasks.queries import GetCounts

@@ -13,15 +13,9 @@ from aiohttp import web
 from prometheus_client.core import Metric
 
 from quorate.base.errors import QuorateError
+from quorate.base.values.constants import BATCH_VALUES_MAX, OUTPUT_BYTES_MAX
 from quorate.cluster.results import Committed
-from quorate.cluster.state_machine.output.commands import (
-    BATCH_VALUES_MAX,
-    OFFSET_MAX,
-    OUTPUT_BYTES_MAX,
-    Appended,
-    Emit,
-    KeepLogs,
-)
+from quorate.cluster.state_machine.output.commands import OFFSET_MAX, Appended, Emit, KeepLogs
 from quorate.cluster.state_machine.output.queries import (
     BEGINNING,
     GetLogs,

@@ -12,10 +12,9 @@ from typing import NamedTuple
 
 from prometheus_client.core import Metric
 
-from quorate.base.values.constants import KEY_CHARACTERS_MAX
+from quorate.base.values.constants import KEY_CHARACTERS_MAX, TTL_SECONDS_MAX
 from quorate.cluster.results import Consistency, QueryResult
 from quorate.cluster.state_machine.store.commands import (
-    TTL_SECONDS_MAX,
     VALUE_BYTES_MAX,
     ClearBucket,
     DeleteKey,

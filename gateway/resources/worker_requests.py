@@ -10,11 +10,11 @@ from quorate.base.values.constants import (
     OVERRUN_SECONDS_MAX,
     PLACE_CHARACTERS_MAX,
     PLACES_MAX,
+    SLOTS_MAX,
     WORKER_QUEUES_MAX,
     WORKER_TYPES_MAX,
 )
 from quorate.base.values.step_values import FIRST_REPLAY, NEWEST_REPLAY
-from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.scheduling.commands import (
     Register,
     SetTypeOptions,

@@ -15,9 +15,10 @@ from dataclasses import dataclass, field
 from typing import Any, Protocol, TypeVar
 
 from quorate.base.errors import QuorateError
+from quorate.base.timeouts import PROPOSE_TIMEOUT_SECONDS
 from quorate.base.values.rule_versions import DECLARATIONS_FROM, NEWEST_VERSION
 from quorate.cluster.replica import Replica
-from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Committed, Consistency, QueryResult
+from quorate.cluster.results import Committed, Consistency, QueryResult
 from quorate.cluster.state_machine.audit.recording import Announce
 from quorate.cluster.state_machine.commands import Command, NoteChange, Refused
 from quorate.cluster.state_machine.event_queries import GetEventSpan

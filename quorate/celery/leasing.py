@@ -12,12 +12,12 @@ from typing import Any
 from celery.concurrency.prefork import TaskPool as PreforkPool
 from celery.signals import worker_shutting_down
 
+from quorate.base.values.constants import SLOTS_MAX
 from quorate.celery.address import NAME_CHARACTERS_MAX
 from quorate.celery.deliveries import Delivery
 from quorate.celery.inbox import Inbox
 from quorate.celery.link import Link
 from quorate.celery.session import ConsumerSession
-from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.logs import Rarely
 from quorate.worker.session.description import Description
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from quorate.base.values.constants import TTL_SECONDS_MAX
 from quorate.celery.link import Link
 from quorate.client.store import Entry, Written
-from quorate.cluster.state_machine.store.commands import TTL_SECONDS_MAX
 from quorate.protocol.wire.ids import new_id
 
 PART_BYTES = 1_000_000

@@ -16,6 +16,7 @@ from typing import Any
 from msgspec import Struct
 
 from quorate.base.errors import NoQuorum, OutcomeUnknown, Overloaded, QuorateError
+from quorate.base.timeouts import PROPOSE_TIMEOUT_SECONDS
 from quorate.base.values.constants import PAYLOAD_BYTES_MAX
 from quorate.client import change_times, large_values, read_only
 from quorate.client.blocking_submissions import DirectCall, submit_direct
@@ -28,7 +29,6 @@ from quorate.client.pool import Connections
 from quorate.client.repeatable_calls import READS, is_repeatable
 from quorate.client.rotation import Rotation
 from quorate.client.urls import without_password
-from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS
 from quorate.conversion.refusals import explained
 from quorate.conversion.sizes import Oversized, check_size
 from quorate.protocol.wire.frames import FRAME_BYTES_MAX

@@ -13,6 +13,7 @@ from uuid import UUID
 
 from django.utils import timezone
 
+from quorate.base.values.constants import PARAMETERS_ENTRY
 from quorate.base.values.new_task import PRIORITY_NORMAL
 from quorate.client.current_run import begin_effect
 from quorate.client.declarations import LimitUnits, with_limits
@@ -27,7 +28,6 @@ from quorate.client.submissions import (
     requested,
     without_none,
 )
-from quorate.cluster.state_machine.records.argument_search import PARAMETERS_ENTRY
 from quorate.conversion.annotations import Annotation
 from quorate.conversion.encryption.envelopes import ARGUMENT
 from quorate.conversion.reports import UNDECLARED, Report, ReportTypes

@@ -15,13 +15,14 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from math import ceil, inf
 
+from quorate.base.values.constants import SLOTS_MAX
 from quorate.base.values.events import Event
 from quorate.base.values.rule_versions import ADVANCING_FROM
 from quorate.chaos.checkers.events import ENDS_LEASE
 from quorate.chaos.simulation.invariants.entries import Finding
 from quorate.chaos.simulation.workloads.batches.invariants import slot_of
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.model import FINAL, SLOTS_MAX
+from quorate.cluster.state_machine.model import FINAL
 from quorate.cluster.state_machine.records.tasks import TaskRun
 from quorate.cluster.state_machine.scheduling.commands import Register
 from quorate.cluster.state_machine.tasks.commands import Accepted, Report

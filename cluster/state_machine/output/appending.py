@@ -9,18 +9,12 @@ from __future__ import annotations
 from itertools import groupby
 from typing import Any, NamedTuple
 
+from quorate.base.values.constants import LOGS_BYTES_MAX, OUTPUT_BYTES_MAX
 from quorate.base.values.rule_versions import OUTPUT_FROM
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Refused, too_early
 from quorate.cluster.state_machine.memory import quota
-from quorate.cluster.state_machine.output.commands import (
-    LOGS_BYTES_MAX,
-    OFFSET_MAX,
-    OUTPUT_BYTES_MAX,
-    Appended,
-    Emit,
-    KeepLogs,
-)
+from quorate.cluster.state_machine.output.commands import OFFSET_MAX, Appended, Emit, KeepLogs
 from quorate.cluster.state_machine.records import disk_use, sizes
 from quorate.cluster.state_machine.records.sources import Source, Sources
 from quorate.cluster.state_machine.records.streams import Stream

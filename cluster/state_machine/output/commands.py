@@ -11,9 +11,6 @@ from typing import ClassVar, NamedTuple
 from quorate.base.values.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.commands import Command, Refused
 
-OUTPUT_BYTES_MAX = 1 << 20  # For each task, as `Stream.size` counts it.
-LOGS_BYTES_MAX = 64 << 10
-BATCH_VALUES_MAX = 1_000
 OFFSET_MAX = 1 << 53
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from quorate.cluster.state_machine.output.commands import LOGS_BYTES_MAX, OUTPUT_BYTES_MAX
+from quorate.base.values.constants import LOGS_BYTES_MAX, OUTPUT_BYTES_MAX
 from quorate.cluster.state_machine.parts import Part
 from quorate.cluster.state_machine.records.tasks import TaskRun
 from quorate.cluster.state_machine.state import State

@@ -18,10 +18,9 @@ from typing import Any, Final
 
 import msgspec
 
+from quorate.base.values.constants import PARAMETERS_ENTRY
 from quorate.base.values.payloads import JSON, MSGPACK
 
-# The entry of a task's `meta` that names its positional `args`, separated by commas.
-PARAMETERS_ENTRY: Final = "django_parameters"
 _BY_NAME: Final = "*"  # The `TaskSpec.argument` of data that has the arguments by name.
 _ENCRYPTED: Final = "$encrypted"  # The prefix of the fields of an encrypted value (`envelopes.py`).
 _NUMBER: Final = re.compile(r"-?(?:0|[1-9]\d{0,19})(\.\d+)?([eE][-+]?\d+)?", re.ASCII)

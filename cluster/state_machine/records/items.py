@@ -6,10 +6,6 @@ from typing import Any, Final, NamedTuple
 
 from quorate.base.values.constants import BATCH_SIZE_MAX
 
-# All items of a batch but one are *riders*: they need no slot of their own. A worker with this many
-# riders gets no more tasks, so that its heartbeats can list all its leases.
-RIDERS_MAX: Final = 3_000
-
 
 class Item(NamedTuple):
     """An unfinished task's newest batch, and the conditions for its next one."""

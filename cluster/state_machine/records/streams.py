@@ -11,10 +11,10 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable
 from typing import Any, Final, NamedTuple
 
+from quorate.base.values.constants import VALUE_BYTES
 from quorate.base.values.payloads import INLINE_BYTES_MAX, Body, Stored
 from quorate.cluster.state_machine.records.sources import Sources
 
-VALUE_BYTES: Final = 8  # What each value takes in addition to its own bytes.
 SPAN_BYTES: Final = 350  # The memory of a `Span`, with its reference.
 # Values that are shorter on average stay in the buffer, because storing them would save little.
 STORED_AVERAGE_MIN: Final = 32

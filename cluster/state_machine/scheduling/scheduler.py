@@ -13,6 +13,7 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.base.values import payloads
+from quorate.base.values.constants import RIDERS_MAX, SLOTS_MAX
 from quorate.base.values.rule_versions import (
     KEYS_PREFETCHED_FROM,
     ONE_ORDER_FROM,
@@ -21,9 +22,7 @@ from quorate.base.values.rule_versions import (
 from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.memory import notification_space
-from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.records import keys
-from quorate.cluster.state_machine.records.items import RIDERS_MAX
 from quorate.cluster.state_machine.records.ready.sub_queues import SubQueue
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.workers import Worker

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
+from quorate.base.values.constants import SLOTS_MAX
 from quorate.base.values.rule_versions import HALVING_FROM, PREFETCH_FROM
-from quorate.cluster.state_machine.model import SLOTS_MAX, TaskStatus, WorkerStatus
+from quorate.cluster.state_machine.model import TaskStatus, WorkerStatus
 from quorate.cluster.state_machine.records.tables import by_number
 from quorate.cluster.state_machine.records.tasks import Task, batch_of
 from quorate.cluster.state_machine.records.workers import Worker

@@ -19,6 +19,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
+from quorate.base.values.constants import SLOTS_MAX
 from quorate.base.values.new_task import Batching, TypeOptions
 from quorate.base.values.rule_versions import (
     AT_MOST_ONCE_FROM,
@@ -42,7 +43,6 @@ from quorate.cluster.state_machine.holding_back import streaks
 from quorate.cluster.state_machine.model import (
     DELIVERIES_KILLED_MAX,
     LOST,
-    SLOTS_MAX,
     TaskStatus,
     WorkerStatus,
 )

@@ -9,7 +9,6 @@ from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.store.records import Receipt
 
 VALUE_BYTES_MAX: Final = 1 << 20
-TTL_SECONDS_MAX: Final = 10 * 365 * 86_400
 
 
 @dataclass(frozen=True, slots=True)

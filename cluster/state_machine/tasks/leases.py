@@ -18,7 +18,7 @@ from itertools import islice
 from typing import Final
 
 from quorate.base.values import payloads
-from quorate.base.values.constants import ASYNC_SLOTS
+from quorate.base.values.constants import ASYNC_SLOTS, RIDERS_MAX
 from quorate.base.values.new_task import NO_EXTRAS
 from quorate.base.values.rule_versions import (
     PROGRESS_KEPT_FROM,
@@ -45,7 +45,6 @@ from quorate.cluster.state_machine.model import (
 )
 from quorate.cluster.state_machine.queries import READ_BYTES_MAX
 from quorate.cluster.state_machine.records import sizes
-from quorate.cluster.state_machine.records.items import RIDERS_MAX
 from quorate.cluster.state_machine.records.ready.gathering import type_of
 from quorate.cluster.state_machine.records.tasks import (
     Task,

@@ -24,11 +24,11 @@ counts, because it gets to its end in this way. It stays a suspect, and `LOSSES_
 
 from __future__ import annotations
 
+from quorate.base.values.constants import SLOTS_MAX
 from quorate.base.values.rule_versions import ADVANCING_FROM
 from quorate.cluster.state_machine.model import (
     DELIVERIES_KILLED_MAX,
     PENDING,
-    SLOTS_MAX,
     TaskStatus,
     by_sort_key,
 )

@@ -1,7 +1,6 @@
 """The constants of the state machine's rules that clients need too.
 
-It imports nothing, so that a client need not load the state machine. Released rules depend on these
-values.
+Released rules depend on these values.
 """
 
 from typing import Final
@@ -10,9 +9,17 @@ DEFAULT_QUEUE: Final = "default"
 UNDECLARED = "-"  # The digest of an item about which a module declares nothing.
 CELERY_CANCELLED: Final = "celery.cancelled"  # The notification about a cancelled task of Celery.
 CELERY_MESSAGE: Final = "celery.message"  # The type of Celery's messages that name no task.
+# The entry of a task's `meta` that names its positional `args`, separated by commas.
+PARAMETERS_ENTRY: Final = "django_parameters"
 PRIORITY_MAX: Final = 9
 WORKER_QUEUES_MAX: Final = 1_000
 WORKER_TYPES_MAX: Final = 1_000
+# The maximum number of slots per worker. It is low enough that a single log entry can process all
+# of a worker's tasks.
+SLOTS_MAX: Final = 1_000
+# All items of a batch but one are *riders*: they need no slot of their own. A worker with this many
+# riders gets no more tasks, so that its heartbeats can list all its leases.
+RIDERS_MAX: Final = 3_000
 ASYNC_SLOTS = 100  # So many tasks of a worker's `async_types` need none of its slots.
 BATCH_TASKS_MAX: Final = 1_000  # In one request.
 BATCH_SIZE_MAX: Final = 1_000
@@ -23,6 +30,12 @@ OVER_SECONDS_MAX: Final = 7 * 86_400  # The longest time over which an operation
 CHUNK_BYTES: Final = 256 << 10  # The most that one command adds to an upload.
 CHUNKS_MAX: Final = 256
 LARGE_BYTES_MAX: Final = CHUNKS_MAX * CHUNK_BYTES
+
+# The output of tasks.
+OUTPUT_BYTES_MAX = 1 << 20  # For each task, as `Stream.size` counts it.
+LOGS_BYTES_MAX = 64 << 10
+BATCH_VALUES_MAX = 1_000
+VALUE_BYTES: Final = 8  # What each value takes in addition to its own bytes.
 
 # The settings of queues and limits.
 COUNT_MAX: Final = 1_000_000  # The largest concurrency, and the largest count and burst of a rate.
@@ -41,6 +54,7 @@ DEBOUNCE_AHEAD_US: Final = 10_000_000  # How far a submitter's clock may be ahea
 DEBOUNCE_TAIL: Final = 12  # How many digits the id from an outbox shares with its debounced key.
 
 KEY_CHARACTERS_MAX: Final = 256  # Of the store. It must fit an event's `error`, to wake readers.
+TTL_SECONDS_MAX: Final = 10 * 365 * 86_400  # Of a key in the store.
 # In these events of the store, `queue` is the bucket and `error` is the key.
 KEY_EVENT_KINDS: Final = ("key_stored", "key_deleted", "key_expired", "key_evicted")
 EVENT_KINDS: Final = (

@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 
+from quorate.base.values.constants import TTL_SECONDS_MAX
 from quorate.cli.commands.calls import (
     ListGroup,
     client_command,
@@ -22,7 +23,6 @@ from quorate.cli.commands.repeats import Filter
 from quorate.client.client import Client
 from quorate.client.failover import Object
 from quorate.client.store import Entry
-from quorate.cluster.state_machine.store.commands import TTL_SECONDS_MAX
 from quorate.protocol.wire import timestamps
 from quorate.runtime.terminal import echo
 

@@ -21,6 +21,7 @@ from quorate.base.system.init import is_first_command
 from quorate.base.system.loops import new_users_loop
 from quorate.base.system.signals import cancel_alarm, leave_terminal
 from quorate.base.system.support import IS_POSIX
+from quorate.base.values.constants import SLOTS_MAX
 from quorate.cli.commands.options import (
     BYTES_MAX,
     FILE,
@@ -37,7 +38,6 @@ from quorate.client.client import Client
 from quorate.client.credentials import Credentials
 from quorate.client.defaults import ClientOptions, adopt_cluster, sources
 from quorate.client.urls import parse_urls, without_password
-from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.logs import configure_logging
 from quorate.protocol.validation import field_types
 from quorate.runtime import systemd

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
-from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS
+from quorate.base.timeouts import PROPOSE_TIMEOUT_SECONDS
 
 MINIMAL = "return=minimal"  # Asks the node not to return the full task in its response.
 _WAIT = re.compile(r"(?:^|[,;\s])wait\s*=\s*\"?(\d{1,9}(?:\.\d{1,9})?)", re.IGNORECASE)

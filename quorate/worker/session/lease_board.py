@@ -6,8 +6,7 @@ import mmap
 import os
 
 from quorate.base.system.files import memory_file
-from quorate.cluster.state_machine.model import SLOTS_MAX
-from quorate.cluster.state_machine.records.items import RIDERS_MAX
+from quorate.base.values.constants import RIDERS_MAX, SLOTS_MAX
 from quorate.worker.session.heartbeat_process import TOKEN_FORMAT
 
 # There can be more leases than slots, because the next task may arrive before the cluster has

@@ -18,16 +18,16 @@ from http import HTTPStatus
 from typing import Any, NamedTuple
 
 from quorate.base.errors import NotCommitted, OutcomeUnknown
+from quorate.base.values.constants import (
+    BATCH_VALUES_MAX,
+    LOGS_BYTES_MAX,
+    OUTPUT_BYTES_MAX,
+    VALUE_BYTES,
+)
 from quorate.client.credentials import Credentials
 from quorate.client.errors import LeaseLost, RequestRefused, TaskUnknown
 from quorate.client.failover import PATIENCE_SECONDS, Caller
 from quorate.client.rotation import Rotation
-from quorate.cluster.state_machine.output.commands import (
-    BATCH_VALUES_MAX,
-    LOGS_BYTES_MAX,
-    OUTPUT_BYTES_MAX,
-)
-from quorate.cluster.state_machine.records.streams import VALUE_BYTES
 from quorate.logs import Rarely
 from quorate.worker.kept_values import kept_with_size
 

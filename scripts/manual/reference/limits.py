@@ -9,11 +9,13 @@ MACHINE = "cluster.state_machine"
 # By heading: what is limited, and the constant in the package `quorate`. Its name gives the unit.
 LIMITS = {
     "Tasks": {
-        "payload of a task: its data, and likewise its result": "base.values.constants:LARGE_BYTES_MAX",
+        "payload of a task: its data, and likewise its result": (
+            "base.values.constants:LARGE_BYTES_MAX"
+        ),
         "data of a task in a schedule or an outbox": "base.values.constants:PAYLOAD_BYTES_MAX",
         "error of a task, and likewise its progress": "base.values.constants:PAYLOAD_BYTES_MAX",
-        "newest output that a task keeps": f"{MACHINE}.output.commands:OUTPUT_BYTES_MAX",
-        "newest logs that a task keeps": f"{MACHINE}.output.commands:LOGS_BYTES_MAX",
+        "newest output that a task keeps": "base.values.constants:OUTPUT_BYTES_MAX",
+        "newest logs that a task keeps": "base.values.constants:LOGS_BYTES_MAX",
         "newest exceptions that a task keeps": f"{MACHINE}.tasks.exceptions:ATTEMPTS_MAX",
         "size of each exception": "gateway.resources.diagnostics:EXCEPTION_BYTES_MAX",
         "events that a task keeps": f"{MACHINE}.event_history:ENTRIES_MAX",
@@ -32,7 +34,7 @@ LIMITS = {
         "ancestors of a task": "base.values.step_values:ANCESTORS_MAX",
     },
     "Workers": {
-        "slots of a worker": f"{MACHINE}.model:SLOTS_MAX",
+        "slots of a worker": "base.values.constants:SLOTS_MAX",
         "queues of a worker": "base.values.constants:WORKER_QUEUES_MAX",
         "task types of a worker": "base.values.constants:WORKER_TYPES_MAX",
     },

@@ -5,7 +5,7 @@ import json
 
 import pytest
 
-from quorate.cluster.state_machine.output.commands import OUTPUT_BYTES_MAX
+from quorate.base.values.constants import OUTPUT_BYTES_MAX
 from quorate.protocol.wire.ids import new_id
 from tests.gateway.calls import call
 from tests.gateway.proxy.test_proxy import proxied

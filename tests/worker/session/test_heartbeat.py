@@ -17,9 +17,9 @@ from aiohttp.test_utils import TestServer
 
 from quorate import BlockingClient
 from quorate.base.errors import Overloaded
+from quorate.base.timeouts import PROPOSE_TIMEOUT_SECONDS
 from quorate.client.client import Client
 from quorate.cluster.replication.admission import Backlog
-from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.state_machine.registry import Traffic
 from quorate.testing.cluster import MemoryCluster

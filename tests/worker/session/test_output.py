@@ -19,8 +19,8 @@ from quorate import (
     TaskFailed,
     task,
 )
+from quorate.base.values.constants import OUTPUT_BYTES_MAX
 from quorate.client.credentials import Credentials
-from quorate.cluster.state_machine.output.commands import OUTPUT_BYTES_MAX
 from quorate.testing.cluster import MemoryCluster
 from quorate.worker.runs import kept_logs
 from quorate.worker.session.output import UNSENT_BYTES_MAX, OutputSender, RunOutput

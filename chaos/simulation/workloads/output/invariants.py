@@ -13,12 +13,13 @@ from dataclasses import dataclass, field
 from itertools import chain
 from typing import Any
 
+from quorate.base.values.constants import LOGS_BYTES_MAX
 from quorate.base.values.events import Event
 from quorate.chaos.checkers.accounting import FINAL
 from quorate.chaos.simulation.history import Attempt
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.disk.part import SetDiskQuota
-from quorate.cluster.state_machine.output.commands import LOGS_BYTES_MAX, Appended, Emit, KeepLogs
+from quorate.cluster.state_machine.output.commands import Appended, Emit, KeepLogs
 from quorate.cluster.state_machine.output.queries import GetLogs, GetOutput, Logs, OutputPage
 from quorate.cluster.state_machine.records.streams import size_of
 from quorate.cluster.state_machine.tasks.commands import Accepted, Complete, Fail

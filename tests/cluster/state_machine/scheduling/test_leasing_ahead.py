@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from quorate.base.values.constants import SLOTS_MAX
 from quorate.cluster.state_machine.flow_control.commands import SetLimit, SetQueue
-from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings
 from quorate.cluster.state_machine.scheduling.commands import Drain, Heartbeat, Offer, SuspendNode
 from quorate.cluster.state_machine.scheduling.scheduler import PREFETCH_BYTES_MAX
